@@ -217,7 +217,7 @@ def test_an_unknown_node_is_refused_with_the_known_ones(write: Write) -> None:
         load_config(write(THREE), {"RAFT_NODE_ID": "node-4"}, {})
 
 
-def test_another_host_is_allowed_once_insecurity_is_written_down(write: Write) -> None:
+def test_another_host_is_allowed_once_insecure_mode_is_explicit(write: Write) -> None:
     config = load_config(write("security: {insecure: true}"), {}, {"host": "0.0.0.0"})
     assert config.server.host == "0.0.0.0"
 

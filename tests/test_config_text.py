@@ -45,7 +45,7 @@ def load(tmp_path: Path, content: str | bytes, **environ: str) -> NodeConfig:
         (Rule(str, "", read=read_path), "./a~b", "./a~b"),
     ],
 )  # fmt: skip
-def test_a_text_means_what_its_setting_makes_of_it(rule: Rule, text: str, value: Any) -> None:
+def test_text_is_parsed_by_its_setting_s_type(rule: Rule, text: str, value: Any) -> None:
     read = rule.parse(text)
     assert read == value
     assert type(read) is rule.kind
@@ -66,7 +66,7 @@ def test_a_text_means_what_its_setting_makes_of_it(rule: Rule, text: str, value:
         (Rule(str, "", read=read_path), "/srv/${NAME}", "contains a variable"),
     ],
 )  # fmt: skip
-def test_what_is_ambiguous_or_meant_for_somebody_else_is_refused(rule: Rule, text: str, reason: str) -> None:
+def test_ambiguous_or_foreign_syntax_is_refused(rule: Rule, text: str, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         rule.parse(text)
 
@@ -176,7 +176,7 @@ def test_json_s_escapes(tmp_path: Path) -> None:
 # -- nothing in a file -------------------------------------------------------------------------------------------------
 
 
-def test_a_named_node_whose_file_is_empty_founds_no_cluster_of_its_own(tmp_path: Path) -> None:
+def test_a_named_node_with_an_empty_file_does_not_bootstrap_a_cluster(tmp_path: Path) -> None:
     assert load(tmp_path, "# later\n") == NodeConfig(), "a single node without a name is what it is without a file"
     data = tmp_path / "data"
     for content in ("", "# later\n", "raft:\n"):

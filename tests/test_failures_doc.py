@@ -30,7 +30,7 @@ def rows(name: str) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("name", [*ALERTS, *CODES])
-def test_what_may_be_seen_has_a_row_that_says_what_to_do(name: str) -> None:
+def test_every_failure_has_a_row_with_a_remedy(name: str) -> None:
     found = rows(name)
     assert found, f"{name} is not explained"
     for row in found:
@@ -42,7 +42,7 @@ def test_a_code_has_one_row_but_for_those_of_a_start_that_has_several_causes() -
     assert {name for name in [*ALERTS, *CODES] if len(rows(name)) > 1} == several
 
 
-def test_no_row_is_about_what_there_is_not() -> None:
+def test_no_row_describes_a_nonexistent_failure() -> None:
     known = {*ALERTS, *CODES}
     named = {name for row in ROWS for name in re.findall(r"`([A-Z][A-Z_]{3,}|Fastkv\w+)`", row[0])}
     assert named <= known

@@ -90,7 +90,7 @@ def found() -> dict[frozenset[str], str]:
     return circles(graph_of(sources_of(ROOT / "fastkv")))
 
 
-def test_no_modules_import_each_other_in_a_circle(found: dict[frozenset[str], str]) -> None:
+def test_no_modules_form_an_import_cycle(found: dict[frozenset[str], str]) -> None:
     new = [f"{way} (among {', '.join(sorted(group))})" for group, way in found.items() if not _is_known(group)]
     assert not new, "these import each other in a circle:\n" + "\n".join(new)
 
@@ -100,12 +100,12 @@ def _is_known(group: frozenset[str]) -> bool:
 
 
 @pytest.mark.parametrize("known", KNOWN, ids=lambda known: min(known))
-def test_a_circle_that_is_open_is_struck_off(known: frozenset[str], found: dict[frozenset[str], str]) -> None:
+def test_every_known_cycle_still_exists(known: frozenset[str], found: dict[frozenset[str], str]) -> None:
     closed = {name for group in found if group <= known for name in group}
     assert closed == known, f"in no circle: strike these off KNOWN: {', '.join(sorted(known - closed))}"
 
 
-def test_a_circle_is_seen_wherever_its_imports_stand() -> None:
+def test_a_cycle_is_detected_wherever_its_imports_appear() -> None:
     sources = {
         "a": ("from a.b import x\nimport os", True),
         "a.b": ("if TYPE_CHECKING:\n    from a.c import f", False),

@@ -87,7 +87,7 @@ def short(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
-def test_every_package_has_its_place() -> None:
+def test_every_package_has_a_layer() -> None:
     assert {layer_of(path) for path in PYTHON_FILES} <= MAY_IMPORT.keys()
 
 
@@ -103,7 +103,7 @@ def test_nothing_imports_upwards(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", sorted((PACKAGE / "raft").rglob("*.py")), ids=short)
-def test_consensus_knows_no_world(path: Path) -> None:
+def test_the_raft_core_does_no_io(path: Path) -> None:
     for line, module in imported(path):
         inside = module == "fastkv.raft" or module.startswith("fastkv.raft.")
         assert inside or module in RAFT_MAY_IMPORT, f"{short(path)}:{line} imports {module}"
@@ -115,7 +115,7 @@ SYNCHRONOUS = sorted(path for package in ("raft", "kv", "node") for path in (PAC
 
 
 @pytest.mark.parametrize("path", SYNCHRONOUS, ids=short)
-def test_what_decides_never_waits(path: Path) -> None:
+def test_decision_logic_never_blocks(path: Path) -> None:
     """Every message is handled one at a time: nothing can come between a check and the change that relies on it."""
     waits = (ast.AsyncFunctionDef, ast.AsyncFor, ast.AsyncWith, ast.Await)
     found = [node.lineno for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, waits)]
@@ -145,7 +145,7 @@ ABOVE_A_NODE = sorted(path for package in ("server", "service", "api") for path 
 
 
 @pytest.mark.parametrize("path", ABOVE_A_NODE, ids=short)
-def test_what_is_shown_of_a_node_is_its_status(path: Path) -> None:
+def test_a_node_is_observed_only_through_its_status(path: Path) -> None:
     """`Node.status` has all of it, so that the inside of a node can change without what shows it."""
     assert not list(inside_a_node(path.read_text()))
 
@@ -168,7 +168,7 @@ def test_the_compiled_core_is_a_leaf(path: Path) -> None:
     assert all(module.startswith("fastkv._core") for module in modules), modules
 
 
-def test_a_client_s_compiled_code_is_no_node_s() -> None:
+def test_compiled_client_code_is_separate_from_server_code() -> None:
     mine = {layer_of(path) for path in PYTHON_FILES for _, name in imported(path) if "fastkv._core.client" in name}
     assert mine - {"_core"} == {"codec"}
 
@@ -180,7 +180,7 @@ def test_the_client_uses_compiled_code_only_through_the_codec() -> None:
     assert direct == {"fastkv/cli/bench.py"}
 
 
-def test_the_check_sees_imports_wherever_they_stand() -> None:
+def test_the_check_sees_imports_wherever_they_appear() -> None:
     source = """
 import os.path
 def f():

@@ -92,7 +92,7 @@ def test_whatever_a_line_is_about_it_is_json(odd: object) -> None:
     assert json.loads(line)["message"] == "hello"
 
 
-def test_what_nobody_has_caught_is_logged_like_the_rest() -> None:
+def test_uncaught_exceptions_are_logged() -> None:
     stream = io.StringIO()
     setup_logging(LoggingSettings(format="json"), "node-1", stream)
 
@@ -126,7 +126,7 @@ logging.getLogger("test").critical("too %d", "few numbers")
 
 
 @pytest.mark.parametrize("end", ["flush_logs(); os._exit(70)", "raise SystemExit(70)"])
-def test_the_last_words_of_a_process_come_out(end: str) -> None:
+def test_final_messages_are_flushed_at_exit(end: str) -> None:
     code = LAST_WORDS.format(end=end)
     done = subprocess.run([sys.executable, "-c", code], stderr=subprocess.PIPE, text=True, timeout=60, check=False)
     assert done.returncode == 70
@@ -134,7 +134,7 @@ def test_the_last_words_of_a_process_come_out(end: str) -> None:
     assert "TypeError" in done.stderr, "what Python itself says there comes out as well"
 
 
-def test_a_process_whose_last_words_nobody_reads_ends_all_the_same() -> None:
+def test_a_process_exits_even_if_its_final_messages_are_unread() -> None:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     with suppress(BlockingIOError):

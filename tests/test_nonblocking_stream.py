@@ -63,7 +63,7 @@ def numbers(lines: list[str]) -> list[int]:
     return arrived
 
 
-def test_a_writer_never_waits_and_what_is_missing_is_marked_in_its_place(pipe: Pipe) -> None:
+def test_a_writer_never_blocks_and_dropped_lines_are_marked(pipe: Pipe) -> None:
     stream = NonblockingStream(pipe.end, notice, backlog_bytes=300)
     for number in range(1000):
         print(number, file=stream)
@@ -76,7 +76,7 @@ def test_a_writer_never_waits_and_what_is_missing_is_marked_in_its_place(pipe: P
     assert pipe.read_until("1000") == ["1000"], "no gap is marked twice"
 
 
-def test_the_last_words_come_before_what_waits_and_are_not_waited_for_without_end(pipe: Pipe) -> None:
+def test_final_messages_come_first_and_the_flush_is_bounded(pipe: Pipe) -> None:
     stream = NonblockingStream(pipe.end, notice)
     for number in range(1000):
         print(number, file=stream)
@@ -85,7 +85,7 @@ def test_the_last_words_come_before_what_waits_and_are_not_waited_for_without_en
     assert len(arrived) <= 2, "the last one, and the one that was being written"
 
 
-def test_a_reader_that_is_gone_is_told_of_and_costs_lines_alone(pipe: Pipe) -> None:
+def test_a_closed_reader_is_reported_and_only_loses_lines(pipe: Pipe) -> None:
     gone = threading.Event()
     stream = NonblockingStream(pipe.end, notice, on_gone=gone.set)
     with open(os.devnull) as nothing:
@@ -96,7 +96,7 @@ def test_a_reader_that_is_gone_is_told_of_and_costs_lines_alone(pipe: Pipe) -> N
     assert stream.lost == 1
 
 
-def test_a_disk_that_is_full_costs_lines_alone(tmp_path: Path) -> None:
+def test_a_full_disk_only_loses_lines(tmp_path: Path) -> None:
     """The limit of a file's size stands for the disk's: one line is cut in its middle, and the next does not fit."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     path = tmp_path / "log"

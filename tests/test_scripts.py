@@ -65,7 +65,7 @@ GOOD_PYTHON = 'case "$*" in *ensurepip*) exit 0 ;; *Python.h*) exit 0 ;; *-dev*)
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.name)
-def test_bash_can_read_it(path: Path) -> None:
+def test_bash_can_parse_the_script(path: Path) -> None:
     subprocess.run(["bash", "-n", str(path)], check=True)
 
 
@@ -80,7 +80,7 @@ def test_help_needs_nothing_and_builds_nothing(name: str, bare: Path) -> None:
     assert "set -euo" not in result.stdout
 
 
-def test_a_machine_without_python_or_compiler_is_told_so_in_one_line(bare: Path) -> None:
+def test_a_missing_python_or_compiler_is_reported_in_one_line(bare: Path) -> None:
     result = bash("install_fastkv", bare)
     assert result.returncode == 1
     assert result.stderr.count("\n") == 1
@@ -266,7 +266,7 @@ def test_stop_without_an_installation_has_nothing_to_stop(bare: Path) -> None:
     assert "nothing to stop" in result.stderr
 
 
-def test_start_hands_its_options_and_the_project_s_own_defaults_on(bare: Path, project: Path, tmp_path: Path) -> None:
+def test_start_passes_on_its_options_and_the_project_s_defaults(bare: Path, project: Path, tmp_path: Path) -> None:
     add(project / ".venv/bin", "fastkv", 'printf "%s\\n" "$@"')
 
     def given(*arguments: str, **environ: str) -> list[str]:

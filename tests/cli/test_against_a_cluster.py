@@ -73,7 +73,7 @@ def test_the_rows_of_a_table_in_a_loop(cluster: Cluster, tmp_path: Path) -> None
     assert fastkv(cluster.endpoints, "scan", "row:")[1] == b"row:1\t5\nrow:2\t-\nrow:3\t-3\nrow:4\t7\n"
 
 
-def test_several_keys_and_changes_that_depend_on_what_is_there(cluster: Cluster) -> None:
+def test_multi_key_and_read_modify_write_commands(cluster: Cluster) -> None:
     everywhere = cluster.endpoints
     status, out, _ = fastkv(everywhere, "cas", "cas:a", "0", "first")
     assert status == 0
@@ -90,7 +90,7 @@ def test_several_keys_and_changes_that_depend_on_what_is_there(cluster: Cluster)
     assert fastkv(everywhere, "incr", "cas:a")[0] == 1
 
 
-def test_keys_that_end_and_keys_as_they_were(cluster: Cluster) -> None:
+def test_expiring_keys_and_historical_reads(cluster: Cluster) -> None:
     everywhere = cluster.endpoints
     revision = fastkv(everywhere, "put", "was:a", "before", "--ttl", "1h")[1].split()[-1].decode()
     left_s = json.loads(fastkv(everywhere, "get", "was:a", "--json")[1])["ttl"]
@@ -133,7 +133,7 @@ def test_on_a_terminal_it_asks_before_it_deletes_many(
     assert len(fastkv(cluster.endpoints, "scan", "asked:")[1].splitlines()) == left
 
 
-def test_no_increment_is_lost_where_several_count(cluster: Cluster) -> None:
+def test_concurrent_increments_are_not_lost(cluster: Cluster) -> None:
     command = [sys.executable, "-m", "fastkv", "incr", "visits", "--by", "2", "--timeout", "60"]
     environ = {**os.environ, "FASTKV_ENDPOINTS": cluster.endpoints}
     running = [subprocess.Popen(command, cwd=ROOT, env=environ, stdout=subprocess.PIPE) for _ in range(6)]
@@ -147,7 +147,7 @@ def test_no_increment_is_lost_where_several_count(cluster: Cluster) -> None:
     assert fastkv(cluster.endpoints, "get", "visits") == (0, b"132", "")
 
 
-def test_the_http_port_is_named_where_it_was_taken_for_the_other(cluster: Cluster) -> None:
+def test_using_the_http_port_by_mistake_is_reported(cluster: Cluster) -> None:
     node = next(iter(cluster))
 
     def named() -> bool:
@@ -158,7 +158,7 @@ def test_the_http_port_is_named_where_it_was_taken_for_the_other(cluster: Cluste
     eventually(named, within_s=60, what="the hint about the HTTP port")
 
 
-def test_status_asks_every_node(cluster: Cluster) -> None:
+def test_status_queries_every_node(cluster: Cluster) -> None:
     leader = cluster.leader()
     status, out, _ = fastkv(cluster.endpoints, "cluster", "status", "--json")
     view = json.loads(out)
@@ -204,7 +204,7 @@ def test_bench_keeps_to_a_rate(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
-def test_a_benchmark_that_is_ended_removes_its_keys(cluster: Cluster, how: signal.Signals) -> None:
+def test_an_interrupted_benchmark_removes_its_keys(cluster: Cluster, how: signal.Signals) -> None:
     fastkv_bench = [sys.executable, "-m", "fastkv", "bench", "--seconds", "60", "--endpoints", cluster.endpoints]
     command = ["env", "--default-signal=INT", *fastkv_bench]        # a shell's background jobs ignore it
     assert fastkv(cluster.endpoints, "scan", "key-")[1] == b""

@@ -9,7 +9,7 @@ import pytest
 from tests.cli.test_commands import run
 
 
-def test_an_authority_a_node_and_a_client(tmp_path: Path) -> None:
+def test_a_ca_a_node_and_a_client(tmp_path: Path) -> None:
     where = ("--dir", str(tmp_path / "certs"))
     config = tmp_path / "cluster.yaml"
     config.write_text("cluster: {name: shop, nodes: {a: '10.0.0.1:9001', b: 'db2:9001'}}")
@@ -34,7 +34,7 @@ def test_an_authority_a_node_and_a_client(tmp_path: Path) -> None:
         (["--ca", __file__], "cannot load a certificate"),
     ],
 )
-def test_what_is_wrong_with_a_certificate_is_said_before_anybody_is_asked(options: list[str], says: str) -> None:
+def test_certificate_errors_are_reported_before_connecting(options: list[str], says: str) -> None:
     result = run("get", "k", *options)
     assert result.exit_code == 2
     assert says in result.stderr

@@ -88,7 +88,7 @@ def run(*arguments: str, stdin: bytes | None = None) -> Result:
     return CliRunner().invoke(cli, arguments, input=stdin, prog_name="fastkv")
 
 
-def test_cas_stores_on_its_condition_and_says_what_is_there_otherwise(store: OneKey) -> None:
+def test_cas_stores_on_a_match_and_otherwise_shows_the_current_value(store: OneKey) -> None:
     result = run("cas", "k", "0", "-", stdin=b"\xff\n")
     assert (result.exit_code, result.stdout, store.value) == (0, "revision 1\n", b"\xff\n")
     result = run("cas", "k", "7", "x", "--json")
@@ -100,27 +100,27 @@ def test_cas_stores_on_its_condition_and_says_what_is_there_otherwise(store: One
     assert run("cas", "k", "y").exit_code == 2
 
 
-def test_incr_counts_from_0_and_by_what_it_is_told(store: OneKey) -> None:
+def test_incr_starts_at_0_and_adds_the_given_amount(store: OneKey) -> None:
     assert run("incr", "k").stdout == "1\n"
     assert run("incr", "k", "--by", "-11").stdout == "-10\n"
     answer = json.loads(run("incr", "k", "--json").stdout)
     assert answer == {"key": "k", "value": "-9", "number": -9, "revision": 3}
 
 
-def test_incr_says_where_it_may_have_been_done(store: OneKey) -> None:
+def test_incr_reports_an_unknown_outcome(store: OneKey) -> None:
     store.error = OutcomeUnknown("the write was sent, and may or may not be applied")
     result = run("incr", "k", "--json")
     assert (result.exit_code, json.loads(result.stdout)["code"]) == (5, "OUTCOME_UNKNOWN")
 
 
-def test_incr_says_what_to_do_about_what_is_no_number(store: OneKey) -> None:
+def test_incr_gives_a_hint_for_a_non_numeric_value(store: OneKey) -> None:
     store.error = NotANumber("the value is not a 64-bit integer")
     result = run("incr", "k")
     assert result.exit_code == 1
     assert "\nhint: " in result.stderr
 
 
-def test_append_says_how_long_the_value_is(store: OneKey) -> None:
+def test_append_prints_the_new_length(store: OneKey) -> None:
     assert run("append", "k", "one ").stdout == "4 bytes\n"
     assert json.loads(run("append", "k", "-", "--json", stdin=b"two").stdout) == {
         "key": "k", "value_bytes": 7, "revision": 2
@@ -136,14 +136,14 @@ def every_error(kind: type[FastKVError] = FastKVError) -> set[type[FastKVError]]
     return {kind}.union(*map(every_error, kind.__subclasses__()))
 
 
-def test_every_error_has_its_advice_or_says_itself_what_to_do() -> None:
+def test_every_error_has_a_hint_or_explains_itself() -> None:
     assert {BadImportError, BadRecordError, CannotStartError, ClientClosed} <= every_error()
     codes = {kind.code for kind in every_error() if kind.__module__.startswith(("fastkv.errors", "fastkv.cl"))}
     assert codes | {"KEY_NOT_FOUND", "WRONG_USAGE", "FAILED"} == HINTS.keys()
     assert all(kind.code in codes for kind in vars(errors).values() if isinstance(kind, type) and hasattr(kind, "code"))
 
 
-def test_advice_names_commands_and_options_that_exist() -> None:
+def test_hints_name_commands_and_options_that_exist() -> None:
     for text in HINTS.values():
         for words in (part.split() for part in text.split("`")[1::2]):
             assert words[0] == "fastkv"

@@ -40,7 +40,7 @@ def test_a_good_history(path: Path) -> None:
     ]
 
 
-def test_a_bad_history_shows_the_window_and_its_kind(path: Path) -> None:
+def test_a_bad_history_shows_the_counterexample_and_its_anomaly(path: Path) -> None:
     with Recorder(path) as record:
         record_writes(record)
         record.ok(record.invoke("c2", "get", "k"), "a", rev=1, node="node-3", term=1)
@@ -76,7 +76,7 @@ def test_revisions_that_contradict_each_other_over_keys(path: Path) -> None:
     assert "key 'j': " in result.output
 
 
-def test_what_is_not_known_is_no_pass(path: Path) -> None:
+def test_an_undecided_check_does_not_pass(path: Path) -> None:
     with Recorder(path) as record:
         for number in range(4):
             record.ok(record.invoke("c1", "put", "k", f"v{number}"), True, rev=number + 1)
@@ -95,7 +95,7 @@ def test_what_is_not_known_is_no_pass(path: Path) -> None:
         ('{"client":"c1","op_id":1,"t":1,', "line 1: the file ends in the middle of this line"),
     ],
 )
-def test_a_file_that_is_no_history(path: Path, content: str, says: str) -> None:
+def test_an_invalid_history_file(path: Path, content: str, says: str) -> None:
     path.write_text(content)
     result = run(str(path))
     assert result.exit_code == 2
@@ -103,7 +103,7 @@ def test_a_file_that_is_no_history(path: Path, content: str, says: str) -> None:
     assert json.loads(run(str(path), "--json").stdout)["code"] == "INVALID_HISTORY"
 
 
-def test_a_file_that_is_not_there(path: Path) -> None:
+def test_a_missing_file(path: Path) -> None:
     result = run(str(path))
     assert result.exit_code == 2
     assert f"cannot read {path}: No such file or directory" in result.stderr

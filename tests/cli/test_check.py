@@ -54,7 +54,7 @@ def flip(file: Path, at: int) -> None:
     file.write_bytes(data)
 
 
-def test_a_whole_directory(data: Path, made: tuple[Path, State]) -> None:
+def test_an_intact_directory(data: Path, made: tuple[Path, State]) -> None:
     before = content(data)
     said = answered("check", data, status=0)
     state = made[1]
@@ -73,7 +73,7 @@ def test_a_whole_directory(data: Path, made: tuple[Path, State]) -> None:
     assert "no corruption found" in text
 
 
-def test_damage_is_said_with_file_offset_meaning_and_what_to_do(data: Path) -> None:
+def test_corruption_is_reported_with_file_offset_meaning_and_remedy(data: Path) -> None:
     flip(data / "wal" / f"{1:016x}.wal", 5000)
     flip(data / "store" / "data.mdb", 4096 * 2)
     before = content(data)
@@ -90,7 +90,7 @@ def test_damage_is_said_with_file_offset_meaning_and_what_to_do(data: Path) -> N
 
 
 @pytest.mark.parametrize("name", ["snapshots/1.image", "store.ready/data.mdb"])
-def test_a_damaged_snapshot_beside_a_whole_store(data: Path, name: str) -> None:
+def test_a_corrupt_snapshot_beside_an_intact_store(data: Path, name: str) -> None:
     (data / name).parent.mkdir()
     (data / name).write_bytes((data / "store" / "data.mdb").read_bytes())
     assert [copy["applied_index"] for copy in answered("check", data, status=0)["snapshots"]] == [80]
@@ -103,7 +103,7 @@ def test_a_damaged_snapshot_beside_a_whole_store(data: Path, name: str) -> None:
 
 
 @pytest.mark.parametrize("change", ["cut", "flip the disk", "gone"])
-def test_an_identity_that_cannot_be_believed(data: Path, change: str) -> None:
+def test_a_corrupt_identity(data: Path, change: str) -> None:
     path = data / "identity.json"
     text = path.read_text()
     if change == "gone":
@@ -115,7 +115,7 @@ def test_an_identity_that_cannot_be_believed(data: Path, change: str) -> None:
     assert said["damages"][0]["file"] == "identity.json"
 
 
-def test_what_is_no_data_directory_and_what_is_in_use(data: Path, tmp_path: Path) -> None:
+def test_an_invalid_or_locked_data_directory(data: Path, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     for path in (tmp_path / "empty", tmp_path / "nowhere"):
         assert answered("check", path, status=2)["code"] == "NO_DATA_DIRECTORY"
@@ -131,7 +131,7 @@ def test_what_is_no_data_directory_and_what_is_in_use(data: Path, tmp_path: Path
 
 
 @pytest.mark.parametrize("name", ["wal", f"wal/{1:016x}.wal", "store/data.mdb", "identity.json"])
-def test_what_may_not_be_read_is_not_called_damaged(data: Path, name: str) -> None:
+def test_an_unreadable_file_is_not_reported_as_corrupt(data: Path, name: str) -> None:
     before, closed = content(data), data / name
     mode = closed.stat().st_mode
     closed.chmod(0o300 if closed.is_dir() else 0)       # a directory that can be entered, and not be listed
@@ -152,7 +152,7 @@ def test_what_may_not_be_read_is_not_called_damaged(data: Path, name: str) -> No
     assert content(data) == before
 
 
-def test_a_directory_that_may_not_be_entered_ends_a_look_at_the_configuration_with_a_sentence(data: Path) -> None:
+def test_config_check_reports_an_inaccessible_directory(data: Path) -> None:
     data.chmod(0)
     ended = run("config", "check", "--data-dir", data.parent, wrap=CLOSED_TO_ROOT if os.geteuid() == 0 else ())
     data.chmod(0o700)
@@ -160,7 +160,7 @@ def test_a_directory_that_may_not_be_entered_ends_a_look_at_the_configuration_wi
     assert ended.stderr.startswith("error: cannot start: [Errno 13] Permission denied")
 
 
-def test_a_repair_by_root_leaves_a_directory_to_whom_it_belongs(data: Path) -> None:
+def test_a_repair_by_root_preserves_ownership(data: Path) -> None:
     if os.geteuid() != 0:
         pytest.skip("only root can make files for somebody else")
     for path in (data, *data.rglob("*")):
@@ -171,7 +171,7 @@ def test_a_repair_by_root_leaves_a_directory_to_whom_it_belongs(data: Path) -> N
     assert {path.stat().st_uid for path in (data, *data.rglob("*"))} == {12_345}
 
 
-def test_a_repair_needs_a_yes_and_damage(data: Path) -> None:
+def test_a_repair_needs_confirmation_and_corruption(data: Path) -> None:
     assert answered("repair", data, "--yes", status=0)["whole"]
     flip(data / "store" / "data.mdb", 4096 * 2)
     before = content(data)

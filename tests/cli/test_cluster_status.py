@@ -29,7 +29,7 @@ def said(own: str, state: str, leader: str | None, term: int = 3) -> dict[str, A
         ([Unavailable("refused"), Unavailable("timed out")], None, 4),
     ],
 )
-def test_status_puts_together_what_each_node_says(
+def test_status_combines_the_reports_of_all_nodes(
     answers: list[Any], leader: str | None, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -51,7 +51,7 @@ def test_status_puts_together_what_each_node_says(
     ]
 
 
-def test_status_shows_who_is_no_member_and_counts_it_for_no_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_shows_a_non_member_and_never_counts_it_as_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     waiting = {**said("b", "Follower", None), "nodes": {}}
     removed = {**said("c", "Leader", None), "nodes": said("a", "Follower", None)["nodes"]}
     answers = {"x:1": said("a", "Leader", "a"), "y:2": waiting, "z:3": removed}
@@ -65,7 +65,7 @@ def test_status_shows_who_is_no_member_and_counts_it_for_no_leader(monkeypatch: 
     assert leader_of([waiting, removed]) is None
 
 
-def test_the_leader_is_whom_the_leader_itself_or_else_anybody_names(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_leader_s_own_report_takes_precedence(monkeypatch: pytest.MonkeyPatch) -> None:
     import fastkv.cli.node_status as module
 
     def answered(*answers: Any) -> str:
@@ -80,7 +80,7 @@ def test_the_leader_is_whom_the_leader_itself_or_else_anybody_names(monkeypatch:
         answered(Unavailable("refused"), Unavailable("timed out"))
 
 
-def test_members_that_nobody_has_named_are_asked_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_members_missing_from_the_endpoints_are_queried_too(monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = {name: said(name, "Follower", "a")["nodes"][name] for name in "abc"}
     answers = {
         "x:1": {**said("a", "Leader", "a"), "nodes": nodes},        # named by another address than its own

@@ -43,7 +43,7 @@ def pids(supervisor: int) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_up_says_where_it_is_and_what_to_try_and_stops_all_nodes(fastkv: Fastkv, number: signal.Signals) -> None:
+def test_up_prints_addresses_and_examples_and_stops_all_nodes(fastkv: Fastkv, number: signal.Signals) -> None:
     running = fastkv.up()
     running.wait_for("3 nodes of distributed-kv-cluster are up; node-1 is the leader")
     commands = [running.wait_for(f"curl {rest}").partition("| ")[2] for rest in ("http", "-X PUT", "http")]
@@ -58,7 +58,7 @@ def test_up_says_where_it_is_and_what_to_try_and_stops_all_nodes(fastkv: Fastkv,
     assert not any(Path(f"/proc/{pid}").exists() for pid in nodes.values())
 
 
-def test_every_log_line_says_whose_it_is(fastkv: Fastkv) -> None:
+def test_every_log_line_names_its_node(fastkv: Fastkv) -> None:
     running = fastkv.up()
     running.wait_for("are up")
     running.signal(signal.SIGINT)
@@ -68,7 +68,7 @@ def test_every_log_line_says_whose_it_is(fastkv: Fastkv) -> None:
         assert f"{name} | a line without a name" in running.lines
 
 
-def test_a_node_that_ends_is_reported_with_the_command_that_starts_it_again(fastkv: Fastkv) -> None:
+def test_a_node_that_exits_is_reported_with_its_restart_command(fastkv: Fastkv) -> None:
     running = fastkv.up()
     running.wait_for("are up")
     victim = pids(running.process.pid)["node-2"]
@@ -108,7 +108,7 @@ def test_two_of_three_are_enough_to_start(fastkv: Fastkv) -> None:
     assert running.finish() == 0
 
 
-def test_too_few_nodes_end_the_start_at_once(fastkv: Fastkv) -> None:
+def test_too_few_nodes_abort_the_start_immediately(fastkv: Fastkv) -> None:
     running = fastkv.up(FAKE_NODES="node-3=exit:3,node-2=exit:1")
     assert running.finish() == 1
     assert "too few nodes are left for a majority" in running.text
@@ -132,7 +132,7 @@ def test_a_second_interrupt_does_not_wait(fastkv: Fastkv) -> None:
     assert "node-2 did not stop in time; killing it" in running.text
 
 
-def test_when_nobody_reads_any_more_the_nodes_are_stopped(fastkv: Fastkv) -> None:
+def test_a_closed_output_pipe_stops_the_nodes(fastkv: Fastkv) -> None:
     process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data))
     assert process.stdout is not None
     while "binary protocol" not in process.stdout.readline():
@@ -145,7 +145,7 @@ def test_when_nobody_reads_any_more_the_nodes_are_stopped(fastkv: Fastkv) -> Non
     assert not any(Path(f"/proc/{pid}").exists() for pid in nodes.values())
 
 
-def test_output_that_nobody_reads_holds_up_neither_the_nodes_nor_the_stop(fastkv: Fastkv) -> None:
+def test_unread_output_blocks_neither_the_nodes_nor_the_stop(fastkv: Fastkv) -> None:
     environ = {"FAKE_NODES": "node-2=talkative"}
     process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data), **environ)
     address = HostPort("127.0.0.1", fastkv.base + 6)
@@ -167,7 +167,7 @@ def test_a_port_in_use_is_named_before_anything_is_started(fastkv: Fastkv) -> No
     assert not (fastkv.data / "node-1").exists()
 
 
-def test_variables_that_are_a_node_s_own_are_not_handed_to_all(fastkv: Fastkv) -> None:
+def test_per_node_variables_are_not_passed_to_all_nodes(fastkv: Fastkv) -> None:
     running = fastkv.up(RAFT_NODE_ID="node-3", KV_HTTP_PORT="1", KV_RAFT_PORT="1", KV_HOST="10.1.2.3")
     running.wait_for("node-1 is the leader")
     assert "node-2 Follower  0 | here with []" in running.lines
@@ -215,7 +215,7 @@ def test_stop_finds_a_node_that_was_started_again_by_hand(fastkv: Fastkv) -> Non
         assert by_hand.wait(LIMIT_S) == -signal.SIGTERM
 
 
-def test_a_cluster_of_somebody_else_s_is_named_and_left_alone(fastkv: Fastkv) -> None:
+def test_another_cluster_is_reported_and_left_alone(fastkv: Fastkv) -> None:
     lock = fastkv.data / "node-1/LOCK"
     lock.parent.mkdir(parents=True)
     with lock.open("w") as held, subprocess.Popen(["sleep", "60"], stdin=held) as node:
@@ -246,7 +246,7 @@ def test_a_running_detached_cluster_is_not_started_again(fastkv: Fastkv) -> None
     assert (fastkv.data / "node-1").exists(), "--clean must not touch the data of running nodes"
 
 
-def test_detached_nodes_that_end_at_the_start_are_a_failure_and_leave_nothing(fastkv: Fastkv) -> None:
+def test_detached_nodes_that_exit_at_startup_fail_and_leave_nothing(fastkv: Fastkv) -> None:
     running = fastkv.up("--detach", FAKE_NODES="node-1=exit:2,node-3=exit:2")
     assert running.finish() == 1
     assert "node-1, node-3 exited during startup; see" in running.text
@@ -281,7 +281,7 @@ def test_stop_never_touches_a_process_that_is_not_the_recorded_one(fastkv: Fastk
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", '{"nodes": {"node-1": {}}}', '{"nodes": {"a": {"process": 1}}}'])
-def test_a_record_that_cannot_be_read_is_said_so(fastkv: Fastkv, content: str) -> None:
+def test_an_unreadable_record_is_reported(fastkv: Fastkv, content: str) -> None:
     fastkv.data.mkdir()
     record = fastkv.data / "cluster.json"
     record.write_text(content)
@@ -337,7 +337,7 @@ def test_the_configuration_beside_the_data_keeps_the_rest_of_the_given_one(fastk
     }
 
 
-def test_nodes_that_ask_who_asks_are_not_started_here(fastkv: Fastkv, tmp_path: Path) -> None:
+def test_nodes_that_require_authentication_are_not_started(fastkv: Fastkv, tmp_path: Path) -> None:
     given = tmp_path / "closed.yaml"
     given.write_text('cluster: {nodes: {node-1: "localhost:9001"}}\nauth: {enabled: true}\n')
     status, text = fastkv.run("cluster", "up", "--config", str(given), "--detach")

@@ -180,19 +180,19 @@ def test_put_and_del_pass_the_condition_on(store: FakeStore) -> None:
     ("text", "seconds"),
     [("30s", 30.0), ("5min", 300.0), ("500ms", 0.5), ("1.5", 1.5), ("1 h", 3600.0), ("7d", 604800.0)],
 )
-def test_a_time_to_live_is_written_as_people_write_it(store: FakeStore, text: str, seconds: float) -> None:
+def test_a_ttl_accepts_duration_units(store: FakeStore, text: str, seconds: float) -> None:
     assert run("put", "k", "v", "--ttl", text).exit_code == 0
     assert store.calls[0]["ttl"] == seconds
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "", "5x", "5:00", "nan", "101000000h", "1e400"])
-def test_what_is_no_time_to_live_is_refused(store: FakeStore, text: str) -> None:
+def test_an_invalid_ttl_is_refused(store: FakeStore, text: str) -> None:
     result = run("put", "k", "v", f"--ttl={text}")
     assert (result.exit_code, store.calls) == (2, [])
     assert "as in 30s, 500ms or 5min" in result.stderr
 
 
-def test_a_key_has_one_end_at_most(store: FakeStore) -> None:
+def test_ttl_and_lease_are_mutually_exclusive(store: FakeStore) -> None:
     assert run("put", "k", "v", "--lease", "9").exit_code == 0
     assert (store.calls[0]["lease"], store.calls[0]["ttl"]) == (9, None)
     assert run("put", "k", "v", "--lease", "9", "--ttl", "1").exit_code == 2
@@ -207,7 +207,7 @@ def test_a_key_has_one_end_at_most(store: FakeStore) -> None:
         (8, {"lease": 8}, 0.0),     # it has ended since
     ],
 )
-def test_what_is_left_of_a_key_is_shown(
+def test_the_remaining_ttl_is_shown(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch, lease: int, fields: dict[str, int], left_s: float
 ) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 5.0)
@@ -237,7 +237,7 @@ def test_scan_prints_one_line_a_key_whatever_is_in_it(store: FakeStore) -> None:
     assert lines[1]["value_base64"] == "/w=="
 
 
-def test_what_scan_prints_stands_for_one_value_only(store: FakeStore) -> None:
+def test_scan_output_is_unambiguous(store: FakeStore) -> None:
     values = (b"\n", b"\\n", b"\\\n", b"\xff", b"\\xff", "\xad".encode(), b"\xad", b"C:\\new", "\u200b".encode())
     store.items = {b"%d" % number: value for number, value in enumerate(values)}
     printed = [line.partition("\t")[2] for line in run("scan").stdout.splitlines()]
@@ -421,7 +421,7 @@ def test_bench_takes_a_workload_and_a_rate(generator: list[dict[str, Any]]) -> N
     assert "5,000 operations/s scheduled" in result.stdout
 
 
-def test_bench_knows_the_workloads_that_there_are() -> None:
+def test_bench_offers_every_workload() -> None:
     from fastkv.cli.bench import WORKLOADS
     from fastkv.loadgen.runner import MIXES
 
@@ -436,7 +436,7 @@ def test_bench_json_is_one_document(generator: list[dict[str, Any]]) -> None:
     assert generator[0]["count"] > 10**9, "only the time is to end it"
 
 
-def test_bench_fails_where_operations_failed(generator: list[dict[str, Any]]) -> None:
+def test_bench_fails_if_operations_failed(generator: list[dict[str, Any]]) -> None:
     result = run("bench", "--seed", "13")
     assert result.exit_code == 1
     assert "OVERLOADED: 3" in result.stdout

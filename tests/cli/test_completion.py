@@ -64,7 +64,7 @@ def test_bash_completes_commands_options_and_values(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_every_shell_has_a_script_that_asks_fastkv(shell: str, directory: Path) -> None:
+def test_every_shell_has_a_script_that_calls_fastkv(shell: str, directory: Path) -> None:
     done = subprocess.run([directory / "fastkv", "completion", shell], capture_output=True, text=True, check=True)
     assert f"_FASTKV_COMPLETE={shell}_complete" in done.stdout
     assert "%(" not in done.stdout

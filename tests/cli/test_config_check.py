@@ -52,13 +52,13 @@ def test_every_setting_with_its_value_and_its_source() -> None:
     assert not Path("d").exists(), "nothing was started or made"
 
 
-def test_for_a_person() -> None:
+def test_human_readable_output() -> None:
     lines = run("--config", "c.yaml", "--node-id", "node-1").stdout.splitlines()
     assert ["raft.election_timeout_ms", "300", "c.yaml:7"] in [line.split() for line in lines]
     assert "node-1 bootstraps cluster 'shop' with node-2" in lines[-1]
 
 
-def test_what_a_start_would_refuse(tmp_path: Path) -> None:
+def test_an_invalid_configuration_is_refused(tmp_path: Path) -> None:
     Path("bad.yaml").write_text("raft:\n  election_timeout_ms: soon\n")
     bad = run("--config", "bad.yaml", "--json")
     assert (bad.exit_code, json.loads(bad.stdout)["code"]) == (2, "INVALID_CONFIG")

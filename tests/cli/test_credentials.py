@@ -17,7 +17,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize(("mode", "warnings"), [(0o600, 0), (0o440, 0), (0o644, 1)])
-def test_a_file_that_everybody_may_read_is_named_once(
+def test_a_world_readable_file_is_reported_once(
     file: Path, capsys: pytest.CaptureFixture[str], mode: int, warnings: int
 ) -> None:
     file.write_text("t1.s3cret\n")

@@ -11,7 +11,7 @@ from tests.cli.test_commands import run
 
 
 @pytest.mark.e2e
-def test_all_keys_go_at_one_revision(one_node: str) -> None:
+def test_all_keys_are_deleted_at_one_revision(one_node: str) -> None:
     with connect(one_node) as kv:
         before = kv.put_many({f"many:{number}": "v" for number in range(300)}).revision
         result = run("del", "--prefix", "many:", "--endpoints", one_node, "--json")

@@ -37,25 +37,25 @@ def test_json_is_utf_8_in_every_locale() -> None:
     assert "ü" in json.loads(out.decode())["error"]
 
 
-def test_a_full_disk_is_said() -> None:
+def test_a_full_disk_is_reported() -> None:
     assert shell("fastkv version > /dev/full") == (
         1, b"", "error: cannot write the output: No space left on device\n",
     )  # fmt: skip
 
 
-def test_a_reader_that_has_enough_needs_no_word() -> None:
+def test_a_broken_pipe_is_silent() -> None:
     status, out, errors = shell("fastkv man | head -c 1 > /dev/null; exit ${PIPESTATUS[0]}")
     assert (out, errors) == (b"", "")
     assert status in (0, 1)
 
 
-def test_closed_streams_are_no_fault_until_they_are_needed() -> None:
+def test_closed_streams_are_not_an_error_until_used() -> None:
     assert shell("fastkv version >&-; fastkv version >&- 2>&- <&-") == (0, b"", "")
     assert shell("fastkv put k - <&-") == (1, b"", "error: standard input: Bad file descriptor\n")
 
 
 @pytest.mark.parametrize("place", ["--directory nowhere", "nowhere/file"])
-def test_a_directory_for_backups_that_is_missing_is_named_before_a_node_is_asked(place: str) -> None:
+def test_a_missing_backup_directory_is_reported_before_connecting(place: str) -> None:
     assert shell(f"fastkv snapshot save {place}") == (1, b"", "error: nowhere: No such file or directory\n")
 
 
@@ -88,6 +88,6 @@ def test_wrong_usage_is_json_where_json_is_asked_for(arguments: str) -> None:
 
 
 @pytest.mark.parametrize("option", ["get k --timeout", "bench --rate", "inspect status --watch", "cluster up --wait"])
-def test_nan_is_no_number(option: str) -> None:
+def test_nan_is_refused(option: str) -> None:
     result = run(*option.split(), "nan")
     assert (result.exit_code, "'nan' is not a number" in result.stderr) == (2, True)

@@ -28,7 +28,7 @@ def find(path: tuple[str, ...]) -> click.Command:
 
 
 @pytest.mark.parametrize("command", list(every_command()), ids=" ".join)
-def test_every_command_takes_json_and_where_it_asks_a_cluster_endpoints(command: tuple[str, ...]) -> None:
+def test_every_command_takes_json_and_client_commands_take_endpoints(command: tuple[str, ...]) -> None:
     result = run(*command, "--help")
     if "COMMAND [ARGS]" in result.stdout:
         return
@@ -38,7 +38,7 @@ def test_every_command_takes_json_and_where_it_asks_a_cluster_endpoints(command:
         assert "FASTKV_ENDPOINTS" in result.stdout
 
 
-def test_a_command_that_is_nearly_one_is_named() -> None:
+def test_a_misspelt_command_gets_a_suggestion() -> None:
     assert "Did you mean 'get'?" in run("gte", "k").stderr
     assert "Did you mean" not in run("frobnicate").stderr
 

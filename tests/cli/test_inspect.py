@@ -95,7 +95,7 @@ def test_raft_shows_the_log_of_each_node(cluster: Cluster) -> None:
     assert "noop" in out.decode()
 
 
-def test_the_trial_leaves_nothing_behind(cluster: Cluster) -> None:
+def test_the_smoke_test_leaves_nothing_behind(cluster: Cluster) -> None:
     status, view = asked(cluster, "test")
     assert (status, view["passed"], len(view["steps"])) == (0, True, 3 * (1 + 3 + 1 + 3))
     assert asked(cluster, "data", "--prefix", "fastkv-inspect-test/")[1]["keys"] == 0
@@ -180,7 +180,7 @@ def metric(node: Node, name: str) -> float:
     return next((float(line.split()[-1]) for line in text.splitlines() if line.startswith(name)), 0.0)
 
 
-def test_a_directory_that_is_none_or_in_use(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_invalid_or_locked_directory(cluster: Cluster, tmp_path: Path) -> None:
     status, _, error = fastkv("", "inspect", "raft", "--data-dir", str(tmp_path))
     assert status != 0
     assert "is not a node's data directory" in error

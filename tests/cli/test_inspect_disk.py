@@ -30,7 +30,7 @@ def test_a_disk_is_measured_alone_and_while_something_else_writes(tmp_path: Path
     assert list(tmp_path.iterdir()) == []
 
 
-def test_it_says_so_in_words(tmp_path: Path) -> None:
+def test_human_readable_output(tmp_path: Path) -> None:
     status, output = run(str(tmp_path), "--seconds", "0.1")
     assert status == 0
     assert "raft.election_timeout_ms: " in output

@@ -53,7 +53,7 @@ def test_the_command_may_be_fastkv_itself(one_node: str, real_fastkv: Fastkv, co
         assert int(kv.get("within").value) > 0
 
 
-def test_who_stops_waiting_leaves_the_line(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_cancelled_waiter_leaves_the_queue(one_node: str, real_fastkv: Fastkv) -> None:
     place = {"prefix": "fastkv/lock/jobs/c#line/", "after": 1}
     with connect(one_node) as kv, kv.lock("jobs/c"), kv.watch(**place) as line:
         waits = real_fastkv.start("lock", "jobs/c", "--ttl", "1h", "--endpoints", one_node, "--", "echo", "never")
@@ -69,7 +69,7 @@ def test_a_name_may_look_like_an_option(one_node: str) -> None:
     assert "command not found" in run("lock", "a", "--", "no-such-command").stderr
 
 
-def test_everybody_sees_who_leads(one_node: str, real_fastkv: Fastkv) -> None:
+def test_every_observer_sees_the_leader(one_node: str, real_fastkv: Fastkv) -> None:
     asking = ("elect", "scheduler", "--endpoints", one_node)
     assert run(*asking).exit_code == 3
     leads = real_fastkv.start("elect", "scheduler", "host 1", "--json", "--endpoints", one_node)
@@ -85,7 +85,7 @@ def test_everybody_sees_who_leads(one_node: str, real_fastkv: Fastkv) -> None:
     assert int(after.text) > told["token"]
 
 
-def test_the_command_is_told_to_end_and_killed_before_the_lock_can_be_anothers(
+def test_the_command_is_terminated_and_killed_before_the_lock_can_expire(
     shared_node: Node, real_fastkv: Fastkv
 ) -> None:
     """And so is what it has started: the output ends only when nobody has it any more."""
@@ -102,7 +102,7 @@ def test_the_command_is_told_to_end_and_killed_before_the_lock_can_be_anothers(
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])
-def test_a_command_does_not_outlive_who_holds_the_lock(
+def test_a_command_does_not_outlive_the_lock_holder(
     one_node: str, real_fastkv: Fastkv, how: signal.Signals
 ) -> None:
     script = "trap 'echo told; exit 3' TERM; echo begun; while :; do sleep 0.05; done"

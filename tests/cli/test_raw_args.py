@@ -36,12 +36,12 @@ def command(texts: tuple[str, ...], number: int | None, flag: bool) -> None:
         (("t", "-help"), ("t", "-help", None, False)),
     ],
 )
-def test_a_text_may_begin_with_a_dash(arguments: tuple[str, ...], understood: tuple[object, ...]) -> None:
+def test_an_argument_may_begin_with_a_dash(arguments: tuple[str, ...], understood: tuple[object, ...]) -> None:
     assert CliRunner().invoke(command, arguments).output == f"{understood!r}\n"
 
 
 @pytest.mark.parametrize("arguments", [("t", "--nubmer", "7"), ("--nubmer=7",), ("--number",)])
-def test_a_misspelt_option_is_no_text(arguments: tuple[str, ...]) -> None:
+def test_a_misspelt_option_is_not_treated_as_an_argument(arguments: tuple[str, ...]) -> None:
     assert CliRunner().invoke(command, arguments).exit_code == 2
 
 

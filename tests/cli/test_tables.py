@@ -8,7 +8,7 @@ from fastkv.cli.output import print_table
 
 
 @pytest.mark.parametrize("columns", ["20", "80"])
-def test_nothing_is_cut_and_nothing_is_markup(
+def test_nothing_is_truncated_or_treated_as_markup(
     columns: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("COLUMNS", columns)

@@ -56,7 +56,7 @@ DOCUMENT = {
 }
 
 
-def test_both_forms_say_the_same() -> None:
+def test_both_formats_are_equivalent() -> None:
     assert read_lines(LINES).transaction.encode() == read_document(json.dumps(DOCUMENT)).transaction.encode()
 
 
@@ -121,7 +121,7 @@ def base64(data: bytes) -> str:
         ("if --prefix", "requires a prefix"),
     ],
 )
-def test_a_mistake_has_its_line(line: str, said: str) -> None:
+def test_an_error_reports_its_line(line: str, said: str) -> None:
     result = run("txn", stdin=f"# a remark\n\nput sold:7 1\n{line}\nget b".encode())
     assert (result.exit_code, result.stdout) == (2, "")
     assert result.stderr.startswith("error: line 4: "), result.stderr
@@ -153,19 +153,19 @@ def test_a_mistake_has_its_line(line: str, said: str) -> None:
         ('{"then": ' + "[" * 100_000, "recursion"),
     ],
 )
-def test_a_mistake_in_a_document_has_its_place(document: str, said: str) -> None:
+def test_an_error_in_json_reports_its_location(document: str, said: str) -> None:
     result = run("txn", "--json", stdin=document.encode())
     answer = json.loads(result.stdout)
     assert (result.exit_code, answer["code"]) == (2, "INVALID_REQUEST")
     assert said in answer["error"]
 
 
-def test_there_is_something_to_do() -> None:
+def test_an_empty_transaction_is_refused() -> None:
     assert run("txn", stdin=b" \n").exit_code == 2
 
 
 @pytest.mark.e2e
-def test_an_editor_may_have_left_its_marks(one_node: str) -> None:
+def test_editor_artefacts_are_tolerated(one_node: str) -> None:
     text = "\ufeffput marks:a 1\r\nget marks:a\r\n".encode()
     assert run("txn", "--endpoints", one_node, stdin=text).stdout.startswith("marks:a\t1\n")
 
@@ -176,7 +176,7 @@ def asked(endpoints: str, text: str, *options: str) -> tuple[int, Any]:
 
 
 @pytest.mark.e2e
-def test_all_of_it_or_nothing_and_what_came_of_it(one_node: str) -> None:
+def test_a_transaction_is_atomic_and_reports_its_results(one_node: str) -> None:
     with connect(one_node) as kv:
         revision = kv.put("txn:a", "5")
         text = f"""

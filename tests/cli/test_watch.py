@@ -57,7 +57,7 @@ def test_a_document_a_change_until_sigterm(one_node: str, real_fastkv: Fastkv) -
     assert "value" not in deleted
 
 
-def test_it_ends_when_nobody_reads_any_more_though_nothing_happens(one_node: str, real_fastkv: Fastkv) -> None:
+def test_an_idle_watch_exits_when_its_output_is_closed(one_node: str, real_fastkv: Fastkv) -> None:
     with connect(one_node) as kv:
         first = kv.put("pipe:a", "1")
     watch = real_fastkv.open("watch", "pipe:a", "--from", str(first), "--endpoints", one_node)
@@ -95,7 +95,7 @@ def test_a_command_for_each_change_one_at_a_time(one_node: str, real_fastkv: Fas
     assert [(tmp_path / f"run:{number}").read_bytes() for number in range(1, 7)] == values[1:]
 
 
-def test_a_command_under_way_is_ended_too(one_node: str, real_fastkv: Fastkv) -> None:
+def test_a_running_command_is_terminated_too(one_node: str, real_fastkv: Fastkv) -> None:
     with connect(one_node) as kv:
         first = kv.put("slow:a", "1")
     script = "sleep 60 >/dev/null 2>&1 & trap 'kill $!; echo told; exit' TERM; echo begun; wait"
@@ -107,7 +107,7 @@ def test_a_command_under_way_is_ended_too(one_node: str, real_fastkv: Fastkv) ->
     assert (watch.finish(), watch.lines) == (0, ["begun", "told"])
 
 
-def test_what_is_no_watch_is_refused(one_node: str) -> None:
+def test_invalid_arguments_are_refused(one_node: str) -> None:
     for wrong in ((), ("a", "--prefix", "b"), ("a", "b"), ("a", "--", "/no/such/command"), ("a", "--from", "0")):
         assert run("watch", *wrong).exit_code == 2, wrong
     result = run("watch", "a", "--from", "99999999", "--endpoints", one_node, "--json")

@@ -66,7 +66,7 @@ async def download(node: FakeNode, *, stale: bool = False, timeout_s: float = 30
 
 
 @pytest.mark.parametrize("room_bytes", [1, 1000, len(CONTENT) - 1, len(CONTENT), 1 << 20])
-async def test_all_bytes_come_in_order_whatever_the_room(room_bytes: int) -> None:
+async def test_all_bytes_arrive_in_order_for_any_buffer_size(room_bytes: int) -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = source = Source()
         assert await download(node, room_bytes=room_bytes) == CONTENT
@@ -74,7 +74,7 @@ async def test_all_bytes_come_in_order_whatever_the_room(room_bytes: int) -> Non
         await node.until_alone()
 
 
-async def test_one_that_is_longer_than_what_is_received_at_a_time() -> None:
+async def test_a_backup_larger_than_one_receive() -> None:
     content = bytes(range(256)) * (3 * RECEIVE_BYTES // 256) + b"end"
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = Source(
@@ -83,7 +83,7 @@ async def test_one_that_is_longer_than_what_is_received_at_a_time() -> None:
         assert await download(node, room_bytes=1 << 20) == content
 
 
-async def test_the_question_says_that_stale_will_do() -> None:
+async def test_the_request_can_allow_a_stale_backup() -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = source = Source()
         await download(node, stale=True)
@@ -99,7 +99,7 @@ async def test_the_question_says_that_stale_will_do() -> None:
         (Status.KEY_NOT_FOUND, Unavailable),
     ],
 )
-async def test_a_node_that_refuses_says_why(status: int, error: type[FastKVError]) -> None:
+async def test_a_refusal_includes_the_reason(status: int, error: type[FastKVError]) -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = lambda request: request.reply(status, b"because")
         with pytest.raises(error, match="because"):
@@ -128,7 +128,7 @@ def say(opcode: int, status: int = 0, body: bytes = b"") -> Callable[[Request], 
         (say(Opcode.BACKUP, 0, bytes(100_000)), ProtocolError, "over the limit"),
     ],
 )
-async def test_a_node_that_does_not_send_all_of_it(
+async def test_a_truncated_backup(
     send: Callable[[Request], None], error: type[FastKVError], says: str
 ) -> None:
     async with FakeNode() as node:
@@ -138,7 +138,7 @@ async def test_a_node_that_does_not_send_all_of_it(
         await node.until_alone()
 
 
-async def test_a_node_that_cannot_be_reached_or_goes_before_it_offers_one() -> None:
+async def test_a_node_that_is_unreachable_or_disconnects_before_its_offer() -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = lambda request: request.link.cut()
         with pytest.raises(Unavailable, match=r"connection to .* lost|closed the connection"):
@@ -166,7 +166,7 @@ async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it() -> None
         opened.close()
 
 
-async def test_a_node_that_offers_nonsense() -> None:
+async def test_an_invalid_offer() -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = lambda request: request.reply(body=b"short")
         with pytest.raises(ProtocolError, match="invalid backup offer"):
@@ -184,12 +184,12 @@ async def test_a_node_that_offers_nonsense() -> None:
         encode_backup_request(BackupRequest(0, 0))[:-4] + b"\x02\0\0\0",
     ],
 )
-def test_what_is_no_question(body: bytes) -> None:
+def test_an_invalid_request(body: bytes) -> None:
     with pytest.raises(ValueError, match="BACKUP body"):
         decode_backup_request(body)
 
 
-def test_an_offer_is_what_was_offered() -> None:
+def test_an_offer_round_trips() -> None:
     assert decode_backup_offer(encode_backup_offer(OFFER)) == OFFER
     with pytest.raises(ValueError, match="truncated BACKUP response"):
         decode_backup_offer(encode_backup_offer(OFFER)[:31])

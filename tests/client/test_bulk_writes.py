@@ -36,7 +36,7 @@ async def test_of_a_key_that_comes_twice_the_last_value_is_stored() -> None:
 
 
 @pytest.mark.parametrize(("nbytes", "batches"), [(SMALL_BYTES, WORKERS + 1), (SMALL_BYTES + 1, WORKERS)])
-async def test_more_of_a_gather_is_under_way_where_values_are_small(nbytes: int, batches: int) -> None:
+async def test_more_small_values_than_large_ones_are_in_flight(nbytes: int, batches: int) -> None:
     async with FakeNode() as node, AsyncClient(node.address, exactly_once=False, timeout=60) as kv:
         node.on[Opcode.PUT] = lambda request: None
         keys = [f"k{number}" for number in range(1 + (WORKERS + 1) * DEFAULT_BATCH_SIZE)]     # the first goes by itself
@@ -47,7 +47,7 @@ async def test_more_of_a_gather_is_under_way_where_values_are_small(nbytes: int,
     await puts
 
 
-async def test_whoever_comes_too_late_sends_nothing() -> None:
+async def test_a_worker_with_nothing_left_sends_no_batch() -> None:
     """An empty batch would have the number of the next request."""
     sent = []
 
@@ -66,7 +66,7 @@ async def test_whoever_comes_too_late_sends_nothing() -> None:
     assert sent == [3000]
 
 
-async def test_nothing_is_sent_where_one_of_them_cannot_be_stored() -> None:
+async def test_nothing_is_sent_if_one_pair_is_invalid() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         with pytest.raises(fastkv.InvalidKey):
             await kv.put_many({"a": "1", "": "2"})
@@ -75,7 +75,7 @@ async def test_nothing_is_sent_where_one_of_them_cannot_be_stored() -> None:
         assert not node.asked(Opcode.PUT)
 
 
-async def test_what_was_not_done_and_what_may_have_been_are_told_apart() -> None:
+async def test_not_done_and_unknown_writes_are_distinguished() -> None:
     def answer(request: Request) -> None:
         if request.key == b"large":
             request.reply(Status.VALUE_TOO_LARGE, b"too large")
@@ -97,7 +97,7 @@ async def test_what_was_not_done_and_what_may_have_been_are_told_apart() -> None
             await kv.put_many({"lost": "2"})
 
 
-async def test_a_cluster_that_takes_nothing_ends_the_call_once_and_not_for_every_key() -> None:
+async def test_an_unavailable_cluster_fails_the_call_once_and_not_per_key() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.on[Opcode.PUT] = lambda request: request.reply(Status.NO_SPACE)
         with pytest.raises(fastkv.NotDone):
@@ -105,7 +105,7 @@ async def test_a_cluster_that_takes_nothing_ends_the_call_once_and_not_for_every
         assert len(node.asked(Opcode.PUT)) <= 4096
 
 
-async def test_only_so_many_bytes_are_sent_before_the_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_bytes_in_flight_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fastkv.client.bulk_writes.MAX_BATCH_BYTES", 10_000)
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         held: list[Request] = []
@@ -148,7 +148,7 @@ async def test_a_batch_whose_session_is_gone_is_written_in_another_one() -> None
         assert node.state.revision == 6
 
 
-async def test_writes_without_an_answer_in_time_are_unknown_and_those_behind_them_not_done(clock: Clock) -> None:
+async def test_unanswered_writes_are_unknown_and_later_ones_not_done(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put("first", "v")
         node.on[Opcode.PUT] = lambda request: None if request.key == b"k7" else request.serve()
@@ -174,7 +174,7 @@ async def test_one_value_that_is_too_large_keeps_no_other_from_being_written() -
         assert (some.value.done, some.value.not_done.keys()) == (2, {b"large"})
 
 
-async def test_many_reads_end_with_the_error_of_one_and_go_on_over_a_lost_connection() -> None:
+async def test_bulk_reads_fail_on_one_error_and_survive_a_lost_connection() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=7) as kv:
         await kv.put_many({f"k{n}": str(n) for n in range(20)})
 
@@ -199,7 +199,7 @@ async def test_a_prefix_is_deleted_and_counted(monkeypatch: pytest.MonkeyPatch) 
         assert await kv.delete_all() == 2
 
 
-async def test_a_key_that_is_made_while_its_prefix_is_deleted_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_key_created_during_a_prefix_delete_survives(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 2)
     async with FakeNode() as node, AsyncClient(node.address) as kv, AsyncClient(node.address) as other:
         await kv.put_many({f"k{n}": "v" for n in range(6)})
@@ -217,7 +217,7 @@ async def test_a_key_that_is_made_while_its_prefix_is_deleted_stays(monkeypatch:
 
 
 @pytest.mark.usefixtures("backed_off")       # the first pause would pass the deadline
-async def test_a_prefix_that_is_deleted_in_part_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_partial_prefix_delete_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 2)
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put_many({f"k{n}": "v" for n in range(4)})
@@ -233,7 +233,7 @@ async def test_a_prefix_that_is_deleted_in_part_says_so(monkeypatch: pytest.Monk
         assert node.state.records.keys() == {b"k2", b"k3"}
 
 
-async def test_increments_of_many_at_once_are_all_counted() -> None:
+async def test_concurrent_increments_are_all_counted() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         assert sorted(await asyncio.gather(*(kv.incr("n") for _ in range(20)))) == list(range(1, 21))
         assert await kv.incr("n", -30) == -10
@@ -256,7 +256,7 @@ async def test_appending_makes_a_value_longer_up_to_the_limit() -> None:
         assert (await kv.get("log")).version == 2
 
 
-async def test_the_former_item_is_told() -> None:
+async def test_the_previous_item_is_returned() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         none = await kv.get_and_set("k", "1")
         assert (none.exists, none.replaced_at) == (False, 1)
@@ -269,7 +269,7 @@ async def test_the_former_item_is_told() -> None:
         assert not await kv.get_and_delete("k")
 
 
-async def test_an_answer_that_is_not_known_any_more_is_no_failure_of_the_write() -> None:
+async def test_a_lost_result_is_not_a_failed_write() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         done = (7).to_bytes(8, "little")
         node.on[Opcode.GET_AND_SET] = lambda request: request.reply(Status.OK, done, FrameFlag.RESULT_DROPPED)

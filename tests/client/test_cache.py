@@ -10,7 +10,7 @@ from tests.client.fake_node import FakeNode, Request, threaded
 from tests.client.fake_watches import FakeWatches
 
 
-async def test_a_cache_reads_anew_where_changes_are_forgotten() -> None:
+async def test_a_cache_reloads_after_compaction() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         watches = FakeWatches(node)
         for key in ("f/a", "f/b"):
@@ -42,7 +42,7 @@ async def test_a_cache_reads_anew_where_changes_are_forgotten() -> None:
                 await flags.reach(6, timeout=0.01)
 
 
-def test_a_cache_says_that_its_client_is_closed() -> None:
+def test_a_cache_reports_that_its_client_is_closed() -> None:
     with threaded(FakeNode()) as node:
         FakeWatches(node)
         with fastkv.connect(node.address) as kv:

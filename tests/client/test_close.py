@@ -12,7 +12,7 @@ from fastkv.client import AsyncClient, ClientClosed
 from tests.client.fake_node import FakeNode, Request
 
 
-async def test_after_close_every_call_says_so() -> None:
+async def test_every_call_fails_after_close() -> None:
     async with FakeNode() as node:
         kv = AsyncClient(node.address)
         await kv.put("k", "v")
@@ -26,7 +26,7 @@ async def test_after_close_every_call_says_so() -> None:
         await node.until_alone()
 
 
-async def test_what_is_under_way_ends_and_a_sent_write_is_unknown() -> None:
+async def test_close_ends_in_flight_calls_and_a_sent_write_is_unknown() -> None:
     async with FakeNode() as node:
         kv = AsyncClient(node.address, max_in_flight=2)
         silent: list[Request] = []
@@ -50,7 +50,7 @@ async def test_close_ends_an_attempt_to_connect() -> None:
             await put
 
 
-async def test_close_ends_the_pause_between_attempts(backed_off: asyncio.Event) -> None:
+async def test_close_ends_the_backoff_between_attempts(backed_off: asyncio.Event) -> None:
     async with FakeNode() as node:
         address = node.address
     kv = AsyncClient(address)
@@ -72,7 +72,7 @@ async def test_close_ends_the_opening_of_a_session() -> None:
         assert [type(end) for end in await asyncio.gather(*puts, return_exceptions=True)] == [ClientClosed] * 3
 
 
-async def test_close_ends_the_pause_before_a_session_is_asked_for_again() -> None:
+async def test_close_ends_the_backoff_before_reopening_a_session() -> None:
     async with FakeNode() as node:
         kv = AsyncClient(node.address)
         await kv.connect()

@@ -14,7 +14,7 @@ from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request
 
 
-async def test_a_line_that_moves_may_take_longer_than_a_call(clock: Clock) -> None:
+async def test_a_moving_queue_may_take_longer_than_the_timeout(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.5) as kv:
         node.on[Opcode.PUT] = lambda request: None
         puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(20)))
@@ -25,7 +25,7 @@ async def test_a_line_that_moves_may_take_longer_than_a_call(clock: Clock) -> No
         assert len(await puts) == 20
 
 
-async def test_a_line_that_stands_still_ends_for_all_who_wait_and_they_have_done_nothing(clock: Clock) -> None:
+async def test_a_stalled_queue_fails_all_waiters_as_not_done(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.3) as kv:
         node.on[Opcode.PUT] = lambda request: None
         puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(50)), return_exceptions=True)
@@ -36,7 +36,7 @@ async def test_a_line_that_stands_still_ends_for_all_who_wait_and_they_have_done
         assert all(isinstance(result, fastkv.Timeout) for result in results if result not in unknown)
 
 
-async def test_a_request_that_ends_wakes_one_that_waits_and_not_all() -> None:
+async def test_a_finished_request_wakes_only_one_waiter() -> None:
     limiter = ConcurrencyLimiter(1, timeout_s=60)
     assert limiter.try_acquire()
     began: list[int] = []
@@ -65,7 +65,7 @@ async def test_a_request_that_ends_wakes_one_that_waits_and_not_all() -> None:
     assert limiter.try_acquire()
 
 
-async def test_a_turn_that_comes_as_its_request_is_cancelled_goes_to_the_next() -> None:
+async def test_a_permit_for_a_cancelled_request_goes_to_the_next() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
         before = kv._cluster.acquire_slot(None)
         first, second = (asyncio.create_task(kv.put("k", value)) for value in ("1", "2"))
@@ -77,7 +77,7 @@ async def test_a_turn_that_comes_as_its_request_is_cancelled_goes_to_the_next() 
         assert len(node.asked(Opcode.PUT)) == 1
 
 
-async def test_a_turn_has_the_deadline_that_its_request_asked_for() -> None:
+async def test_a_permit_has_the_deadline_of_its_request() -> None:
     limiter = ConcurrencyLimiter(1, timeout_s=60)
     assert limiter.try_acquire()
     now = asyncio.get_running_loop().time()
@@ -90,7 +90,7 @@ async def test_a_turn_has_the_deadline_that_its_request_asked_for() -> None:
     assert await own == now + 5
 
 
-async def test_the_time_in_which_the_process_itself_stood_still_is_not_the_node_s(clock: Clock) -> None:
+async def test_a_stall_of_the_client_is_not_blamed_on_the_node(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, timeout=0.2, max_in_flight=2) as kv:
         await kv.put("k", "v")
 
@@ -102,7 +102,7 @@ async def test_the_time_in_which_the_process_itself_stood_still_is_not_the_node_
         assert len(await asyncio.gather(*(put(number) for number in range(10)))) == 10
 
 
-async def test_puts_that_wait_are_cancelled_without_being_sent_and_the_others_go_on() -> None:
+async def test_cancelled_queued_puts_are_not_sent_and_the_others_continue() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=4) as kv:
         held: list[Request] = []
         node.on[Opcode.PUT] = held.append
@@ -133,7 +133,7 @@ async def test_each_of_many_puts_gets_its_own_error() -> None:
         assert found[3] is not found[5]
 
 
-async def test_puts_that_nobody_can_take_end_together_and_a_closed_client_ends_those_that_wait() -> None:
+async def test_unsendable_puts_fail_together_and_close_fails_queued_ones() -> None:
     async with FakeNode() as node:
         kv = AsyncClient(node.address, max_in_flight=2)
         await kv.put("k", "v")
@@ -173,7 +173,7 @@ async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again() -
         assert again == {b"k1", b"k3", b"k5", b"k7", b"k9"}
 
 
-async def test_reads_of_many_tasks_leave_together_and_each_gets_its_own_answer() -> None:
+async def test_concurrent_reads_are_batched_and_each_gets_its_own_result() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put_many({f"k{n}": str(n) for n in range(0, 20, 2)})
 

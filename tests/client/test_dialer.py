@@ -92,7 +92,7 @@ async def test_a_node_has_time_to_check_a_password(clock: Clock) -> None:
             await clock.run_out(connect(node.address, connect_timeout=0.2), after=node.state.until(lambda: hellos))
 
 
-async def test_an_address_that_is_somebody_else_s_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
+async def test_a_foreign_address_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
     async with FakeNode() as node, FakeNode() as stranger:
         stranger.on[Opcode.HELLO] = lambda request: request.reply(Status.WRONG_CLUSTER, b"this is another cluster")
         leads_to("127.0.0.2", "127.0.0.1")
@@ -137,7 +137,7 @@ async def test_a_name_server_that_does_not_answer_costs_the_caller_s_timeout(clo
 
 
 @pytest.mark.usefixtures("mute_name_server")
-def test_so_it_does_with_the_synchronous_client(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresponsive_name_server_with_the_synchronous_client(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fastkv.client.loop_thread.new_event_loop", fast_forwarding_loop)
     with pytest.raises(fastkv.Unavailable, match=MUTE):
         fastkv.connect(NAME, timeout=0.05)

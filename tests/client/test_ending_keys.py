@@ -31,7 +31,7 @@ def test_every_write_can_give_a_key_a_time_to_live(address: str) -> None:
         kv.delete("ttl/stays")
 
 
-def test_an_item_says_when_it_ends(address: str) -> None:
+def test_an_item_reports_its_expiry(address: str) -> None:
     with fastkv.connect(address) as kv, kv.lease(500) as lease:
         kv.put_many({"end/1": "v"}, ttl=1000)
         kv.put("end/2", "v", lease=lease)
@@ -49,7 +49,7 @@ def test_an_item_says_when_it_ends(address: str) -> None:
 
 
 @pytest.mark.parametrize("ttl", [0, -1, float("nan"), float("inf")])
-def test_a_time_to_live_that_is_none_is_refused(address: str, ttl: float) -> None:
+def test_an_invalid_ttl_is_refused(address: str, ttl: float) -> None:
     with fastkv.connect(address) as kv:
         with pytest.raises(ValueError, match="seconds"):
             kv.put("ttl/none", "v", ttl=ttl)
@@ -59,7 +59,7 @@ def test_a_time_to_live_that_is_none_is_refused(address: str, ttl: float) -> Non
             kv.put("ttl/none", "v", lease=1 << 40)
 
 
-def test_the_keys_of_a_lease_end_with_its_block(address: str) -> None:
+def test_the_keys_of_a_lease_are_deleted_when_its_block_exits(address: str) -> None:
     with fastkv.connect(address) as kv:
         with kv.lease(30) as lease:
             assert kv.put_many({"lease/1": "v", "lease/2": "v"}, lease=lease).keys == 2

@@ -46,7 +46,7 @@ async def test_a_write_whose_answer_was_lost_is_sent_again_and_done_once() -> No
         assert await kv.put("k", "w") == 2
 
 
-async def test_a_compare_and_set_gets_its_own_result_and_not_its_own_shadow() -> None:
+async def test_a_retried_compare_and_set_gets_its_original_result() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.on[Opcode.PUT] = Loses(1)
         assert await kv.put("lock", "me", if_revision=0) == 1       # the second try would find it taken
@@ -54,7 +54,7 @@ async def test_a_compare_and_set_gets_its_own_result_and_not_its_own_shadow() ->
         assert await kv.delete("lock")
 
 
-async def test_without_sessions_the_caller_has_to_know() -> None:
+async def test_without_sessions_the_caller_sees_an_unknown_outcome() -> None:
     async with FakeNode() as node, AsyncClient(node.address, exactly_once=False) as kv:
         node.on[Opcode.PUT] = Loses(1)
         with pytest.raises(fastkv.OutcomeUnknown):
@@ -94,7 +94,7 @@ async def test_a_session_that_is_gone_leaves_a_lost_write_unknown() -> None:
         assert await kv.put("k", "x") == 3
 
 
-async def test_a_deadline_leaves_what_was_sent_unknown_and_says_so_of_nothing_else(
+async def test_a_deadline_makes_only_sent_writes_unknown(
     monkeypatch: pytest.MonkeyPatch, clock: Clock,
 ) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
@@ -141,7 +141,7 @@ def hold_the_first_write(node: FakeNode) -> list[Request]:
     return held
 
 
-async def test_writes_wait_where_the_cluster_could_forget_the_oldest(clock: Clock) -> None:
+async def test_writes_wait_if_the_cluster_could_evict_the_oldest_result(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=SESSION_WINDOW) as kv:
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(SESSION_WINDOW + 5)]
@@ -155,7 +155,7 @@ async def test_writes_wait_where_the_cluster_could_forget_the_oldest(clock: Cloc
         assert len(node.state.sessions) == 1
 
 
-async def test_more_writes_than_one_session_remembers_go_on_in_another_one(clock: Clock) -> None:
+async def test_writes_beyond_the_session_window_use_another_session(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=SESSION_WINDOW + 1) as kv:
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(2 * SESSION_WINDOW)]

@@ -48,7 +48,7 @@ class Times:
     "status",
     [Status.NO_LEADER, Status.OVERLOADED, Status.SHUTTING_DOWN, Status.NOT_LEADER, Status.CORRUPT_STATE],
 )
-async def test_what_was_not_done_is_tried_again_until_it_works(status: Status) -> None:
+async def test_a_request_that_was_not_done_is_retried_until_it_succeeds(status: Status) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.on[Opcode.PUT] = Times(3, status)
         assert await kv.put("k", "v") == 1
@@ -64,7 +64,7 @@ async def test_what_was_not_done_is_tried_again_until_it_works(status: Status) -
         (Status.CORRUPT_STATE, fastkv.CorruptState),
     ],
 )
-async def test_what_is_never_done_ends_with_its_own_error_at_the_deadline(
+async def test_a_request_that_keeps_failing_raises_its_error_at_the_deadline(
     status: Status, error: type[fastkv.NotDone], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pauses: Counter[Backoff] = Counter()
@@ -95,7 +95,7 @@ async def test_a_node_without_a_leader_is_left_for_one_that_has_one() -> None:
         assert len(first.asked(Opcode.GET)) <= 1
 
 
-async def test_a_read_that_the_server_could_not_finish_is_tried_again() -> None:
+async def test_a_read_that_the_server_could_not_finish_is_retried() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.on[Opcode.GET] = Times(1, Status.TIMEOUT)
         assert (await kv.get("k")).value is None
@@ -121,7 +121,7 @@ async def test_a_write_that_was_sent_and_not_answered_is_unknown_and_not_repeate
         assert len(node.asked(Opcode.DELETE)) == 1
 
 
-async def test_a_read_is_tried_again_on_a_new_connection() -> None:
+async def test_a_read_is_retried_on_a_new_connection() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put("k", "v")
 
@@ -134,7 +134,7 @@ async def test_a_read_is_tried_again_on_a_new_connection() -> None:
         assert len(node.asked(Opcode.GET)) == 2
 
 
-async def test_reads_and_new_writes_go_on_at_another_node_when_one_dies() -> None:
+async def test_reads_and_new_writes_fail_over_to_another_node() -> None:
     state = State()
     async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
         state.leader = first
@@ -152,7 +152,7 @@ async def test_reads_and_new_writes_go_on_at_another_node_when_one_dies() -> Non
         await first.start()
 
 
-async def test_every_request_in_flight_learns_of_the_cut_at_once() -> None:
+async def test_in_flight_requests_notice_a_disconnect_immediately() -> None:
     async with FakeNode() as node, AsyncClient(node.address, exactly_once=False) as kv:
         node.on[Opcode.PUT] = ignore
         puts = asyncio.gather(*(kv.put(f"k{i}", b"v") for i in range(10)), return_exceptions=True)
@@ -161,7 +161,7 @@ async def test_every_request_in_flight_learns_of_the_cut_at_once() -> None:
         assert {type(outcome) for outcome in await puts} == {fastkv.OutcomeUnknown}
 
 
-async def test_nobody_listening_is_unavailable_and_names_the_endpoints(clock: Clock, backed_off: asyncio.Event) -> None:
+async def test_no_listener_raises_unavailable_with_the_endpoints(clock: Clock, backed_off: asyncio.Event) -> None:
     async with FakeNode() as node:
         address = node.address
     async with FakeNode() as node:
@@ -208,7 +208,7 @@ async def test_a_sent_write_without_an_answer_is_unknown_at_the_deadline(clock: 
         assert len(node.asked(Opcode.PUT)) == 1
 
 
-async def test_a_write_that_never_got_its_turn_is_not_done() -> None:
+async def test_a_write_that_never_left_the_queue_is_not_done() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
         node.on[Opcode.GET] = ignore
         read = asyncio.ensure_future(kv.get("k", timeout=60))
@@ -253,7 +253,7 @@ async def test_a_late_answer_is_ignored(clock: Clock) -> None:
 # -- cancelling --------------------------------------------------------------------------------------------------------
 
 
-async def test_a_cancelled_request_frees_its_slot_and_its_answer_reaches_nobody_else() -> None:
+async def test_a_cancelled_request_frees_its_slot_and_its_reply_is_discarded() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
         await kv.put("a", "wrong")
         held: list[Request] = []
@@ -271,7 +271,7 @@ async def test_a_cancelled_request_frees_its_slot_and_its_answer_reaches_nobody_
         assert (await second).value is None
 
 
-async def test_a_write_cancelled_in_its_own_turn_is_never_sent() -> None:
+async def test_a_write_cancelled_in_the_same_iteration_is_never_sent() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         put = asyncio.ensure_future(kv.put("k", "v"))
         asyncio.get_running_loop().call_soon(put.cancel)
@@ -293,7 +293,7 @@ async def test_a_write_cancelled_in_its_own_turn_is_never_sent() -> None:
     ],
 )
 @pytest.mark.parametrize("opcode", [Opcode.HELLO, Opcode.ERROR])
-async def test_a_refused_hello_is_raised_at_once(
+async def test_a_refused_hello_is_raised_immediately(
     opcode: Opcode, status: Status, error: type[fastkv.FastKVError]
 ) -> None:
     async with FakeNode() as node:
@@ -317,7 +317,7 @@ async def test_one_node_that_refuses_us_does_not_hide_one_that_does_not() -> Non
                 assert await kv.put("k", "v")
 
 
-async def test_a_node_that_accepts_and_says_nothing_is_passed_over(clock: Clock) -> None:
+async def test_a_node_that_accepts_and_never_replies_is_skipped(clock: Clock) -> None:
     async with FakeNode("node-1") as mute, FakeNode("node-2") as node:
         mute.on[Opcode.HELLO] = ignore
         kv = AsyncClient([mute.address, node.address])

@@ -121,7 +121,7 @@ def test_a_child_that_never_uses_the_client_ends_as_any_script(node: FakeNode) -
     assert (done.stdout, done.stderr) == ("3 v\n", "")
 
 
-async def test_a_client_of_another_event_loop_says_so() -> None:
+async def test_using_a_client_on_another_event_loop_is_an_error() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
 
         def elsewhere() -> None:
@@ -151,7 +151,7 @@ USES = "kv = fastkv.connect(sys.argv[1]); print(kv.put('k', 'v')); kv.close()"
     ],
     ids=["patched first", "patched later", "patched under way", "threads left alone"],
 )
-def test_green_threads_are_refused_at_once(node: FakeNode, package: str, order: str, answer: str) -> None:
+def test_green_threads_are_refused_immediately(node: FakeNode, package: str, order: str, answer: str) -> None:
     if importlib.util.find_spec(package) is None:
         pytest.skip(f"{package} is not installed")
     script = f"import os, sys\n{GREEN[package]}\ntry:\n    {order}\nexcept RuntimeError as error:\n    print(error)\n"

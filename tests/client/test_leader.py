@@ -25,7 +25,7 @@ async def test_a_client_that_meets_a_follower_moves_to_the_leader() -> None:
             assert not follower.asked(Opcode.PUT)
 
 
-async def test_a_client_that_is_told_to_stay_stays() -> None:
+async def test_a_client_can_be_configured_not_to_follow_the_leader() -> None:
     state = State()
     async with FakeNode("node-1", state) as follower, FakeNode("node-2", state) as leader:
         state.leader = leader
@@ -92,7 +92,7 @@ async def test_a_client_stays_with_the_follower_while_the_leader_cannot_be_reach
         await leader.stop()
 
 
-async def test_a_client_looks_on_while_there_is_no_leader() -> None:
+async def test_a_client_keeps_searching_while_there_is_no_leader() -> None:
     state = State()
     async with (
         FakeNode("node-1", state) as first,

@@ -45,7 +45,7 @@ async def test_a_lock_that_is_revoked_ends_the_block_and_nothing_else(address: s
             await lose(kv, ZeroDivisionError())
 
 
-async def test_a_block_goes_on_after_an_early_release(address: str) -> None:
+async def test_a_block_continues_after_an_early_release(address: str) -> None:
     async with fastkv.AsyncClient(address) as kv, kv.lock("early") as lock:
         assert lock._limit is not None
         assert lock._limit.when() is not None
@@ -55,7 +55,7 @@ async def test_a_block_goes_on_after_an_early_release(address: str) -> None:
             assert not lock.left
 
 
-async def test_whoever_is_cancelled_while_it_waits_leaves_the_line(address: str) -> None:
+async def test_a_cancelled_waiter_leaves_the_queue(address: str) -> None:
     line = "fastkv/lock/cancelled#line/"
     async with fastkv.AsyncClient(address) as kv, kv.lock("cancelled"), kv.watch(prefix=line) as changes:
         waiting = asyncio.create_task(kv.lock("cancelled").acquire())
@@ -66,7 +66,7 @@ async def test_whoever_is_cancelled_while_it_waits_leaves_the_line(address: str)
         assert waiting.cancelled()
 
 
-async def test_no_name_is_within_another(address: str) -> None:
+async def test_lock_names_do_not_overlap(address: str) -> None:
     async with fastkv.AsyncClient(address) as kv:
         async with kv.lock("a"), kv.lock("a#held/0"), kv.lock("a%23held/0"), kv.lock(b"a/\xff"), kv.semaphore("a", 1):
             assert len([item async for item in kv.scan("fastkv/lock/a")]) == 4

@@ -14,7 +14,7 @@ from fastkv.client import AsyncClient, Item
 from tests.client.fake_node import FRAME_LIMIT_BYTES, FakeNode, Request
 
 
-async def test_put_get_and_delete_answer_revisions_and_items() -> None:
+async def test_put_get_and_delete_return_revisions_and_items() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         assert await kv.put("user:john", "John Doe") == 1
         assert await kv.put(b"user:john", b"Johnny") == 2
@@ -36,7 +36,7 @@ async def test_an_empty_value_is_a_value() -> None:
         assert item
 
 
-async def test_an_item_is_true_where_there_is_a_key() -> None:
+async def test_an_item_is_truthy_if_the_key_exists() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put("k", "")
         assert await kv.get("k")
@@ -52,7 +52,7 @@ async def test_text_is_sent_as_utf8() -> None:
         assert item.text == "größe"
 
 
-async def test_a_conditional_write_that_fails_tells_the_current_revision() -> None:
+async def test_a_failed_conditional_write_reports_the_current_revision() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         first = await kv.put("a", "1", if_revision=0)
         with pytest.raises(fastkv.PreconditionFailed) as exists:
@@ -64,7 +64,7 @@ async def test_a_conditional_write_that_fails_tells_the_current_revision() -> No
         assert await kv.delete("a", if_revision=first) is True
 
 
-async def test_a_stale_read_tells_applied_index_and_age() -> None:
+async def test_a_stale_read_reports_applied_index_and_age() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         prefix = (41).to_bytes(8, "little") + (7).to_bytes(4, "little") + bytes(4)
 
@@ -81,7 +81,7 @@ async def test_a_stale_read_tells_applied_index_and_age() -> None:
         assert (missing.value, missing.applied_index, missing.age_ms) == (None, 41, 7)
 
 
-async def test_a_thousand_requests_of_one_turn_leave_in_few_writes_on_one_connection() -> None:
+async def test_a_thousand_concurrent_requests_use_few_writes_on_one_connection() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         revisions = await asyncio.gather(*(kv.put(f"k{i}", b"v") for i in range(1000)))
         assert sorted(revisions) == list(range(1, 1001))
@@ -158,7 +158,7 @@ async def kv_turns() -> None:
         await asyncio.sleep(0)
 
 
-async def test_what_is_too_large_is_refused_before_it_is_sent() -> None:
+async def test_an_oversized_request_is_refused_before_it_is_sent() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         with pytest.raises(fastkv.TooLarge):
             await kv.put("k", bytes(FRAME_LIMIT_BYTES + 1))
@@ -205,7 +205,7 @@ async def test_wrong_use_is_a_type_or_value_error(call: object, error: type[Exce
         assert not node.asked(Opcode.GET)
 
 
-async def test_status_says_what_the_node_says() -> None:
+async def test_status_returns_the_node_s_report() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.state.leader = node
         assert (await kv.status())["leader"] == {"id": "node-1", "address": node.address}

@@ -13,7 +13,7 @@ from fastkv.client import multi_key
 from tests.client.fake_node import FakeNode, Request
 
 
-def test_many_keys_are_read_as_of_one_moment(address: str) -> None:
+def test_many_keys_are_read_at_one_revision(address: str) -> None:
     with fastkv.connect(address) as kv, ThreadPoolExecutor(1) as pool:
         stop = Event()
 
@@ -112,7 +112,7 @@ async def test_parts_get_smaller_until_the_node_takes_them(monkeypatch: pytest.M
         assert not records
 
 
-def test_keys_and_listings_as_they_were(address: str) -> None:
+def test_historical_reads_and_scans(address: str) -> None:
     with fastkv.connect(address) as kv:
         first = kv.put("past/1", "old")
         kv.put("past/1", "new")

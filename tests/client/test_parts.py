@@ -38,7 +38,7 @@ def test_an_endpoint_is_read(text: str, expected: tuple[str, int]) -> None:
         "h:-1", "h:١", "9001:9002",
     ],
 )
-def test_what_is_no_endpoint_is_refused(text: str) -> None:
+def test_an_invalid_endpoint_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="port"):
         Address.parse(text)
 
@@ -53,7 +53,7 @@ def test_lists_of_endpoints_come_in_both_spellings() -> None:
         parse_endpoints(" , ")
 
 
-def test_pauses_double_up_to_the_cap_and_begin_again_after_success() -> None:
+def test_backoff_doubles_up_to_the_cap_and_resets_after_success() -> None:
     backoff = Backoff(random.Random(1), first_s=0.01, cap_s=0.08)
     pauses = [backoff.next_s() for _ in range(8)]
     for pause, most in zip(pauses, [0.01, 0.02, 0.04, 0.08, 0.08, 0.08, 0.08, 0.08], strict=True):
@@ -70,7 +70,7 @@ def test_settings_that_cannot_work_are_refused(name: str) -> None:
         Settings(ping_after_s=2, silence_limit_s=1)
 
 
-def test_a_client_refuses_bad_parameters_at_once() -> None:
+def test_a_client_refuses_bad_parameters_immediately() -> None:
     with pytest.raises(ValueError, match="timeout_s"):
         AsyncClient(timeout=-1)
     with pytest.raises(ValueError, match="endpoint"):

@@ -67,7 +67,7 @@ async def test_a_node_that_does_not_even_answer_a_ping_is_gone(clock: Clock, mon
 
 
 @pytest.mark.parametrize("answer", ["during the stall", "after the stall"])
-async def test_a_client_whose_own_loop_stood_still_does_not_blame_the_node(answer: str, clock: Clock) -> None:
+async def test_a_client_whose_own_loop_stalled_does_not_blame_the_node(answer: str, clock: Clock) -> None:
     async with FakeNode() as node:
         cluster = impatient(node)
         node.on[Opcode.GET] = ignore

@@ -130,7 +130,7 @@ async def test_a_node_that_is_gone_ends_the_scan() -> None:
         await first.start()
 
 
-async def test_the_first_page_is_tried_again_like_any_read() -> None:
+async def test_the_first_page_is_retried_like_any_read() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         keys = await filled(kv, 5)
 
@@ -142,7 +142,7 @@ async def test_the_first_page_is_tried_again_like_any_read() -> None:
         assert [item.key async for item in kv.scan(prefix="user:")] == keys
 
 
-async def test_a_wait_for_a_page_that_is_cancelled_at_any_turn_loses_no_item() -> None:
+async def test_cancelling_a_page_fetch_at_any_point_loses_no_item() -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         keys = await filled(kv, 45)
         scan, seen = kv.scan(prefix="user:"), list[Item]()

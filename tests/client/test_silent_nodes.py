@@ -47,7 +47,7 @@ async def enough(cluster: Cluster, node: FakeNode, opcode: int) -> None:
     cluster._current._give_up()
 
 
-async def test_a_read_is_asked_of_another_node_when_this_one_only_answers_pings() -> None:
+async def test_a_read_fails_over_when_the_node_only_answers_pings() -> None:
     async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
         held: list[Request] = []
         silent.on[Opcode.GET] = held.append
@@ -61,7 +61,7 @@ async def test_a_read_is_asked_of_another_node_when_this_one_only_answers_pings(
         await cluster.close()
 
 
-async def test_it_needs_nobody_to_say_so() -> None:
+async def test_failover_is_automatic() -> None:
     async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
         silent.on[Opcode.GET] = lambda request: None
         cluster = await connected_to(silent, other, limit_s=0.1)
@@ -88,7 +88,7 @@ async def test_a_write_of_a_session_is_sent_to_another_node_and_done_once() -> N
         await kv.close()
 
 
-async def test_a_write_that_must_not_be_sent_twice_goes_on_waiting() -> None:
+async def test_a_write_that_must_not_be_resent_keeps_waiting() -> None:
     async with FakeNode("node-1", state := State()) as silent, FakeNode("node-2", state) as other:
         state.leader = silent
         held: list[Request] = []
@@ -184,7 +184,7 @@ def test_a_node_that_answers_others_is_waited_for(monkeypatch: pytest.MonkeyPatc
     assert watched.ends == 1
 
 
-def test_a_request_that_has_just_begun_is_not_judged_by_an_older_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_request_is_not_timed_out_by_earlier_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     watched = Watched(monkeypatch)
     watched.ask()
     watched.clock.pass_(0.1)
@@ -198,7 +198,7 @@ def test_a_request_that_has_just_begun_is_not_judged_by_an_older_silence(monkeyp
     assert watched.ends == 1
 
 
-def test_a_loop_that_stood_still_itself_begins_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalled_loop_restarts_the_silence_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     watched = Watched(monkeypatch)
     watched.ask()
     watched.clock.pass_(3.5, late_s=2.0)

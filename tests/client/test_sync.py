@@ -60,7 +60,7 @@ def test_many_threads_share_one_client(node: FakeNode) -> None:
         assert len(node.links) == 1
 
 
-def test_nobody_to_connect_to_is_told_and_leaves_no_thread(node: FakeNode) -> None:
+def test_a_failed_connect_raises_and_leaves_no_thread(node: FakeNode) -> None:
     node.on[Opcode.HELLO] = lambda request: request.link.cut()
     with pytest.raises(fastkv.Unavailable):
         fastkv.connect(node.address, timeout=0.1)
@@ -90,7 +90,7 @@ def test_close_ends_a_call_of_another_thread(node: FakeNode) -> None:
             read.result()
 
 
-def test_a_client_that_nobody_closed_warns_and_ends(node: FakeNode) -> None:
+def test_an_unclosed_client_warns_and_shuts_down(node: FakeNode) -> None:
     clients = [fastkv.connect(node.address)]
     with pytest.warns(ResourceWarning, match="not closed"):
         clients.clear()

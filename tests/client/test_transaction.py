@@ -9,7 +9,7 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from tests.client.fake_node import FakeNode
 
 
-def test_what_comes_of_each_step(address: str) -> None:
+def test_each_step_has_a_result(address: str) -> None:
     with fastkv.connect(address) as kv:
         kv.put("t/stock", "5")
         with kv.txn() as t:
@@ -49,7 +49,7 @@ def test_what_comes_of_each_step(address: str) -> None:
     ],
     ids=str,
 )
-def test_what_can_be_required(address: str, holds: dict[str, object], fails: dict[str, object]) -> None:
+def test_conditions(address: str, holds: dict[str, object], fails: dict[str, object]) -> None:
     with fastkv.connect(address) as kv:
         kv.delete_prefix("r/")
         for _ in range(2):
@@ -62,7 +62,7 @@ def test_what_can_be_required(address: str, holds: dict[str, object], fails: dic
                 assert kv.commit(asked).succeeded == outcome, (what, wanted)
 
 
-def test_either_way(address: str) -> None:
+def test_both_branches(address: str) -> None:
     with fastkv.connect(address) as kv:
         def claim(name: str) -> str | None:
             with kv.txn() as t:
@@ -107,7 +107,7 @@ def test_nothing_is_done_after_an_error(address: str) -> None:
         assert [item.key for item in kv.scan("e/")] == [b"e/text"]
 
 
-def test_what_cannot_be_meant_is_refused_where_it_is_written(address: str) -> None:
+def test_an_invalid_step_is_refused_when_it_is_added(address: str) -> None:
     with fastkv.connect(address) as kv, kv.txn() as t:
         t.put("m/1", "v")
         with pytest.raises(fastkv.WrittenTwice, match="m/1"):
@@ -137,7 +137,7 @@ async def test_the_wrong_kind_of_block_and_an_await_are_explained(address: str) 
             pass
 
 
-async def test_a_lost_answer_is_told_and_the_transaction_is_not_repeated() -> None:
+async def test_a_lost_result_is_reported_and_the_transaction_is_not_repeated() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         node.on[Opcode.TXN] = lambda request: request.reply(
             Status.OK, (7).to_bytes(8, "little"), FrameFlag.RESULT_DROPPED

@@ -84,7 +84,7 @@ async def test_a_slow_reader_pauses_the_watch_and_misses_nothing(monkeypatch: py
             assert [revision for _, revision in await take(watch, last)] == list(range(1, last + 1))
 
 
-async def test_another_node_is_asked_for_what_one_has_forgotten() -> None:
+async def test_a_compacted_watch_tries_another_node() -> None:
     state = State()
     async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
         state.leader = first
@@ -119,7 +119,7 @@ async def test_a_watch_moves_with_the_client_to_the_leader() -> None:
             assert await take(watch, 2) == [(b"k", 1), (b"k", 2)]
 
 
-async def test_a_node_that_does_not_serve_is_asked_again() -> None:
+async def test_a_node_that_does_not_serve_is_retried() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         watches = FakeWatches(node)
 
@@ -148,7 +148,7 @@ async def test_changes_that_are_too_long_for_an_answer_end_the_watch_and_not_the
         assert await kv.put("k", "v")
 
 
-async def test_a_watch_that_no_node_begins_says_so_in_the_client_s_time(
+async def test_a_watch_that_cannot_start_fails_within_the_client_s_timeout(
     clock: Clock, backed_off: asyncio.Event,
 ) -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address, timeout=0.2) as kv:
@@ -175,7 +175,7 @@ async def test_two_tasks_share_the_changes_of_a_watch() -> None:
             assert len(watches.asked) == 1
 
 
-async def test_whoever_waits_hears_of_the_end() -> None:
+async def test_waiters_are_notified_of_the_end() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         watches = FakeWatches(node)
         async with kv.watch() as watch:
@@ -202,7 +202,7 @@ async def test_a_watch_that_is_dropped_ends() -> None:
         await node.state.until(lambda: not watches.open)
 
 
-async def test_what_cannot_be_watched_is_refused_at_once() -> None:
+async def test_an_invalid_watch_is_refused_immediately() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         with pytest.raises(ValueError, match="not both"):
             kv.watch("k", prefix="k")

@@ -58,7 +58,7 @@ def test_each_change_goes_to_one_of_several_threads(node: FakeNode) -> None:
         assert sorted(revision for each in taking for revision in each.result()) == list(range(1, last + 1))
 
 
-def test_ctrl_c_ends_the_waiting_and_the_watch_goes_on(node: FakeNode) -> None:
+def test_ctrl_c_ends_the_wait_and_the_watch_continues(node: FakeNode) -> None:
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with fastkv.connect(node.address) as kv, kv.watch() as changes:
@@ -71,7 +71,7 @@ def test_ctrl_c_ends_the_waiting_and_the_watch_goes_on(node: FakeNode) -> None:
         signal.signal(signal.SIGINT, before)
 
 
-def test_parent_and_child_both_go_on_behind_the_same_change(node: FakeNode) -> None:
+def test_parent_and_child_both_resume_after_the_same_change(node: FakeNode) -> None:
     with fastkv.connect(node.address) as kv, kv.watch() as changes:
         for i in range(3):
             kv.put("k", str(i))

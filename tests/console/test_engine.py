@@ -14,7 +14,7 @@ from tests.e2e.cluster import running_cluster
 pytestmark = pytest.mark.e2e
 
 
-def test_it_names_the_engine_and_a_server_that_is_away(page: Page, tmp_path: Path) -> None:
+def test_it_names_the_engine_and_an_unreachable_server(page: Page, tmp_path: Path) -> None:
     nowhere = f"storage: {{engine: postgres, postgres: {{host: 127.0.0.1, port: {free_ports(1)[0]}}}}}\n"
     with running_cluster(tmp_path, 1, extra=nowhere) as cluster:
         opened(page, cluster.leader())

@@ -74,7 +74,7 @@ def choose(page: Page, shown: str) -> None:
 # -- read-only ---------------------------------------------------------------------------------------------------------
 
 
-def test_by_itself_it_only_reads(node: Node, page: Page) -> None:
+def test_the_console_is_read_only_by_default(node: Node, page: Page) -> None:
     store(node, b"only/read", b"a value")
     opened(page, node)
     search(page, "only/", "1 key")
@@ -148,7 +148,7 @@ def test_searching_and_walking(node: Node, page: Page) -> None:
     page.until_text("#list .gone", "walk/240")
 
 
-def test_listing_by_itself_keeps_no_views_open(node: Node, page: Page) -> None:
+def test_automatic_refresh_keeps_no_views_open(node: Node, page: Page) -> None:
     """It lists anew whenever something changes: were each a cursor that is left, others' cursors would make room."""
     store_many(node, "open/", 1100)     # more than one page has room for, so that there is always a next one
     with fastkv.connect(node.endpoint) as kv:
@@ -198,7 +198,7 @@ def test_whatever_a_key_is_called_it_is_shown_as_text_and_found(node: Node, page
     assert page.events("Page.javascriptDialogOpening") == []
 
 
-def test_what_a_browser_cannot_ask_for_is_said(node: Node, page: Page) -> None:
+def test_a_key_that_a_browser_cannot_request_is_reported(node: Node, page: Page) -> None:
     with fastkv.connect(node.endpoint) as kv:
         kv.put("..", "parent")
     opened(page, node)
@@ -207,7 +207,7 @@ def test_what_a_browser_cannot_ask_for_is_said(node: Node, page: Page) -> None:
     page.until_text("#value", "A browser cannot request the key ..")
 
 
-def test_values_that_are_no_text(node: Node, page: Page) -> None:
+def test_binary_values(node: Node, page: Page) -> None:
     store(node, b"binary", bytes(range(250, 256)) + b"A<i>")
     store(node, b"empty", b"x")
     with fastkv.connect(node.endpoint) as kv:
@@ -314,7 +314,7 @@ OTHER = "#value [data-role=other] pre"
 OVER = "#value [data-role=over]"
 
 
-def test_a_conflict_shows_the_other_value_and_can_go_on(cluster: Cluster, page: Page) -> None:
+def test_a_conflict_shows_the_other_value_and_can_be_resolved(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     store(node, b"go/on", b"first")
     opened(page, node)
@@ -351,7 +351,7 @@ def test_a_conflict_shows_the_other_value_and_can_go_on(cluster: Cluster, page: 
     assert stored(node, b"go/on") is None
 
 
-def test_a_new_key_that_exists_can_be_replaced_or_called_otherwise(cluster: Cluster, page: Page) -> None:
+def test_a_new_key_that_exists_can_be_replaced_or_renamed(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     store(node, b"taken/one", b"theirs")
     opened(page, node)

@@ -28,7 +28,7 @@ def until_state(page: Page, shown: str, *state: str) -> None:
     )  # fmt: skip
 
 
-def test_the_list_is_live_and_says_how_long_keys_last(node: Node, page: Page) -> None:
+def test_the_list_is_live_and_shows_remaining_ttls(node: Node, page: Page) -> None:
     odd = "live/" + MARKUP.decode()
     with fastkv.connect(node.endpoint) as kv:
         lease = kv.grant(3000)

@@ -96,7 +96,7 @@ def test_rates_are_over_the_times_of_the_counters(modules: Page) -> None:
     assert found == [(None, None), (10, 20), (20, 40)]
 
 
-def test_a_counter_that_begins_anew_is_no_negative_rate(modules: Page) -> None:
+def test_a_counter_reset_does_not_give_a_negative_rate(modules: Page) -> None:
     found = samples(
         modules,
         view(1000, ("a", 1000, [100, 0, 0])),
@@ -109,7 +109,7 @@ def test_a_counter_that_begins_anew_is_no_negative_rate(modules: Page) -> None:
     assert found == [(None, None), (10, 20), (None, None), (None, None), (None, None), (1, 2)]
 
 
-def test_a_time_without_looks_is_a_gap(modules: Page) -> None:
+def test_a_period_without_samples_is_a_gap(modules: Page) -> None:
     body = "const h = new m.History(); a.forEach((v) => h.update(v)); return h.from(0).map((s) => [s.at, s.reads ?? 0])"
     views = [view(at, ("a", at, [at // 1000, 0, 0])) for at in (1000, 2000, 30_000, 31_000)]
     assert run(modules, "history.js", body, views) == [[1000, 0], [2000, 1], [29_999, 0], [30_000, 0], [31_000, 1]]
@@ -117,7 +117,7 @@ def test_a_time_without_looks_is_a_gap(modules: Page) -> None:
     assert [at for at, _ in run(modules, "history.js", body, back)] == [2000], "the node's clock was set back"
 
 
-def test_a_node_that_says_no_is_not_taken_for_one_that_is_silent(modules: Page) -> None:
+def test_an_error_response_is_not_treated_as_silence(modules: Page) -> None:
     caught = run(
         modules, "api.js",
         "return m.get(new TextEncoder().encode('none')).catch((e) => [e.status, e.code, e.isUnknown])",

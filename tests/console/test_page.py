@@ -72,7 +72,7 @@ def test_redis_clients_and_their_commands_are_shown(cluster: Cluster, page: Page
     page.until_text("#members-note", " 0 Redis")
 
 
-def test_it_asks_nobody_but_the_node_and_complains_of_nothing(cluster: Cluster, page: Page) -> None:
+def test_it_contacts_only_the_node_and_logs_no_errors(cluster: Cluster, page: Page) -> None:
     node = cluster.followers()[0]
     look(page, node)
     asked = [event["request"]["url"] for event in page.events("Network.requestWillBeSent")]
@@ -82,7 +82,7 @@ def test_it_asks_nobody_but_the_node_and_complains_of_nothing(cluster: Cluster, 
     assert [event["entry"]["text"] for event in page.events("Log.entryAdded")] == []
 
 
-def test_the_browser_is_told_to_make_no_markup_and_to_run_nothing_else(cluster: Cluster, page: Page) -> None:
+def test_the_security_policy_forbids_markup_and_foreign_scripts(cluster: Cluster, page: Page) -> None:
     look(page, cluster.leader())
     for attempt in (
         "document.body.innerHTML = '<i>x</i>'",
@@ -171,7 +171,7 @@ def test_a_new_leader_and_a_member_that_is_gone(cluster: Cluster, page: Page) ->
     cluster.leader()
 
 
-def test_why_leadership_was_handed_over(cluster: Cluster, page: Page) -> None:
+def test_the_reason_for_a_leadership_transfer_is_shown(cluster: Cluster, page: Page) -> None:
     old, new = cluster.leader(), cluster.followers()[0]
     look(page, cluster.followers()[1])
     status, answer = old.request("POST", "/cluster/leader", json.dumps({"to": new.node_id}).encode())
@@ -181,7 +181,7 @@ def test_why_leadership_was_handed_over(cluster: Cluster, page: Page) -> None:
     assert b'fastkv_server_leaderships_total{reason="request"} 1.0' in new.request("GET", "/metrics")[1]
 
 
-def test_without_a_leader_it_says_so_and_shows_what_the_node_has(cluster: Cluster, page: Page) -> None:
+def test_a_missing_leader_is_reported_and_local_data_is_shown(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     node.put("before", "kept")
     look(page, node)
@@ -247,7 +247,7 @@ CONTRASTS = """
 """
 
 
-def test_texts_can_be_read_in_either_theme_and_nothing_moves_where_the_user_wants_it_still(
+def test_both_themes_are_legible_and_reduced_motion_is_honoured(
     cluster: Cluster, page: Page
 ) -> None:
     cluster.leader().put("contrast", "v")
@@ -280,7 +280,7 @@ def test_it_fits_a_narrow_screen(cluster: Cluster, page: Page) -> None:
         assert small == 0, "buttons that are too small for a finger"
 
 
-def test_everything_can_be_reached_by_keyboard_and_is_seen_to_be(cluster: Cluster, page: Page) -> None:
+def test_everything_is_reachable_by_keyboard_with_visible_focus(cluster: Cluster, page: Page) -> None:
     cluster.leader().put("keyboard", "v")
     look(page, cluster.leader())
     page.until("document.querySelector('#list button')")

@@ -25,7 +25,7 @@ def test_rules_and_example_are_valid() -> None:
 
 
 @pytest.mark.needs("promtool")
-def test_the_example_that_signs_in_is_valid(tmp_path: Path) -> None:
+def test_the_example_with_authentication_is_valid(tmp_path: Path) -> None:
     page = (DEPLOY.parent / "docs" / "metrics.md").read_text()
     (tmp_path / "example.yml").write_text(page.split("```yaml\n")[1].split("```")[0])
     promtool("check", "config", "--syntax-only", tmp_path / "example.yml")
@@ -40,7 +40,7 @@ def test_every_alert_has_its_cases_and_its_row() -> None:
 
 
 @pytest.mark.parametrize("name", RULES)
-def test_an_alert_says_what_it_is_and_what_to_do(name: str) -> None:
+def test_an_alert_has_a_description_and_a_remedy(name: str) -> None:
     annotations = RULES[name]["annotations"]
     assert set(annotations) == {"summary", "description"}
     assert "What to do: " in annotations["description"]
@@ -92,7 +92,7 @@ def test_a_wrong_expectation_is_noticed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["prometheus/alerts.yml", "grafana/fastkv.json"])
-def test_what_counts_writes_counts_every_operation(name: str) -> None:
+def test_write_alerts_cover_every_operation(name: str) -> None:
     selected = re.findall(r'op=~\\?"([^"\\]*put[^"\\]*)', (DEPLOY / name).read_text())
     assert selected
     for operations in selected:

@@ -46,7 +46,7 @@ def test_an_expression_that_does_not_parse_is_noticed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", ["grafana/fastkv.json", "prometheus/alerts.yml"])
-def test_only_metrics_that_there_are_are_asked_for(path: str) -> None:
+def test_only_existing_metrics_are_queried(path: str) -> None:
     asked = asked_for((DEPLOY / path).read_text())
     assert len(asked) > 10
     assert asked <= set(PROMISED)

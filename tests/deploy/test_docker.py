@@ -50,7 +50,7 @@ def test_the_image_is_small_and_has_only_what_a_node_needs(engine: Engine, image
     assert looked == "10001", "another user, a tool, a source, or a file that the node could change"
 
 
-def test_the_image_says_what_it_is(engine: Engine, image: str) -> None:
+def test_the_image_has_identifying_metadata(engine: Engine, image: str) -> None:
     assert engine.docker("run", "--rm", "--network=none", image, "version").startswith(f"fastkv {__version__} ")
     config = json.loads(engine.docker("image", "inspect", "--format", "{{json .Config}}", image))
     assert (config["User"], config["StopSignal"]) == ("fastkv", "SIGTERM")
@@ -58,7 +58,7 @@ def test_the_image_says_what_it_is(engine: Engine, image: str) -> None:
     assert config["ExposedPorts"].keys() == {"8081/tcp", "9001/tcp"}
 
 
-def test_bad_settings_end_a_container_with_a_line_that_says_so(engine: Engine, image: str) -> None:
+def test_bad_settings_stop_a_container_with_an_error_message(engine: Engine, image: str) -> None:
     for arguments, said in (
         (("--env", "KV_HTTP_PORT=http"), "KV_HTTP_PORT"),
         (("--env", "KV_CONFIG=/etc/fastkv/compose.yaml"), "RAFT_NODE_ID"),
@@ -69,7 +69,7 @@ def test_bad_settings_end_a_container_with_a_line_that_says_so(engine: Engine, i
         assert said in done.stderr
 
 
-def test_the_walk_of_the_readme(cluster: Composed) -> None:
+def test_the_readme_walkthrough(cluster: Composed) -> None:
     cluster.leader()
     for node_id in cluster.nodes:
         eventually(lambda node_id=node_id: "Unknown" not in states(cluster, node_id), within_s=WITHIN_S, what=node_id)
@@ -128,7 +128,7 @@ def wait_for(cluster: Composed, node_id: str, key: str) -> None:
     eventually(has, within_s=WITHIN_S, what=f"{key} on {node_id}")
 
 
-def test_a_killed_container_is_missed_and_comes_back(engine: Engine, cluster: Composed) -> None:
+def test_a_killed_container_is_detected_and_recovers(engine: Engine, cluster: Composed) -> None:
     leader = cluster.leader()
     others = [name for name in cluster.nodes if name != leader]
     engine.docker("kill", cluster.container(leader))
@@ -141,7 +141,7 @@ def test_a_killed_container_is_missed_and_comes_back(engine: Engine, cluster: Co
     eventually(lambda: cluster.health(leader) == "healthy", within_s=WITHIN_S, what="it is healthy again")
 
 
-def test_a_container_that_is_cut_off_is_missed_and_comes_back(engine: Engine, cluster: Composed) -> None:
+def test_a_partitioned_container_is_detected_and_recovers(engine: Engine, cluster: Composed) -> None:
     leader = cluster.leader()
     others = [name for name in cluster.nodes if name != leader]
     network, inside = f"{cluster.project}_kvstore", cluster.container(leader)

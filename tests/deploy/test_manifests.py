@@ -47,7 +47,7 @@ COMPOSE = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 # -- all of them -------------------------------------------------------------------------------------------------------
 
 
-def test_each_is_encrypted_and_asks_who_its_clients_are(tmp_path: Path) -> None:
+def test_each_deployment_uses_tls_and_authentication(tmp_path: Path) -> None:
     files = [*(ROOT / "deploy").glob("docker/*.yaml"), UNIT.parent / "cluster.yaml", tmp_path / "configmap"]
     files[-1].write_text(resource("ConfigMap")["data"]["cluster.yaml"])
     assert len(files) == 4
@@ -103,7 +103,7 @@ def test_three_nodes_with_the_ports_that_are_promised() -> None:
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_what_a_service_is_told_is_what_the_others_expect(service: str) -> None:
+def test_the_settings_of_the_services_agree(service: str) -> None:
     environment = COMPOSE["services"][service]["environment"]
     config = configured("compose.yaml", **{k: v for k, v in environment.items() if k != "KV_CONFIG"})
     own = config.cluster.nodes[config.node_id]
@@ -210,7 +210,7 @@ def test_other_services_put_nothing_into_a_pod_s_environment() -> None:
     assert POD["enableServiceLinks"] is False
 
 
-def test_probes_ask_what_they_are_for() -> None:
+def test_probes_use_the_right_endpoints() -> None:
     assert CONTAINER["image"] == IMAGE
     probes = {name: CONTAINER[name]["httpGet"] for name in ("startupProbe", "livenessProbe", "readinessProbe")}
     paths = {name: probe["path"] for name, probe in probes.items()}
@@ -222,7 +222,7 @@ def test_probes_ask_what_they_are_for() -> None:
 
 
 @pytest.mark.needs("systemd-analyze")
-def test_systemd_has_nothing_to_say_about_the_units(tmp_path: Path) -> None:
+def test_systemd_accepts_the_units(tmp_path: Path) -> None:
     """With another program in the place of fastkv's, which every unit names where deployment.md installs it."""
     program = "/usr/local/lib/fastkv/bin/fastkv"
     assert f"{Path(program).parents[1]}/bin/pip install ." in (ROOT / "docs" / "deployment.md").read_text()
@@ -244,7 +244,7 @@ def test_the_unit_waits_for_readiness_and_a_clean_stop() -> None:
     assert int(settings["TimeoutStopSec"]) >= 30
 
 
-def test_the_unit_tries_again_for_as_long_as_that_may_help() -> None:
+def test_the_unit_restarts_only_when_that_may_help() -> None:
     settings = dict(re.findall(r"^(\w+)=(.*)$", UNIT.read_text(), re.MULTILINE))
     assert settings["StartLimitIntervalSec"] == "0"
     given_up = set(map(int, settings["RestartPreventExitStatus"].split()))

@@ -99,7 +99,7 @@ def prometheus(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> It
         server.stop()
 
 
-def test_promtool_has_nothing_to_say_about_a_scrape(cluster: Cluster) -> None:
+def test_promtool_accepts_a_scrape(cluster: Cluster) -> None:
     with fastkv.connect(cluster.endpoints) as kv:
         kv.put("a", "1")
         kv.get("a")

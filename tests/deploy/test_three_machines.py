@@ -19,7 +19,7 @@ LIMIT_S = 240
 @pytest.mark.long
 @pytest.mark.timeout(LIMIT_S + 10)
 @pytest.mark.skipif(bool(WHY_NOT), reason=f"three machines are NOT tested: {WHY_NOT}")
-def test_from_nothing_to_safe(tmp_path: Path) -> None:
+def test_a_secure_cluster_from_scratch(tmp_path: Path) -> None:
     ran = subprocess.run(
         [sys.executable, "-m", "tests.deploy.three_machines", str(tmp_path)],
         cwd=ROOT, capture_output=True, text=True, timeout=LIMIT_S, check=False,

@@ -76,7 +76,7 @@ def one_new(ports: Ports) -> Ports:
 
 
 @pytest.mark.parametrize("moved", [all_new, two_swapped, all_in_turn, one_new])
-def test_the_log_learns_where_the_members_are(tmp_path: Path, moved: Callable[[Ports], Ports]) -> None:
+def test_the_log_records_the_members_addresses(tmp_path: Path, moved: Callable[[Ports], Ports]) -> None:
     with acquainted(tmp_path) as before:
         assert before.nodes["node-1"].put("k", "before")[0] == 201
         for node in before:
@@ -95,7 +95,7 @@ def test_the_log_learns_where_the_members_are(tmp_path: Path, moved: Callable[[P
         after.close()
 
 
-def test_a_node_that_finds_nobody_says_where_it_looks(tmp_path: Path) -> None:
+def test_an_isolated_node_logs_the_addresses_that_it_tries(tmp_path: Path) -> None:
     with acquainted(tmp_path) as before:
         for node in before:
             assert node.stop() == 0
@@ -128,7 +128,7 @@ cli(["serve", "--config", sys.argv[1], "--node-id", sys.argv[2]])
 """
 
 
-def test_a_name_server_that_does_not_answer_holds_up_no_node(tmp_path: Path) -> None:
+def test_an_unresponsive_name_server_blocks_no_node(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, second, third = cluster
     cluster.config.write_text(

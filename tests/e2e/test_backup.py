@@ -115,7 +115,7 @@ def test_restore_drill(old: Cluster, tmp_path: Path) -> None:
         new.close()
 
 
-def test_every_node_can_be_asked_and_says_the_same(old: Cluster, tmp_path: Path) -> None:
+def test_every_node_serves_the_same_backup(old: Cluster, tmp_path: Path) -> None:
     said = [save(tmp_path / node.node_id, node.endpoint) for node in old]
     assert [answer["node"] for answer in said] == ["node-1", "node-2", "node-3"]
     assert len({(answer["state_hash"], answer["revision"]) for answer in said}) == 1
@@ -138,7 +138,7 @@ def test_dated_backups_are_kept_up_to_a_number(old: Cluster, tmp_path: Path) -> 
         assert snapshot("status", str(path))[0] == 0
 
 
-def test_what_is_refused_leaves_everything_as_it_was(old: Cluster, backup: Path, tmp_path: Path) -> None:
+def test_a_refused_command_changes_nothing(old: Cluster, backup: Path, tmp_path: Path) -> None:
     taken = tmp_path / "taken"
     taken.write_text("mine")
     status, said = snapshot("save", str(taken), "--endpoints", old.endpoints)
@@ -252,7 +252,7 @@ def test_without_a_majority_only_a_stale_backup_can_be_taken(old: Cluster, tmp_p
         old.leader()
 
 
-def test_a_node_that_dies_while_it_sends_is_passed_over(old: Cluster, tmp_path: Path) -> None:
+def test_a_node_that_dies_while_it_sends_is_skipped(old: Cluster, tmp_path: Path) -> None:
     """The one that is asked first is gone; the next one makes a backup of its own."""
     leader = old.leader()
     dead = old.followers()[0]
@@ -265,7 +265,7 @@ def test_a_node_that_dies_while_it_sends_is_passed_over(old: Cluster, tmp_path: 
         old.leader()
 
 
-def test_a_node_serves_a_few_backups_at_a_time_and_goes_on_serving(old: Cluster) -> None:
+def test_a_node_limits_concurrent_backups_and_keeps_serving(old: Cluster) -> None:
     async def ask() -> None:
         address, settings = Address.parse(old.nodes["node-1"].endpoint), Settings(connect_timeout_s=60)
         downloads = [await Download.open(address, settings, stale=False, timeout_s=60) for _ in range(MAX_BACKUPS)]
@@ -324,7 +324,7 @@ def begun(node: Node) -> tuple[Download, Iterator[int]]:
     return download, download.pieces(lambda: memory)
 
 
-def test_a_node_that_is_paused_while_it_sends_goes_on_with_it(slow: Cluster) -> None:
+def test_a_paused_node_resumes_sending(slow: Cluster) -> None:
     """As `docker pause` does it. More than once, because a write of which a part is done goes on in any case."""
     (node,) = slow
     download, pieces = begun(node)
@@ -337,7 +337,7 @@ def test_a_node_that_is_paused_while_it_sends_goes_on_with_it(slow: Cluster) -> 
     download.close()
 
 
-def test_a_node_that_stops_while_it_sends_ends_it_and_itself(slow: Cluster) -> None:
+def test_a_node_that_stops_aborts_the_backup_and_exits(slow: Cluster) -> None:
     (node,) = slow
     download, pieces = begun(node)
     assert next(pieces)

@@ -97,7 +97,7 @@ def test_it_listens_on_loopback_only(single: Node) -> None:
     assert set(listening) <= {"0100007F", "00000000000000000000000001000000"}
 
 
-def test_another_address_is_refused_unless_written_down(tmp_path: Path) -> None:
+def test_a_non_loopback_address_needs_explicit_permission(tmp_path: Path) -> None:
     raft_port, http_port = free_ports(2)
     config = tmp_path / "open.yaml"
     config.write_text(f'server:\n  host: "0.0.0.0"\ncluster:\n  data_dir: "{tmp_path / "data2"}"\n')
@@ -153,7 +153,7 @@ def test_a_directory_of_another_node_or_cluster(tmp_path: Path) -> None:
         cluster.close()
 
 
-def test_a_damaged_log_is_refused_and_a_torn_tail_is_not(single: Node) -> None:
+def test_a_corrupt_log_is_refused_and_a_torn_tail_is_not(single: Node) -> None:
     for number in range(50):
         assert single.put(f"k{number}", "v" * 100)[0] == 201
     single.kill()
@@ -218,7 +218,7 @@ def test_hostile_bytes_get_an_error_and_a_close(single: Node, sent: bytes, text:
     assert single.put("after", "fine")[0] in (200, 201)
 
 
-def test_http_at_the_wrong_port_is_told_an_error_and_closed(single: Node) -> None:
+def test_http_at_the_wrong_port_gets_an_error_and_a_close(single: Node) -> None:
     """It begins like a command of Redis, but none of its lines is taken for one."""
     with socket.create_connection(("127.0.0.1", single.raft_port), timeout=60) as connection:
         connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nSET http yes\r\n\r\n")
@@ -230,7 +230,7 @@ def test_http_at_the_wrong_port_is_told_an_error_and_closed(single: Node) -> Non
     assert single.get("http")[0] == 404
 
 
-def test_an_unknown_opcode_is_answered_and_the_connection_goes_on(single: Node) -> None:
+def test_an_unknown_opcode_is_answered_and_the_connection_stays_open(single: Node) -> None:
     with socket.create_connection(("127.0.0.1", single.raft_port), timeout=60) as connection:
         connection.sendall(frame(0x01, HELLO) + frame(0x3F, b"what") + frame(0x04, b"ping"))
         assert answer_of(connection)[1] == 0

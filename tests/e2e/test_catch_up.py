@@ -70,7 +70,7 @@ def installed(node: Node) -> int:
     return metric(node, "snapshots_installed_total")
 
 
-def test_a_node_that_was_away_for_longer_than_the_log_is_kept(small_logs: Cluster) -> None:
+def test_a_node_that_was_down_for_longer_than_the_log_is_kept(small_logs: Cluster) -> None:
     away = small_logs.followers()[0]
     fill(small_logs, 0, 200)
     away.kill()
@@ -129,7 +129,7 @@ def test_a_node_that_lost_everything_is_replaced_under_its_name(small_logs: Clus
     until_equal(lost, leader)
 
 
-def test_a_fetch_goes_on_after_the_fetching_node_was_killed(small_logs: Cluster) -> None:
+def test_a_fetch_resumes_after_the_fetching_node_was_killed(small_logs: Cluster) -> None:
     away = small_logs.followers()[0]
     fill(small_logs, 0, 100)
     has = applied(away)

@@ -55,7 +55,7 @@ def fast_cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.needs("strace")
-def test_a_leader_whose_disk_is_silent_leads_no_more(fast_cluster: Cluster, tmp_path: Path) -> None:
+def test_a_leader_whose_disk_hangs_steps_down(fast_cluster: Cluster, tmp_path: Path) -> None:
     cluster = fast_cluster
     old = cluster.leader()
     others = [node for node in cluster if node is not old]
@@ -89,7 +89,7 @@ def alter_state(node: Node) -> None:
             transaction.put(META_KEY, encode_meta(changed))
 
 
-def test_a_node_whose_state_differs_serves_nothing_and_says_so(cluster: Cluster) -> None:
+def test_a_diverged_node_serves_nothing_and_reports_it(cluster: Cluster) -> None:
     odd = cluster.followers()[0]
     others = [node for node in cluster if node is not odd]
     assert odd.stop() == 0
@@ -117,7 +117,7 @@ def test_a_node_whose_state_differs_serves_nothing_and_says_so(cluster: Cluster)
         assert kv.get("k1").value == b"v"
 
 
-def test_nodes_at_one_index_say_one_hash_of_their_state(cluster: Cluster) -> None:
+def test_nodes_at_the_same_index_report_the_same_state_hash(cluster: Cluster) -> None:
     def said(node: Node) -> tuple[int, str]:
         answer = node.request("GET", "/health")[1]
         return answer["applied_index"], answer["state_hash"]

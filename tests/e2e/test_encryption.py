@@ -74,7 +74,7 @@ def hello_as_a_node(node: Node, cluster: str, context: ssl.SSLContext) -> int:
         return int.from_bytes(secured.recv(FRAME_HEADER_BYTES)[6:8], "little")
 
 
-def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, certs: Path, tmp_path: Path) -> None:
+def test_only_clients_with_a_certificate_are_served(closed: Cluster, certs: Path, tmp_path: Path) -> None:
     node = closed.nodes["node-1"]
     with fastkv.connect(closed.endpoints, tls=certs / "ca.crt", cert=(certs / "alice.crt", certs / "alice.key")) as kv:
         revision = kv.put_many({f"large:{number}": bytes(1_000_000) for number in range(12)}).revision
@@ -109,7 +109,7 @@ def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, ce
     assert backup.stat().st_size > 12_000_000
 
 
-def test_the_load_generator_speaks_it_too(closed: Cluster, certs: Path) -> None:
+def test_the_load_generator_supports_tls(closed: Cluster, certs: Path) -> None:
     tls = LoadTls(f"{certs}/ca.crt", f"{certs}/alice.crt", f"{certs}/alice.key")
     found = runner.fill(closed.leader().endpoint, keys=5000, value_bytes=300, connections=4, tls=tls)
     assert (found["ok"], found["unexpected"]) == (5000, 0)
@@ -123,7 +123,7 @@ def test_the_load_generator_speaks_it_too(closed: Cluster, certs: Path) -> None:
         runner.fill(closed.endpoints, keys=1, tls=LoadTls(f"{certs}/other/ca.crt"))
 
 
-def test_a_client_cannot_speak_as_a_node(closed: Cluster, certs: Path) -> None:
+def test_a_client_cannot_impersonate_a_node(closed: Cluster, certs: Path) -> None:
     node, cluster = closed.nodes["node-1"], f"test-{closed.directory.name}"
     assert hello_as_a_node(node, cluster, context(certs, "alice")) == Status.UNAUTHENTICATED
     # Nor does a node's certificate help whoever does not ask for a node: the authority may be the clients' there.
@@ -141,7 +141,7 @@ def roll(cluster: Cluster, extra: str) -> None:
         cluster.leader()
 
 
-def test_an_open_cluster_is_closed_without_a_failed_write(tmp_path: Path, certs: Path) -> None:
+def test_tls_is_enabled_without_a_failed_write(tmp_path: Path, certs: Path) -> None:
     """As docs/security.md has it: it is upgraded, then it speaks both, then it takes only whoever signs in."""
     cluster = Cluster(tmp_path)
     try:

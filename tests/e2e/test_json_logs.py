@@ -56,7 +56,7 @@ def test_every_line_of_a_cluster_is_json(tmp_path: Path) -> None:
         assert any((line["role"], line["term"]) == ("Leader", term) for line in lines_of(new)), "they are true"
 
 
-def test_a_node_that_cannot_start_says_so_in_json(tmp_path: Path) -> None:
+def test_a_startup_failure_is_logged_as_json(tmp_path: Path) -> None:
     with running_cluster(tmp_path, nodes=1, extra=CONFIG) as cluster:
         (node,) = cluster
         twin = Node(node.node_id, cluster.config, node.http_port, node.raft_port, tmp_path)

@@ -77,7 +77,7 @@ def next_change(node: Node, heard: int) -> dict[str, object]:
     return change
 
 
-def test_pages_may_be_asked_of_any_node(cluster: Cluster) -> None:
+def test_pages_may_be_requested_from_any_node(cluster: Cluster) -> None:
     leader = cluster.leader()
     asyncio.run(through_a_balancer(cluster))
     asyncio.run(beside_first_pages(leader.endpoint))

@@ -124,7 +124,7 @@ def replace_one(tmp_path: Path, cluster: Cluster, writers: Writers) -> None:
         stranger.kill()
 
 
-def test_a_wiped_node_is_not_taken_for_the_member_that_it_was(cluster: Cluster) -> None:
+def test_a_wiped_node_is_not_treated_as_the_same_member(cluster: Cluster) -> None:
     wiped = cluster.followers()[0]
     leader = cluster.leader()
     assert leader.put("k", "v")[0] in (200, 201)
@@ -182,7 +182,7 @@ def test_a_node_moves_to_another_address(cluster: Cluster) -> None:
         ({"id": "node-9", "raft": "127.0.0.1:1", "replaces": "nobody"}, "nobody"),
     ],
 )
-def test_what_makes_no_sense_is_refused_and_changes_nothing(
+def test_invalid_changes_are_refused_and_change_nothing(
     cluster: Cluster, asked: dict[str, object], says: str
 ) -> None:
     leader = cluster.leader()

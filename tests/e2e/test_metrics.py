@@ -77,7 +77,7 @@ def requests(scrape: Scrape, op: str, code: str = "OK") -> float:
 
 
 @pytest.mark.parametrize("through", ["leader", "follower"])
-def test_requests_of_the_raw_port(cluster: Cluster, through: str) -> None:
+def test_requests_on_the_binary_port(cluster: Cluster, through: str) -> None:
     node = cluster.leader() if through == "leader" else cluster.followers()[0]
     before = Scrape(node)
     with fastkv.connect(node.endpoint, follow_leader=False) as kv:
@@ -135,7 +135,7 @@ def test_requests_over_http_count_with_the_others(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("said", "code"), [(b"GET / HTTP/1.1\r\n\r\n", "INVALID_REQUEST"), (b"\xff" * 16, "FRAME_TOO_LARGE")]
 )
-def test_who_does_not_speak_the_protocol_is_counted(cluster: Cluster, said: bytes, code: str) -> None:
+def test_protocol_errors_are_counted(cluster: Cluster, said: bytes, code: str) -> None:
     node = cluster.leader()
     before = Scrape(node)
     with socket.create_connection(("127.0.0.1", node.raft_port), timeout=WITHIN_S) as plain:

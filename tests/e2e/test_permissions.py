@@ -232,12 +232,12 @@ def test_backups(node: Node, user: str) -> None:
         asyncio.run(Download.open(Address.parse(node.endpoint), settings, stale=False, timeout_s=30)).close()
 
 
-def test_a_transaction_is_judged_by_all_that_it_might_do(node: Node) -> None:
+def test_a_transaction_needs_permissions_for_all_branches(node: Node) -> None:
     with connected(node, "reader") as kv, pytest.raises(PermissionDenied):
         txn(lambda t: (t.get(KEY), t.otherwise.put(KEY, "1")))(kv)
 
 
-def test_what_is_taken_away_is_gone_at_once_also_for_open_watches(node: Node) -> None:
+def test_revocation_is_immediate_also_for_open_watches(node: Node) -> None:
     with connected(node, "admin") as admin:
         admin.admin({"do": "rules", "set": "role", "name": "passing", "read": ["a/*"]})
         admin.admin({"do": "rules", "set": "user", "name": "guest", "roles": ["passing"], "password": PASSWORD})
@@ -280,7 +280,7 @@ def test_a_new_user_is_not_the_former_one_of_that_name(node: Node) -> None:
                 kv.get(KEY)
 
 
-def test_a_channel_that_is_taken_away_is_not_heard_any_more(node: Node) -> None:
+def test_a_revoked_channel_delivers_no_more_messages(node: Node) -> None:
     user = {"do": "rules", "set": "user", "name": "listener"}
     with connected(node, "admin") as admin, as_redis(node, "admin") as speaker:
         admin.admin({**user, "roles": ["reader"], "password": PASSWORD})

@@ -116,7 +116,7 @@ def test_another_users_fresh_lease_cannot_be_used_at_a_follower(cluster: Cluster
     check_a_fresh_lease_is_protected(cluster)
 
 
-def test_nor_can_it_while_the_cluster_is_at_version_5(held_back: Cluster) -> None:
+def test_another_users_fresh_lease_cannot_be_used_at_version_5(held_back: Cluster) -> None:
     check_a_fresh_lease_is_protected(held_back)
 
 
@@ -195,7 +195,7 @@ def test_a_removed_administrator_cannot_add_a_user_at_a_paused_follower(cluster:
     assert "intruder" not in cluster.leader().request("GET", "/cluster/access")[1]["users"]
 
 
-def test_a_restarted_node_does_not_take_a_local_client_for_the_first_user(disposable: Cluster) -> None:
+def test_a_restarted_node_does_not_treat_a_local_client_as_the_first_user(disposable: Cluster) -> None:
     """The first user is in the last entry of the log, which the node cannot apply without a leader."""
     for node in disposable:
         node.kill()

@@ -65,7 +65,7 @@ def walk_through(nodes: Iterable[Node], options: str = "") -> None:
     assert answers[0].count('"Follower"') == 2
 
 
-def test_the_walk_s_curl_commands(cluster: Cluster) -> None:
+def test_the_curl_commands(cluster: Cluster) -> None:
     walk_through(cluster)
 
 

@@ -77,7 +77,7 @@ def process_of(held: fastkv.Item) -> int:
     return int(held.text.rpartition(":")[2])
 
 
-def test_never_two_have_the_same_place_at_once(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_lock_or_slot_never_has_two_holders(cluster: Cluster, tmp_path: Path) -> None:
     with connect(cluster) as kv, holders(cluster, tmp_path) as processes:
         key = f"fastkv/lock/{LOCK}#held/0"
         held = until_another_holds(kv, fastkv.Item(key.encode(), None))
@@ -155,7 +155,7 @@ HELD = {
 """What somebody holds who is then paused, and what that one does next."""
 
 
-def test_whoever_was_paused_finds_out_before_acting(cluster: Cluster) -> None:
+def test_a_paused_holder_notices_the_loss_before_acting(cluster: Cluster) -> None:
     with connect(cluster) as kv, ExitStack() as processes:
         kv.queue("asleep").put("once")
         paused_ones = []
@@ -176,7 +176,7 @@ def test_whoever_was_paused_finds_out_before_acting(cluster: Cluster) -> None:
             assert process.communicate(b"go on\n") == (b"lost\n", None)
 
 
-def test_a_lock_that_somebody_else_has_is_not_waited_for_longer_than_said(cluster: Cluster) -> None:
+def test_waiting_for_a_held_lock_respects_the_timeout(cluster: Cluster) -> None:
     with connect(cluster) as kv, kv.lock("taken") as held:
         assert not kv.lock("taken", wait=0).acquire()
         assert not kv.lock("taken", wait=0.1).acquire()
@@ -192,7 +192,7 @@ def test_a_lock_that_somebody_else_has_is_not_waited_for_longer_than_said(cluste
             held.check()
 
 
-def test_the_five_programs_of_the_page_go_on_over_a_change_of_leaders(cluster: Cluster) -> None:
+def test_the_five_programs_of_the_page_survive_a_leader_change(cluster: Cluster) -> None:
     flag, job, sessions, limiter, five_keys = PROGRAMS[:5]
     assert all(2 <= program.count("\n") <= 9 for program in (flag, job, sessions, limiter, five_keys))
     said: SimpleQueue[tuple[str, str | None]] = SimpleQueue()
@@ -269,7 +269,7 @@ def elsewhere(cluster: Cluster, what: str) -> Iterator[None]:
         process.wait()
 
 
-def test_everybody_sees_who_leads(cluster: Cluster) -> None:
+def test_every_observer_sees_the_leader(cluster: Cluster) -> None:
     with connect(cluster) as kv:
         election = kv.election("scheduler")
         leaders = election.observe()
@@ -288,7 +288,7 @@ def test_everybody_sees_who_leads(cluster: Cluster) -> None:
         leaders.close()
 
 
-def test_nobody_passes_a_barrier_before_all_are_there(cluster: Cluster) -> None:
+def test_a_barrier_opens_only_when_all_have_arrived(cluster: Cluster) -> None:
     with connect(cluster) as kv, ThreadPoolExecutor() as threads:
         barrier = kv.barrier("ready", 3)
         with pytest.raises(fastkv.Timeout):
@@ -307,7 +307,7 @@ def test_nobody_passes_a_barrier_before_all_are_there(cluster: Cluster) -> None:
         assert rounds == sorted(set(rounds))
 
 
-def test_an_item_is_done_once_and_comes_back_if_its_taker_dies(cluster: Cluster) -> None:
+def test_an_item_is_processed_once_and_requeued_if_its_consumer_dies(cluster: Cluster) -> None:
     with connect(cluster) as kv, ThreadPoolExecutor() as threads:
         queue, done = kv.queue("letters"), list[int]()
         with elsewhere(cluster, f"kv.queue('letters').take(ttl={TTL_S}).acquire()"):
@@ -357,5 +357,5 @@ async def follow_changes(cluster: Cluster) -> None:
             assert items == {item.key: item async for item in kv.scan("c/", revision=revision)}
 
 
-def test_a_cache_is_true_at_the_revision_that_it_names(cluster: Cluster) -> None:
+def test_a_cache_is_consistent_at_its_revision(cluster: Cluster) -> None:
     asyncio.run(follow_changes(cluster))

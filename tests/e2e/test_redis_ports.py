@@ -47,13 +47,13 @@ def test_every_node_takes_every_command(cluster: Cluster) -> None:
     assert said.stdout == "hello\n"
 
 
-def test_a_port_of_their_own(tmp_path: Path) -> None:
+def test_a_dedicated_redis_port(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_cluster(tmp_path, 1, extra=f"server: {{redis_port: {port}}}\n"):
         assert ask(port, "SET k v", "GET k") == [b"OK", b"v"]
 
 
-def test_the_encrypted_port_speaks_it_too(tmp_path: Path) -> None:
+def test_the_encrypted_port_serves_resp_too(tmp_path: Path) -> None:
     authority = CertificateAuthority.create(tmp_path / "certs", "tests", days=1)
     authority.node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
     files = {name: tmp_path / "certs" / name for name in ("ca.crt", "nodes.crt", "nodes.key")}

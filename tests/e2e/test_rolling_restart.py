@@ -24,7 +24,7 @@ def test_a_rolling_restart_fails_no_write(cluster: Cluster, exactly_once: bool) 
     print(f"{writers.writes} writes, the longest gap {writers.longest_gap_s * 1000:.0f} ms")
 
 
-def test_leadership_goes_where_it_is_sent(cluster: Cluster) -> None:
+def test_leadership_is_transferred_to_the_named_node(cluster: Cluster) -> None:
     with Writers(cluster.endpoints, exactly_once=False) as writers:
         for _ in range(3):
             to = cluster.followers()[0]

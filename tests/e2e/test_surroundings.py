@@ -35,7 +35,7 @@ def leads(node: Node) -> None:
     eventually(lambda: node.status().get("is_leader"), within_s=START_TIMEOUT_S, what="a leader")
 
 
-def test_a_daemon_whose_log_nobody_reads_serves_ignores_sighup_and_stops(node: Node) -> None:
+def test_a_daemon_with_an_unread_log_serves_ignores_sighup_and_stops(node: Node) -> None:
     os.mkfifo(node.log_path)
     reader = os.open(node.log_path, os.O_RDONLY | os.O_NONBLOCK)
     writer = os.open(node.log_path, os.O_WRONLY | os.O_NONBLOCK)
@@ -77,7 +77,7 @@ MAY_HAVE_NONE = subprocess.run("unshare --net true", shell=True, check=False).re
         ),
     ],
 )
-def test_an_address_or_a_name_that_is_not_there_yet_may_be_tried_again(
+def test_an_address_or_name_that_is_not_available_yet_may_be_retried(
     node: Node, tmp_path: Path, host: str, within: tuple[str, ...]
 ) -> None:
     config = tmp_path / "cluster.yaml"

@@ -31,7 +31,7 @@ def basic(name: str) -> dict[str, str]:
     return {"Authorization": f"Basic {b64encode(f'{name}:{name}-secret'.encode()).decode()}"}
 
 
-def test_a_user_who_asks_too_much_is_refused_and_nobody_else(tmp_path: Path) -> None:
+def test_a_user_over_the_limit_is_refused_and_others_are_not(tmp_path: Path) -> None:
     (tmp_path / "first").write_text("alice:alice-secret\n")
     settings = f'auth: {{enabled: true, admin_file: "{tmp_path}/first"}}\nlimits: {{user_requests_per_s: 1}}\n'
     cluster = Cluster(tmp_path, 1, extra=settings)
@@ -73,7 +73,7 @@ def status_from(address: str, node: Node) -> int:
         connection.close()
 
 
-def test_an_address_that_asks_too_much_is_refused_and_no_other(tmp_path: Path) -> None:
+def test_an_address_over_the_limit_is_refused_and_others_are_not(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra="limits: {address_requests_per_s: 1}\n") as cluster:
         (node,) = cluster
         eventually(lambda: status_from("127.0.0.2", node) == 429, within_s=60, what="the address is refused")
@@ -89,7 +89,7 @@ def test_an_address_that_asks_too_much_is_refused_and_no_other(tmp_path: Path) -
             assert [kv.get("a").value for _ in range(3)] == [None] * 3, "a client tries again by itself"
 
 
-def test_the_nodes_of_a_cluster_are_no_clients(tmp_path: Path) -> None:
+def test_client_limits_do_not_apply_to_peers(tmp_path: Path) -> None:
     """They come from the same address, and need more than it may ask for, to elect a leader and to copy a write."""
     limits = "limits: {address_requests_per_s: 2, address_requests_in_flight: 1}\n"
     cluster = Cluster(tmp_path, extra=limits)
@@ -107,7 +107,7 @@ def test_the_nodes_of_a_cluster_are_no_clients(tmp_path: Path) -> None:
         cluster.close()
 
 
-def test_no_crowd_of_clients_comes_before_the_nodes(tmp_path: Path) -> None:
+def test_clients_cannot_crowd_out_peers(tmp_path: Path) -> None:
     """Far more is asked at once than can be answered within an election timeout, and the leader stays."""
     asked = b"".join(
         encode_frame(Opcode.PUT, 0, 0, number, encode_command(Kind.ENTRY_PUT, b"k%d" % number, b"v" * 100))

@@ -110,7 +110,7 @@ def test_a_forwarded_write_is_one_trace_on_two_nodes(tmp_path: Path, collector: 
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-def test_a_collector_that_takes_nothing_keeps_nobody_waiting(tmp_path: Path, hangs: bool) -> None:
+def test_a_stalled_collector_blocks_nothing(tmp_path: Path, hangs: bool) -> None:
     cluster = Cluster(tmp_path, 1, extra=CONFIG)
     node = cluster.nodes["node-1"]
     with socket.socket() as collector:

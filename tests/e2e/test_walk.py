@@ -97,7 +97,7 @@ def test_status_shows_one_leader_and_true_terms(cluster: Cluster) -> None:
         assert status["is_leader"] == (node is leader)
 
 
-def test_a_write_on_any_node_is_read_on_every_node_at_once(cluster: Cluster) -> None:
+def test_a_write_on_any_node_is_immediately_readable_on_every_node(cluster: Cluster) -> None:
     first, second, third = cluster
     status, answer = first.put("user:john", "John Doe, Software Engineer")
     assert (status, answer["key"], answer["value"]) == (201, "user:john", "John Doe, Software Engineer")

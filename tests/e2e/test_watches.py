@@ -69,7 +69,7 @@ def trouble(cluster: Cluster) -> None:
     cluster.leader()
 
 
-def test_what_is_told_is_what_was_written(cluster: Cluster) -> None:
+def test_events_match_the_writes(cluster: Cluster) -> None:
     async def check() -> None:
         written: Told = {}
         stop, stopped = asyncio.Event(), asyncio.Event()

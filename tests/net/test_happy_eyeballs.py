@@ -49,13 +49,13 @@ class Attempts:
         return await race(attempts, lambda made: self.log.append(f"{made} thrown away"), stagger_s=stagger_s)
 
 
-async def test_where_the_first_succeeds_no_other_begins() -> None:
+async def test_no_other_attempt_starts_if_the_first_succeeds() -> None:
     attempts = Attempts()
     assert await attempts.race(attempts.succeeds("a"), attempts.succeeds("b")) == "a"
     assert attempts.log == ["a begins"]
 
 
-async def test_the_next_begins_at_once_after_a_failure_and_soon_after_silence() -> None:
+async def test_the_next_attempt_starts_after_a_failure_or_a_delay() -> None:
     attempts = Attempts()
     assert await attempts.race(attempts.fails("a"), attempts.succeeds("b")) == "b"
     silent = attempts.hangs("c"), attempts.hangs("d"), attempts.succeeds("e")
@@ -64,7 +64,7 @@ async def test_the_next_begins_at_once_after_a_failure_and_soon_after_silence() 
     assert attempts.log == ["a begins", "b begins", "c begins", "d begins", "e begins", "c ends", "d ends"]
 
 
-async def test_what_every_attempt_failed_with() -> None:
+async def test_every_attempt_s_error_is_reported() -> None:
     attempts = Attempts()
     with pytest.raises(AllFailed, match="a failed; b failed") as failed:
         await attempts.race(attempts.fails("a"), attempts.fails("b"))
@@ -73,7 +73,7 @@ async def test_what_every_attempt_failed_with() -> None:
         await attempts.race()
 
 
-async def test_of_two_that_succeed_at_once_the_second_is_thrown_away() -> None:
+async def test_the_second_of_two_simultaneous_successes_is_discarded() -> None:
     attempts, both = Attempts(), asyncio.Event()
 
     def waits(name: str) -> Attempt:
@@ -91,7 +91,7 @@ async def test_of_two_that_succeed_at_once_the_second_is_thrown_away() -> None:
     assert len(attempts.log) <= 1
 
 
-async def test_a_race_that_is_given_up_leaves_nothing_running() -> None:
+async def test_a_cancelled_race_leaves_nothing_running() -> None:
     attempts = Attempts()
     running = asyncio.create_task(attempts.race(attempts.hangs("a")))
     await asyncio.sleep(0)      # the race begins, and

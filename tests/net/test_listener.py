@@ -81,18 +81,18 @@ def serve(tmp_path, authority):
     return run
 
 
-def test_a_connection_is_encrypted_and_knows_who_is_there(serve, tmp_path, authority):
+def test_a_connection_is_encrypted_and_identifies_its_peer(serve, tmp_path, authority):
     authority.client("alice", days=1)
     assert serve(lambda port: ask(port, b"hello ", client_context(tmp_path, "alice"))) == b"hello alice"
     assert serve(lambda port: ask(port, b"hello", client_context(tmp_path))) == b"hello"
 
 
-def test_clear_text_is_taken_only_where_it_may_be(serve):
+def test_plain_text_is_accepted_only_if_allowed(serve):
     assert serve(lambda port: ask(port, b"hello"), plaintext=Echo) == b"hello"
     assert serve(lambda port: ask(port, b"hello"), refusal=lambda said: b"no " + said) == b"no hello"
 
 
-def test_a_certificate_of_somebody_else_is_refused(serve, tmp_path, authority):
+def test_a_foreign_certificate_is_refused(serve, tmp_path, authority):
     other = CertificateAuthority.create(tmp_path / "other", "another authority", days=1)
     other.client("mallory", days=1)
     context = client_context(tmp_path)
@@ -101,7 +101,7 @@ def test_a_certificate_of_somebody_else_is_refused(serve, tmp_path, authority):
         assert serve(lambda port: ask(port, b"hello", context)) == b""
 
 
-def test_a_new_certificate_is_shown_without_a_restart(serve, tmp_path, authority, monkeypatch):
+def test_a_new_certificate_is_used_without_a_restart(serve, tmp_path, authority, monkeypatch):
     monkeypatch.setattr("fastkv.net.certificates.RELOAD_INTERVAL_S", 0)
 
     async def serial(port):
@@ -120,7 +120,7 @@ def test_a_new_certificate_is_shown_without_a_restart(serve, tmp_path, authority
     assert first != second == third
 
 
-def test_a_certificate_that_has_ended_is_refused_with_that_reason(serve, tmp_path, authority, caplog):
+def test_an_expired_certificate_is_refused_with_that_reason(serve, tmp_path, authority, caplog):
     authority.client("alice", days=-0.001)
     caplog.set_level("INFO", "fastkv.net.listener")
 
@@ -133,7 +133,7 @@ def test_a_certificate_that_has_ended_is_refused_with_that_reason(serve, tmp_pat
     assert "certificate has expired" in caplog.text
 
 
-def test_the_days_left_are_those_of_what_is_shown_though_nobody_connects(tmp_path, authority, monkeypatch):
+def test_the_reported_expiry_follows_the_certificate_without_connections(tmp_path, authority, monkeypatch):
     monkeypatch.setattr("fastkv.net.certificates.RELOAD_INTERVAL_S", 0)
     monkeypatch.setattr("fastkv.net.listener.IDLE_RELOAD_INTERVAL_S", 0)
     authority.node("c", "node-1", [], days=1)
@@ -153,7 +153,7 @@ def test_the_days_left_are_those_of_what_is_shown_though_nobody_connects(tmp_pat
     asyncio.run(main())
 
 
-def test_a_client_s_session_is_no_node_s_when_it_is_resumed(tmp_path, authority):
+def test_a_resumed_client_session_is_not_a_node_session(tmp_path, authority):
     """The clients' authority has signed what looks like a node's certificate; the nodes have another one."""
     authority.node("c", "node-1", [], days=1)
     CertificateAuthority.create(tmp_path / "nodes", "of nodes", days=1).node("c", "node-1", [], days=1)
@@ -175,7 +175,7 @@ def test_a_client_s_session_is_no_node_s_when_it_is_resumed(tmp_path, authority)
     assert not is_any_node(server, "c")
 
 
-def test_who_says_nothing_keeps_nobody_waiting(serve, tmp_path):
+def test_a_silent_client_blocks_no_other(serve, tmp_path):
     async def question(port):
         silent = [socket.create_connection(("127.0.0.1", port)) for _ in range(5)]
         try:
@@ -205,7 +205,7 @@ def test_a_certificate_may_name_every_node(authority, tmp_path):
     assert not names_node(None, "a b/c", "node-7")
 
 
-def test_keys_are_private_and_an_authority_is_never_replaced(authority, tmp_path):
+def test_keys_are_private_and_a_ca_is_never_replaced(authority, tmp_path):
     authority.client("alice", days=1)
     assert {os.stat(tmp_path / name).st_mode & 0o777 for name in ("ca.key", "alice.key")} == {0o600}
     with pytest.raises(FileExistsError):

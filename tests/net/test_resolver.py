@@ -53,7 +53,7 @@ def ran(body: Callable[[Server, Resolver], asyncio.Future[None] | object]) -> Se
     return server
 
 
-def test_a_numeric_address_asks_nobody() -> None:
+def test_a_numeric_address_needs_no_lookup() -> None:
     async def body(_: Server, names: Resolver) -> None:
         assert await names.addresses("127.0.0.1", AT_ONCE_S) == ["127.0.0.1"]
         assert await names.addresses("::1", AT_ONCE_S) == ["::1"]
@@ -61,7 +61,7 @@ def test_a_numeric_address_asks_nobody() -> None:
     assert ran(body).asked == []
 
 
-def test_every_attempt_asks_anew() -> None:
+def test_every_attempt_resolves_again() -> None:
     async def body(server: Server, names: Resolver) -> None:
         with pytest.raises(OSError, match=r"b cannot be resolved: no such name: b"):
             await names.addresses("b", PATIENT_S)
@@ -73,7 +73,7 @@ def test_every_attempt_asks_anew() -> None:
     assert ran(body).asked == ["b"] * 3
 
 
-def test_a_name_that_is_gone_leads_where_it_led_last() -> None:
+def test_a_failed_lookup_falls_back_to_the_last_result() -> None:
     async def body(server: Server, names: Resolver) -> None:
         server.table["b"] = ["10.0.0.1"]
         await names.addresses("b", PATIENT_S)
@@ -85,7 +85,7 @@ def test_a_name_that_is_gone_leads_where_it_led_last() -> None:
     ran(body)
 
 
-def test_a_silent_name_server_is_asked_once_and_holds_up_nobody() -> None:
+def test_a_silent_name_server_is_queried_once_and_blocks_nothing() -> None:
     async def body(server: Server, names: Resolver) -> None:
         server.table = {"b": ["10.0.0.1"], "c": ["10.0.0.2"]}
         with server.silent():
@@ -101,7 +101,7 @@ def test_a_silent_name_server_is_asked_once_and_holds_up_nobody() -> None:
     assert sorted(ran(body).asked) == ["b", "c"]
 
 
-def test_the_loop_may_end_while_a_lookup_is_under_way() -> None:
+def test_the_loop_may_end_during_a_lookup() -> None:
     server = Server()
 
     async def main() -> None:

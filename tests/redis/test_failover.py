@@ -73,7 +73,7 @@ def wait_for_more(client: redis.Redis, keys: list[str]) -> None:
     )  # fmt: skip
 
 
-def test_counting_goes_on_while_the_leader_is_killed(tmp_path: Path, modules: Path) -> None:
+def test_counting_continues_while_the_leader_is_killed(tmp_path: Path, modules: Path) -> None:
     stop = threading.Event()
     with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster, ThreadPoolExecutor(6) as pool:
         leader = cluster.leader()

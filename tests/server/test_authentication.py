@@ -90,7 +90,7 @@ def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch:
     asyncio.run(scenario())
 
 
-def test_tokens_end_and_certificates_name_users() -> None:
+def test_tokens_expire_and_certificates_name_users() -> None:
     token = {"set": "token", "name": "t1", "user": "bob", "sha256": hashlib.sha256(b"s3cret").hexdigest()}
     access = known_users({"set": "user", "name": "bob"}, {**token, "ends_ms": 1000})
 
@@ -111,7 +111,7 @@ def test_tokens_end_and_certificates_name_users() -> None:
     asyncio.run(scenario())
 
 
-def test_a_token_ends_at_its_time_also_for_whoever_has_signed_in() -> None:
+def test_a_token_also_expires_for_authenticated_connections() -> None:
     token = {"set": "token", "name": "t1", "user": "alice", "sha256": hash_token("s3cret"), "ends_ms": 1000}
 
     async def scenario() -> None:
@@ -156,7 +156,7 @@ def test_a_cluster_without_users_takes_the_first_from_its_own_machine() -> None:
     asyncio.run(scenario())
 
 
-def test_where_nobody_is_asked_everybody_may_do_everything() -> None:
+def test_everything_is_allowed_without_authentication() -> None:
     users = made(known_users())
     users.enabled = False
     assert asyncio.run(ask(users, "Basic nonsense")) == (UNRESTRICTED, "")

@@ -14,7 +14,7 @@ from fastkv.storage.directory import DataDirectory
 
 
 @pytest.mark.interpreted
-def test_no_turn_reaches_a_closed_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_pump_reaches_a_closed_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     turns: list[str] = []
     raft_port, http_port = free_ports(2)
     flags = {"data_dir": tmp_path, "raft_port": raft_port, "http_port": http_port}

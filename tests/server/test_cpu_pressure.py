@@ -3,7 +3,7 @@
 from fastkv.server.cpu_pressure import CpuPressure
 
 
-def test_only_the_time_since_the_last_look_counts(tmp_path):
+def test_only_the_time_since_the_last_sample_counts(tmp_path):
     counters = tmp_path / "schedstat"
     processors = CpuPressure(counters)
 

@@ -14,7 +14,7 @@ from fastkv.server.disk_space import DiskSpace
 from tests.e2e.cluster import eventually
 
 
-def test_it_says_what_the_file_system_says(tmp_path: Path) -> None:
+def test_it_reports_the_file_system_s_figures(tmp_path: Path) -> None:
     space = DiskSpace(tmp_path)
     usage = shutil.disk_usage(tmp_path)
     assert space.total_bytes == usage.total
@@ -26,7 +26,7 @@ def test_no_such_directory(tmp_path: Path) -> None:
         DiskSpace(tmp_path / "nowhere")
 
 
-def test_a_disk_that_does_not_answer_keeps_nobody_waiting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hung_disk_blocks_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     space = DiskSpace(tmp_path)
     monkeypatch.setattr(disk_space, "MAX_AGE_S", 0.0)
     answers, asked = threading.Event(), []
@@ -45,7 +45,7 @@ def test_a_disk_that_does_not_answer_keeps_nobody_waiting(tmp_path: Path, monkey
     eventually(lambda: space.free_bytes == 7 * 4096 and space.total_bytes == 100 * 4096, within_s=30, what="its answer")
 
 
-def test_a_fresh_answer_is_not_asked_for_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_recent_result_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     space = DiskSpace(tmp_path)
     monkeypatch.setattr(disk_space, "MAX_AGE_S", 3600.0)
     before = threading.active_count()

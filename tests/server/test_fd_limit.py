@@ -39,7 +39,7 @@ def test_a_limit_that_is_high_enough_is_left_alone(limits: list[tuple[int, int]]
     assert len(limits) == 1
 
 
-def test_a_low_hard_limit_bounds_the_connections_and_is_told(
+def test_a_low_hard_limit_bounds_the_connections_and_is_logged(
     limits: list[tuple[int, int]], caplog: pytest.LogCaptureFixture
 ) -> None:
     limits.append((1024, 4096))
@@ -51,7 +51,7 @@ def test_a_low_hard_limit_bounds_the_connections_and_is_told(
 
 
 @pytest.mark.e2e
-def test_a_node_with_few_files_refuses_connections_and_goes_on_writing(tmp_path: Path) -> None:
+def test_a_node_with_few_files_refuses_connections_and_keeps_writing(tmp_path: Path) -> None:
     raft_port, http_port = free_ports(2)
     node = Node("node-1", None, http_port, raft_port, tmp_path)
     node.start(wrap=("bash", "-c", 'ulimit -Sn 300; ulimit -Hn 400; exec "$@"', "limited"))

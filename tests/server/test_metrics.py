@@ -167,7 +167,7 @@ def test_two_nodes_in_one_process_do_not_meet() -> None:
     assert (value(first.render(), "raft_term"), value(second.render(), "raft_term")) == (1, 2)
 
 
-def test_requests_of_all_faces_are_added_up() -> None:
+def test_requests_of_all_protocols_are_added_up() -> None:
     http, raw = RequestMetrics(), RequestMetrics()
     for face in (http, raw):
         face.observe("get", "OK", 0.002)
@@ -189,7 +189,7 @@ def test_requests_of_all_faces_are_added_up() -> None:
     assert http.totals["get", "OK"] == 1
 
 
-def test_what_the_raw_port_has_counted_is_read_by_name() -> None:
+def test_binary_protocol_counters_are_read_by_name() -> None:
     stats = RequestStats()
     stats.update_clock()
     now = stats.now_us
@@ -219,7 +219,7 @@ def test_what_the_raw_port_has_counted_is_read_by_name() -> None:
     assert b"goodbye" not in text.lower()
 
 
-def test_what_an_alert_waits_for_is_shown_while_it_is_none() -> None:
+def test_series_used_by_alerts_are_exported_at_zero() -> None:
     text = NodeMetrics(figures, []).render()
     for op, code in [("put", "NO_SPACE"), ("put", "OUTCOME_UNKNOWN"), ("delete", "NO_LEADER"), ("get", "TIMEOUT")]:
         assert value(text, "requests_total", op=op, code=code) == 0

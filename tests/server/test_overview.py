@@ -53,7 +53,7 @@ def members_of(node: Node) -> dict[str, dict[str, Any]]:
     return {member["id"]: member for member in described(node, overview_of(node))["members"]}
 
 
-def test_the_load_is_that_of_all_faces() -> None:
+def test_the_load_covers_all_protocols() -> None:
     http, raw = RequestMetrics(), RequestMetrics()
     http.observe("get", "OK", 0.0)
     raw.observe("scan", "KEY_NOT_FOUND", 1000.0)
@@ -67,13 +67,13 @@ def test_the_load_is_that_of_all_faces() -> None:
 
 
 @pytest.mark.parametrize("code", sorted(FAULTS))
-def test_what_is_the_cluster_s_fault_has_failed(code: str) -> None:
+def test_server_errors_count_as_failures(code: str) -> None:
     face = RequestMetrics()
     face.observe("put", code, 0.0)
     assert overview_of(Node(), face).report()["load"]["failed"] == 1
 
 
-def test_only_a_leader_says_who_is_behind() -> None:
+def test_only_a_leader_reports_lag() -> None:
     assert overview_of(Node()).report()["lags"] == {"node-1": 1, "node-2": 0, "node-3": 5}
     assert "lags" not in overview_of(Node(FOLLOWER, "node-2")).report()
 
@@ -89,7 +89,7 @@ def test_members_on_the_leader() -> None:
     assert members["node-3"]["applied_index"] is None
 
 
-def test_a_follower_shows_what_the_leader_said() -> None:
+def test_a_follower_shows_the_leader_s_report() -> None:
     node = Node(FOLLOWER, "node-2")
     load = {"reads": [1], "writes": [2], "failed": 0}
     report = {"load": load, "lags": {"node-1": 3, "node-2": 0, "node-3": "many"}, "round_trips_ms": {"node-1": 0.2}}
@@ -101,7 +101,7 @@ def test_a_follower_shows_what_the_leader_said() -> None:
 
 
 @pytest.mark.parametrize("report", [{"load": 5, "lags": [], "round_trips_ms": "x"}, {"load": {"reads": []}}])
-def test_what_makes_no_sense_is_left_out(report: dict[str, Any]) -> None:
+def test_invalid_reports_are_left_out(report: dict[str, Any]) -> None:
     node = Node(FOLLOWER, "node-2")
     node.heard["node-2"] = dataclasses.replace(STATUS, role=LEADER, report=report)
     members = members_of(node)
@@ -110,11 +110,11 @@ def test_what_makes_no_sense_is_left_out(report: dict[str, Any]) -> None:
     assert members["node-2"]["round_trips_ms"] == {}
 
 
-def test_without_a_leader_nobody_knows_who_is_behind() -> None:
+def test_lag_is_unknown_without_a_leader() -> None:
     assert [m["lag"] for m in members_of(Node(FOLLOWER, "")).values()] == [None, None, None]
 
 
-def test_each_leadership_has_its_reason_from_whoever_led() -> None:
+def test_each_leadership_has_the_reason_reported_by_its_leader() -> None:
     node = Node()
     overview = overview_of(node)
     overview.record_leader("node-1", 3)

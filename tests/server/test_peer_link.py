@@ -156,7 +156,7 @@ def test_frames_arrive_in_order_and_a_lost_link_comes_back() -> None:
     run(scenario)
 
 
-def test_a_heartbeat_does_not_wait_behind_entries_that_nobody_reads() -> None:
+def test_a_heartbeat_is_not_blocked_by_unread_entries() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
         links = events.links(await peer.start())
@@ -178,7 +178,7 @@ def test_a_heartbeat_does_not_wait_behind_entries_that_nobody_reads() -> None:
     run(scenario)
 
 
-def test_what_may_be_lost_never_piles_up_for_a_peer_that_does_not_read() -> None:
+def test_droppable_frames_do_not_pile_up_for_a_peer_that_does_not_read() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
         links = events.links(await peer.start())
@@ -243,7 +243,7 @@ def test_a_link_goes_down_with_either_of_its_connections() -> None:
     run(scenario)
 
 
-def test_a_refused_link_is_said_once_and_tried_again(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_refused_link_is_logged_once_and_retried(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         peer, events = Peer(Status.WRONG_CLUSTER), Events()
         links = events.links(await peer.start())
@@ -284,7 +284,7 @@ def test_a_peer_that_knows_no_ranges_of_versions_is_dialled_again_in_version_1(
     assert "go away" not in caplog.text
 
 
-def test_a_peer_that_does_not_speak_the_cluster_s_version_is_not_linked_with() -> None:
+def test_a_peer_without_the_cluster_s_version_is_not_linked() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
         peer.speaks = {1}
@@ -304,7 +304,7 @@ def test_a_peer_that_does_not_speak_the_cluster_s_version_is_not_linked_with() -
     run(scenario)
 
 
-def test_a_peer_that_speaks_no_version_of_ours_is_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_peer_without_a_common_version_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
         peer.speaks = set()
@@ -364,7 +364,7 @@ def test_links_follow_the_members() -> None:
     run(scenario)
 
 
-def test_whoever_answers_under_a_name_has_to_be_its_node() -> None:
+def test_a_peer_must_be_the_node_that_was_dialled() -> None:
     async def scenario() -> None:
         peer, events = Peer(), Events()
         peer.reply = encode_hello_reply(HelloReply(1, 1 << 20, 1 << 20, "b", "test", "", "", DISK + 1))
@@ -401,7 +401,7 @@ class Pinged(Peer):
         self.asked.write(encode_frame(Opcode.PING, FrameFlag.RESPONSE, Status.OK, 0, b""))
 
 
-def test_round_trips_are_measured_and_an_answer_that_is_due_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_round_trips_are_measured_and_an_outstanding_reply_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peer_link, "PING_INTERVAL_S", 0.01)
 
     async def scenario() -> None:

@@ -12,7 +12,7 @@ from fastkv.server import process_metrics
 from fastkv.server.process_metrics import ProcessMetrics, open_file_count
 
 
-def test_it_says_what_prometheus_client_says() -> None:
+def test_it_agrees_with_prometheus_client() -> None:
     registry = CollectorRegistry()
     registry.register(ProcessMetrics("fastkv"))
     ProcessCollector(namespace="client", registry=registry)
@@ -46,6 +46,6 @@ def test_open_files_are_counted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path)
     assert counted in (before, before + 1), "listing them takes one more"
 
 
-def test_where_there_is_no_proc(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_without_proc(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(process_metrics, "_PROC", tmp_path)
     assert list(ProcessMetrics("fastkv").collect()) == []

@@ -11,11 +11,11 @@ from fastkv.net.peer_address import network_of
 from fastkv.service.rate_limits import MIN_CAPACITY, RateLimiterRegistry
 
 
-def test_without_limits_nobody_is_counted() -> None:
+def test_without_limits_nothing_is_tracked() -> None:
     assert RateLimiterRegistry(RequestStats()).of("10.0.0.1") is None
 
 
-def test_each_has_one_and_those_who_rest_are_forgotten() -> None:
+def test_each_client_has_a_limiter_and_idle_ones_are_evicted() -> None:
     allowances = RateLimiterRegistry(RequestStats(), in_flight=1)
     busy = allowances.of("busy")
     assert busy is not None
@@ -41,10 +41,10 @@ def test_each_has_one_and_those_who_rest_are_forgotten() -> None:
         ("fe80::1%eth0", "fe80::/64"),
     ],
 )
-def test_whoever_has_one_address_of_a_network_has_them_all(address: str, network: str) -> None:
+def test_addresses_of_one_subnet_share_a_limiter(address: str, network: str) -> None:
     about: dict[str, Any] = {"peername": (address, 1234)}
     assert network_of(about.get) == network
 
 
-def test_a_closed_connection_comes_from_nowhere() -> None:
+def test_a_closed_connection_has_no_address() -> None:
     assert network_of({}.get) == ""

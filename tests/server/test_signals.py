@@ -25,7 +25,7 @@ ASK = (
     ids=["terminal", "daemon", "nohup"],
 )
 @pytest.mark.needs("setsid")
-def test_what_a_process_stops_at(at_the_start: str, has_terminal: bool, stops_at: str) -> None:
+def test_which_signals_stop_a_process(at_the_start: str, has_terminal: bool, stops_at: str) -> None:
     terminal, other_end = pty.openpty()
     # Whoever begins a session gets the first terminal that it opens.
     opens = f'exec "$@" <{os.ttyname(other_end) if has_terminal else os.devnull}'

@@ -41,12 +41,12 @@ def test_a_name_in_the_abstract_namespace(monkeypatch: pytest.MonkeyPatch, tmp_p
         assert listening.recv(100) == b"READY=1"
 
 
-def test_without_a_manager_nothing_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_manager_nothing_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     assert not systemd.notify(systemd.READY)
 
 
-def test_a_manager_that_is_gone_is_said_and_stops_nothing(
+def test_a_missing_manager_is_logged_and_stops_nothing(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "nobody"))
@@ -66,7 +66,7 @@ def node_of(tmp_path: Path, request: pytest.FixtureRequest) -> Callable[[], Node
 
 
 @pytest.mark.e2e
-def test_a_node_is_ready_once_it_listens_and_says_when_it_stops(
+def test_a_node_notifies_readiness_and_shutdown(
     manager: socket.socket, tmp_path: Path, node_of: Callable[[], Node]
 ) -> None:
     node = node_of()

@@ -70,14 +70,14 @@ def test_as_many_ticks_as_time_has_passed(loop: Loop, tick_ms: float) -> None:
 
 
 @pytest.mark.parametrize("tick_ms", [0.4, 1, 2.5, 5, 7.3, 20])
-def test_it_wakes_up_only_where_a_tick_is_due(loop: Loop, tick_ms: float) -> None:
+def test_it_wakes_up_only_when_a_tick_is_due(loop: Loop, tick_ms: float) -> None:
     ticker = Ticker(loop, tick_ms / 1000, lambda passed: None, max_catch_up=5)
     ticker.start()
     loop.run(2_000)
     assert loop.rung <= 2_000 / max(tick_ms, 1) + 2
 
 
-def test_after_a_pause_most_of_it_is_forgotten(loop: Loop) -> None:
+def test_most_ticks_of_a_pause_are_discarded(loop: Loop) -> None:
     counted: list[int] = []
     ticker = Ticker(loop, 0.005, counted.append, max_catch_up=5)
     ticker.start()
@@ -106,14 +106,14 @@ class Resting:
         return sum(passed for _, passed in self.counted)
 
 
-def test_a_node_that_rests_is_woken_once_and_told_of_all_ticks(loop: Loop) -> None:
+def test_an_idle_node_is_woken_once_with_all_ticks(loop: Loop) -> None:
     node = Resting(loop, 40)
     loop.run(1_005)
     assert node.ticks == 201
     assert loop.rung == 6
 
 
-def test_what_is_heard_meanwhile_finds_the_ticks_counted(loop: Loop) -> None:
+def test_ticks_are_counted_before_a_message_is_handled(loop: Loop) -> None:
     node = Resting(loop, 40)
     loop.run(50)
     node.ticker.count()
@@ -134,7 +134,7 @@ def test_it_is_woken_earlier_if_something_has_come_up(loop: Loop) -> None:
 
 
 @pytest.mark.parametrize("pause_ms", [110, 1_000])
-def test_after_a_pause_others_have_a_heartbeat_s_time_to_be_heard(loop: Loop, pause_ms: int) -> None:
+def test_after_a_pause_peers_get_one_heartbeat_interval(loop: Loop, pause_ms: int) -> None:
     """They may have stood still, too."""
     node = Resting(loop, 20)
     loop.run(10)

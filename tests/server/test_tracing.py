@@ -100,14 +100,14 @@ def test_a_request_continues_the_trace_of_its_header(face: Face, traced: Traced)
 
 
 @pytest.mark.parametrize("header", ["nonsense", "", "00-0-0-00", PARENT * 2, UNSAMPLED])
-def test_a_header_that_is_none_begins_a_trace_and_one_may_say_not_to(face: Face, traced: Traced, header: str) -> None:
+def test_an_invalid_header_starts_a_trace_and_a_header_may_disable_sampling(face: Face, traced: Traced, header: str) -> None:
     face.request("GET", "/livez", headers={"traceparent": header})
     spans = traced.spans()
     assert len(spans) == (0 if header == UNSAMPLED else 1)
     assert all(span.parent is None for span in spans)
 
 
-def test_an_error_of_the_cluster_s_is_one_of_the_span_s(face: Face, traced: Traced) -> None:
+def test_a_cluster_error_marks_the_span_as_failed(face: Face, traced: Traced) -> None:
     face.service.forced.append((Status.NO_LEADER, 0, 0, b""))
     face.request("PUT", "/kv/a", b"v")
     (span,) = traced.spans()
@@ -115,7 +115,7 @@ def test_an_error_of_the_cluster_s_is_one_of_the_span_s(face: Face, traced: Trac
     assert span.status.status_code == StatusCode.ERROR
 
 
-def test_a_fault_ends_the_span_too(face: Face, traced: Traced) -> None:
+def test_an_exception_ends_the_span_too(face: Face, traced: Traced) -> None:
     face.service.fault = RuntimeError("a fault")
     face.request("GET", "/kv/a")
     (span,) = traced.spans()
@@ -155,7 +155,7 @@ def test_the_environment_names_the_service(monkeypatch: pytest.MonkeyPatch) -> N
     assert known["fastkv.cluster"] == "main"
 
 
-def test_a_forwarded_write_is_carried_out_within_its_trace(face: Face, traced: Traced) -> None:
+def test_a_forwarded_write_is_executed_within_its_trace(face: Face, traced: Traced) -> None:
     wire, leader, leader_wire = Wire(), Traced(), Wire()
     links, back = TracedLinks(wire, traced.tracing), TracedLinks(leader_wire, leader.tracing)
     with under_way(face, PARENT):
@@ -179,14 +179,14 @@ def test_a_forwarded_write_is_carried_out_within_its_trace(face: Face, traced: T
     assert wire.flushed == 1
 
 
-def test_what_is_not_sampled_is_not_announced(face: Face, traced: Traced) -> None:
+def test_unsampled_requests_are_not_announced(face: Face, traced: Traced) -> None:
     wire = Wire()
     with under_way(face, UNSAMPLED):
         face.call(lambda: TracedLinks(wire, traced.tracing).send("node-2", forward(7)))
     assert [opcode for _, opcode, _, _ in wire.sent] == [Opcode.FORWARD]
 
 
-def test_a_refused_batch_is_an_error_and_a_foreign_answer_is_none(traced: Traced) -> None:
+def test_a_refused_batch_is_an_error_and_an_unrelated_reply_is_not(traced: Traced) -> None:
     traced.tracing.on_peer_frame("node-1", Opcode.TRACE, 7, PARENT.encode())
     traced.tracing.on_peer_frame("node-1", Opcode.FORWARD, 7, b"")
     traced.tracing.answered("node-3", 7, Status.OK)
@@ -200,12 +200,12 @@ TOO_MANY = PARENT.encode() * (CONTEXTS_LIMIT + 1)
 
 
 @pytest.mark.parametrize("body", [b"x", PARENT.encode() + b"x", b"\xff" * CONTEXT_BYTES, TOO_MANY])
-def test_a_frame_that_is_none_is_refused(traced: Traced, body: bytes) -> None:
+def test_an_invalid_frame_is_refused(traced: Traced, body: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 (a decoder's, or codecs')
         traced.tracing.on_peer_frame("node-1", Opcode.TRACE, 7, body)
 
 
-def test_what_is_remembered_is_bounded(traced: Traced, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tracing_state_is_bounded(traced: Traced, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tracing, "BATCHES_LIMIT", 3)
     for number in range(5):
         traced.tracing.on_peer_frame("node-1", Opcode.TRACE, number, PARENT.encode())

@@ -89,7 +89,7 @@ forms = pytest.mark.parametrize("form", FORMS.values(), ids=FORMS.keys())
 @forms
 @settings(max_examples=50)
 @given(data=st.data())
-def test_what_is_encoded_is_decoded(form: Any, data: st.DataObject) -> None:
+def test_encoding_round_trips(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
     value = data.draw(values)
     assert decode(encode(value)) == value
@@ -98,7 +98,7 @@ def test_what_is_encoded_is_decoded(form: Any, data: st.DataObject) -> None:
 @forms
 @settings(max_examples=200)
 @given(data=st.data())
-def test_damaged_bytes_are_refused_or_mean_something_else(form: Any, data: st.DataObject) -> None:
+def test_corrupt_bytes_are_refused_or_decode_differently(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
     body = data.draw(damaged(values.map(encode)) | st.binary(max_size=60))
     try:
@@ -126,7 +126,7 @@ def test_every_truncation_is_refused(form: Any, data: st.DataObject) -> None:
 @forms
 @settings(max_examples=10)
 @given(data=st.data())
-def test_bytes_behind_the_end_are_refused(form: Any, data: st.DataObject) -> None:
+def test_trailing_bytes_are_refused(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
     value = data.draw(values)
     if not isinstance(value, Record):
@@ -134,7 +134,7 @@ def test_bytes_behind_the_end_are_refused(form: Any, data: st.DataObject) -> Non
             decode(encode(value) + b"\x00")
 
 
-def test_hello_that_speaks_no_version_known_here_says_which_it_speaks_whatever_follows() -> None:
+def test_an_unsupported_hello_reports_its_versions_whatever_follows() -> None:
     assert decode_hello(MAGIC + b"\x09\x00\x01\x02" + b"\xff" * 30) == Hello(9, CLIENT_ROLE, "", "", b"", oldest=7)
     assert decode_hello(MAGIC + b"\x00\x00\x01\x00" + b"\xff" * 30) == Hello(0, CLIENT_ROLE, "", "", b"", oldest=0)
 
@@ -168,7 +168,7 @@ def test_the_first_version_of_a_node_s_hello_says_nothing_of_restores() -> None:
         (MAGIC + b"\x01\x00\x01\x00" + b"\x01\x00\xff" + bytes(4), "utf-8"),
     ],
 )
-def test_what_is_no_hello_is_refused(body: bytes, wrong: str) -> None:
+def test_an_invalid_hello_is_refused(body: bytes, wrong: str) -> None:
     with pytest.raises(ValueError, match=wrong):
         decode_hello(body)
 
@@ -222,7 +222,7 @@ def test_revision_is_eight_bytes(revision: int) -> None:
         lambda text: encode_scan_page(1, 0, text, b""),
     ],
 )
-def test_what_does_not_fit_its_length_field_is_refused(encode: Callable[[bytes], bytes]) -> None:
+def test_a_length_field_overflow_is_refused(encode: Callable[[bytes], bytes]) -> None:
     encode(b"x" * 65535)
     with pytest.raises(ValueError, match="at most 65535 bytes"):
         encode(b"x" * 65536)

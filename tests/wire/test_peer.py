@@ -91,14 +91,14 @@ def fields(message: Message) -> list[object]:
 
 
 @given(raft_messages)
-def test_raft_message_survives(message: Message) -> None:
+def test_raft_message_round_trips(message: Message) -> None:
     opcode, flags, code, request_id, body = only_frame(encode_message(message))
     assert (opcode, flags, code, request_id) == (Opcode.RAFT, 0, 0, 0)
     assert fields(decode_raft("node-1", "node-2", body, Message)) == fields(message)
 
 
 @given(append_messages())
-def test_append_survives(message: Message) -> None:
+def test_append_round_trips(message: Message) -> None:
     opcode, flags, code, request_id, body = only_frame(encode_message(message))
     assert (opcode, flags, code, request_id) == (Opcode.APPEND, 0, 0, 0)
     decoded = decode_append("node-1", "node-2", body, Message)
@@ -107,7 +107,7 @@ def test_append_survives(message: Message) -> None:
 
 
 @given(command_lists, u64)
-def test_forwarded_batch_survives(entries: list[tuple[int, bytes]], forward_id: int) -> None:
+def test_forwarded_batch_round_trips(entries: list[tuple[int, bytes]], forward_id: int) -> None:
     batch = build(entries)
     opcode, flags, code, request_id, body = only_frame(encode_forward(forward_id, batch))
     assert (opcode, flags, code, request_id) == (Opcode.FORWARD, 0, 0, forward_id)
@@ -120,7 +120,7 @@ def test_forwarded_batch_survives(entries: list[tuple[int, bytes]], forward_id: 
     | damaged(append_messages().map(lambda message: encode_message(message)[16:]))
     | damaged(command_lists.map(lambda entries: encode_forward(1, build(entries))[16:]))
 )
-def test_damaged_bytes_are_refused_or_mean_something_else(body: bytes) -> None:
+def test_corrupt_bytes_are_refused_or_decode_differently(body: bytes) -> None:
     try:
         message = decode_raft("a", "b", body, Message)
     except ValueError:
@@ -195,7 +195,7 @@ def test_only_commands_are_forwarded(kind: int) -> None:
         decode_forward(forward_body([(kind, PUT[1])]))
 
 
-def test_openings_of_sessions_are_forwarded_whole_or_not_at_all() -> None:
+def test_session_openings_are_forwarded_completely_or_not_at_all() -> None:
     opening = encode_session(7)
     (entry,) = decode_forward(forward_body([(Kind.ENTRY_SESSION, opening)])).entries()
     assert (entry.kind, entry.body) == (Kind.ENTRY_SESSION, opening)

@@ -150,7 +150,7 @@ def test_example_is_what_the_code_sends(name: str, written: bytes) -> None:
     assert len(FrameReader(4096).feed(written)) == 1
 
 
-def test_remarks_count_right() -> None:
+def test_byte_counts_in_comments_are_correct() -> None:
     counted = re.findall(r"^```hex (\S+)\n.*# (\d+) bytes", PAGE, re.MULTILINE)
     assert len(counted) > len(EXAMPLES) / 2
     assert {name: int(nbytes) for name, nbytes in counted}.items() <= {

@@ -129,7 +129,7 @@ def run(tmp_path: Path) -> Callable[..., Any]:
     return with_server
 
 
-def test_it_is_sent_to_several_clients_at_a_time(run: Callable[..., Any]) -> None:
+def test_a_backup_is_sent_to_several_clients_concurrently(run: Callable[..., Any]) -> None:
     async def take(client: Client) -> bytes:
         offer = await client.begin()
         await client.have_sent(offer)
@@ -150,7 +150,7 @@ def pace_of(client: Client) -> int:
     return int.from_bytes(said, "little")
 
 
-def test_all_together_go_no_faster_than_the_node_allows(run: Callable[..., Any]) -> None:
+def test_all_transfers_share_the_node_s_rate_limit(run: Callable[..., Any]) -> None:
     """The kernel is told; whether it keeps to that shows on TCP: tests/e2e/test_backup.py."""
 
     async def work(served: Served) -> None:
@@ -165,7 +165,7 @@ def test_all_together_go_no_faster_than_the_node_allows(run: Callable[..., Any])
     run(work, 30_000_000_000)
 
 
-def test_a_client_that_the_store_ends_finds_the_end_and_may_begin_again(
+def test_a_client_aborted_by_the_store_sees_eof_and_can_restart(
     run: Callable[..., Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     async def work(served: Served) -> None:
@@ -185,7 +185,7 @@ def test_a_client_that_the_store_ends_finds_the_end_and_may_begin_again(
     assert "backup transfer aborted: make room" in caplog.text
 
 
-def test_a_client_that_goes_leaves_nothing(run: Callable[..., Any]) -> None:
+def test_a_disconnected_client_leaks_nothing(run: Callable[..., Any]) -> None:
     async def work(served: Served) -> None:
         before = served.client()
         offer = await before.begin()
@@ -202,7 +202,7 @@ def test_a_client_that_goes_leaves_nothing(run: Callable[..., Any]) -> None:
     run(work)
 
 
-def test_one_whose_answers_nobody_takes_is_not_sent(run: Callable[..., Any]) -> None:
+def test_no_backup_is_sent_while_replies_are_unread(run: Callable[..., Any]) -> None:
     async def work(served: Served) -> None:
         client = served.client(stuck=True)
         await client.have_sent(await client.begin())
@@ -212,7 +212,7 @@ def test_one_whose_answers_nobody_takes_is_not_sent(run: Callable[..., Any]) -> 
     run(work)
 
 
-def test_a_client_that_takes_nothing_for_too_long_is_given_up(
+def test_a_stalled_client_is_disconnected(
     run: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(backup_sender, "STALLED_S", 1)
@@ -228,7 +228,7 @@ def test_a_client_that_takes_nothing_for_too_long_is_given_up(
     assert "backup transfer aborted" in caplog.text
 
 
-def test_so_many_at_a_time_and_no_more(run: Callable[..., Any]) -> None:
+def test_concurrent_backups_are_limited(run: Callable[..., Any]) -> None:
     async def work(served: Served) -> None:
         clients = [served.client() for _ in range(MAX_BACKUPS)]
         offers = [await client.begin() for client in clients]
@@ -241,7 +241,7 @@ def test_so_many_at_a_time_and_no_more(run: Callable[..., Any]) -> None:
     run(work)
 
 
-def test_no_other_backup_than_the_one_that_was_made_is_there(run: Callable[..., Any]) -> None:
+def test_only_the_prepared_backup_can_be_fetched(run: Callable[..., Any]) -> None:
     async def work(served: Served) -> None:
         client, other = served.client(), served.client()
         offer = await client.begin()
@@ -259,7 +259,7 @@ def test_no_other_backup_than_the_one_that_was_made_is_there(run: Callable[..., 
     run(work)
 
 
-def test_a_client_that_asks_anew_has_the_new_one(run: Callable[..., Any]) -> None:
+def test_a_repeated_request_gets_the_new_backup(run: Callable[..., Any]) -> None:
     """Also while the first one is still being made: then that one is of no use to anybody."""
 
     async def work(served: Served) -> None:

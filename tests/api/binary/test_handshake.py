@@ -26,7 +26,7 @@ def hello(oldest: int, newest: int, role: int = PEER_ROLE) -> Hello:
         (hello(1, 9, CLIENT_ROLE), 2, 2, 2),
     ],
 )
-def test_the_newest_version_that_both_know(who: Hello, newest: int, cluster: int, version: int) -> None:
+def test_the_newest_common_version_is_chosen(who: Hello, newest: int, cluster: int, version: int) -> None:
     assert negotiate_version(who, newest, cluster) == (version, "")
 
 
@@ -41,7 +41,7 @@ def test_the_newest_version_that_both_know(who: Hello, newest: int, cluster: int
         (hello(2, 3), 2, 1, "this cluster uses protocol version 1, but the connecting node supports versions 2 to 3"),
     ],
 )
-def test_none_that_both_know(who: Hello, newest: int, cluster: int, says: str) -> None:
+def test_no_common_version(who: Hello, newest: int, cluster: int, says: str) -> None:
     version, text = negotiate_version(who, newest, cluster)
     assert version == 0
     assert text.startswith(says)

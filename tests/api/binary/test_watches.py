@@ -50,7 +50,7 @@ def begun() -> tuple[BinaryWatches, Changes, Client, BinaryConnection]:
     return BinaryWatches(cast("Service", changes), lambda: None), changes, client, cast("BinaryConnection", client)
 
 
-def test_a_number_that_is_used_again_ends_the_watch_that_had_it() -> None:
+def test_reusing_an_id_cancels_the_earlier_watch() -> None:
     watches, changes, client, connection = begun()
     watches.handle_request(connection, 7, EVERYTHING)
     watches.handle_request(connection, 7, EVERYTHING)
@@ -60,7 +60,7 @@ def test_a_number_that_is_used_again_ends_the_watch_that_had_it() -> None:
     assert client.answers == [(7, Status.OK)] * 2
 
 
-def test_nothing_is_kept_of_a_watch_that_was_refused() -> None:
+def test_a_refused_watch_leaves_no_state() -> None:
     watches, changes, client, connection = begun()
     changes.status = Status.NO_LEADER
     for number in range(3):

@@ -65,12 +65,12 @@ def value_of(document: dict[str, Any]) -> bytes:
     return value.encode()
 
 
-def test_json_in_another_encoding_is_told_so(face: Face) -> None:
+def test_json_in_another_encoding_is_reported(face: Face) -> None:
     error = face.request("PUT", "/kv/a", '{"value": "Jörg"}'.encode("latin-1"), JSON).json["error"]
     assert error == "the body is not UTF-8: byte 13 is 0xf6; save it as UTF-8"
 
 
-def test_a_form_is_told_how_to_send_a_file(face: Face) -> None:
+def test_the_error_for_a_form_explains_how_to_send_a_file(face: Face) -> None:
     answer = face.request("PUT", "/kv/a", b"--x--", {"Content-Type": "multipart/form-data; boundary=x"})
     assert "curl -T FILE" in answer.json["error"]
 
@@ -88,7 +88,7 @@ def test_a_form_is_told_how_to_send_a_file(face: Face) -> None:
         pytest.param(b'{"value": 1e999}', id="a huge number"),
     ],
 )
-def test_json_that_others_may_read_differently_is_refused(face: Face, body: bytes) -> None:
+def test_ambiguous_json_is_refused(face: Face, body: bytes) -> None:
     for method, path in (("PUT", "/kv/a"), ("POST", "/txn")):
         answer = face.request(method, path, body, JSON)
         assert (answer.status, answer.json["code"]) == (400, "INVALID_JSON")
@@ -96,7 +96,7 @@ def test_json_that_others_may_read_differently_is_refused(face: Face, body: byte
 
 
 @given(st.lists(st.tuples(st.text('"\\,ü', max_size=2), st.text('"\\,ü')), max_size=4))
-def test_no_escape_is_taken_for_a_member_or_hides_one(members: list[tuple[str, str]]) -> None:
+def test_escapes_neither_fake_nor_hide_a_field(members: list[tuple[str, str]]) -> None:
     body = b"{%b}" % ",".join(f"{json.dumps(name)}:{json.dumps(text)}" for name, text in members).encode()
     if len(dict(members)) == len(members):
         assert parse_json(body) == dict(members)

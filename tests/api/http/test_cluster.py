@@ -52,7 +52,7 @@ def test_healthy(face: Face) -> None:
     assert face.request("GET", "/livez").json == {"status": "ok"}
 
 
-def test_unhealthy_says_what_failed(face: Face) -> None:
+def test_unhealthy_reports_the_failed_check(face: Face) -> None:
     face.service.checks = {"leader": False, "log": True}
     for path in ("/health", "/readyz"):
         answer = face.request("GET", path)
@@ -102,7 +102,7 @@ ALLOWED = {"/kv": "DELETE, GET, HEAD", "/kv/a": "DELETE, GET, HEAD, POST, PUT", 
 
 @pytest.mark.parametrize("path", [*ALL, "/metrics", "/kv", "/kv/a"])
 @pytest.mark.parametrize("method", ["POST", "PATCH", "OPTIONS", "PUT", "DELETE", "TRACE"])
-def test_another_method(face: Face, path: str, method: str) -> None:
+def test_method_not_allowed(face: Face, path: str, method: str) -> None:
     if method in ALLOWED.get(path, ""):
         return
     answer = face.request(method, path, b"x")

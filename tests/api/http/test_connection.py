@@ -23,7 +23,7 @@ from tests.e2e.cluster import eventually
 
 
 @pytest.mark.parametrize("backwards", [False, True])
-def test_pipelined_answers_keep_the_order_of_the_requests(make_face: MakeFace, backwards: bool) -> None:
+def test_pipelined_responses_keep_request_order(make_face: MakeFace, backwards: bool) -> None:
     face = make_face()
     face.service.hold = True
     with face.connect() as connection:
@@ -34,7 +34,7 @@ def test_pipelined_answers_keep_the_order_of_the_requests(make_face: MakeFace, b
     assert [body.split(b'"key":"')[1][:1] for body in bodies] == [b"a", b"b", b"c", b"d", b"e", b"f", b"g", b"h"]
 
 
-def test_an_answer_at_hand_waits_for_the_one_before_it(make_face: MakeFace) -> None:
+def test_a_ready_response_waits_for_earlier_ones(make_face: MakeFace) -> None:
     face = make_face()
     face.service.hold = True
     with face.connect() as connection:
@@ -47,7 +47,7 @@ def test_an_answer_at_hand_waits_for_the_one_before_it(make_face: MakeFace) -> N
     assert statuses == [b"404", b"200", b"201", b"404", b"400"]
 
 
-def test_answers_of_one_turn_leave_together(make_face: MakeFace) -> None:
+def test_responses_of_one_iteration_are_sent_together(make_face: MakeFace) -> None:
     face = make_face()
     face.service.hold = True
     with face.connect() as connection:
@@ -61,7 +61,7 @@ def test_answers_of_one_turn_leave_together(make_face: MakeFace) -> None:
     assert [len(split_responses(*call.args)) for call in transport.write.call_args_list] == [16]
 
 
-def test_a_long_pipeline_is_worked_off_in_parts(make_face: MakeFace) -> None:
+def test_a_long_pipeline_is_processed_in_chunks(make_face: MakeFace) -> None:
     face = make_face()
     face.service.hold = True
     total, served = 1000, 0
@@ -77,7 +77,7 @@ def test_a_long_pipeline_is_worked_off_in_parts(make_face: MakeFace) -> None:
     assert [body.split(b'"key":"')[1].split(b'"')[0] for _, body in responses] == [b"%d" % n for n in range(total)]
 
 
-def test_a_long_pipeline_lets_others_go_first(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_pipeline_yields_to_other_clients(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol, "DISPATCH_SLICE_S", 0)
     face = make_face()
     with face.connect() as one, face.connect() as other:
@@ -122,7 +122,7 @@ def test_a_client_that_does_not_read_is_not_read(make_face: MakeFace) -> None:
 # -- keeping and closing ----------------------------------------------------------------------------------------------
 
 
-def test_a_connection_is_kept(make_face: MakeFace) -> None:
+def test_keep_alive(make_face: MakeFace) -> None:
     face = make_face()
     connection = http.client.HTTPConnection("127.0.0.1", face.port, timeout=60)
     for number in range(20):
@@ -147,7 +147,7 @@ def test_a_connection_is_kept(make_face: MakeFace) -> None:
         (b"GET /livez HTTP/1.0\r\n\r\n", b"Connection: close", True),
     ],
 )
-def test_who_closes(make_face: MakeFace, request_bytes: bytes, header: bytes | None, closed: bool) -> None:
+def test_which_side_closes_the_connection(make_face: MakeFace, request_bytes: bytes, header: bytes | None, closed: bool) -> None:
     face = make_face()
     with face.connect() as connection:
         connection.sendall(request_bytes)
@@ -162,7 +162,7 @@ def test_who_closes(make_face: MakeFace, request_bytes: bytes, header: bytes | N
             assert read_response(connection)[1] == body
 
 
-def test_nothing_is_answered_behind_a_close(make_face: MakeFace) -> None:
+def test_nothing_is_answered_after_a_close(make_face: MakeFace) -> None:
     face = make_face()
     received = face.raw(get("/livez") + get("/livez", "Connection: close") + put("/kv/a", b"v"), more=True)
     assert [status for status, _ in split_responses(received)] == [200, 200]
@@ -182,7 +182,7 @@ def test_a_half_closed_client_still_gets_its_answers(make_face: MakeFace) -> Non
     assert len(face.service.asked) == 2
 
 
-def test_an_answer_for_a_client_that_has_gone(make_face: MakeFace) -> None:
+def test_a_response_to_a_disconnected_client(make_face: MakeFace) -> None:
     face = make_face()
     face.service.hold = True
     with face.connect() as connection:
@@ -260,7 +260,7 @@ def test_a_continue_waits_for_the_answers_before_it(make_face: MakeFace) -> None
         assert read_response(connection)[0].startswith(b"HTTP/1.1 201")
 
 
-def test_a_body_that_is_too_large_is_not_asked_for(make_face: MakeFace) -> None:
+def test_an_oversized_body_gets_no_continue(make_face: MakeFace) -> None:
     face = make_face(limits=Limits(http_body_bytes=1024))
     with face.connect() as connection:
         connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1025\r\nExpect: 100-continue\r\n\r\n")
@@ -306,7 +306,7 @@ def test_an_answer_is_read_even_while_the_client_still_sends(make_face: MakeFace
     assert face.service.asked == []
 
 
-def test_bodies_on_their_way_in_are_bounded_together(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_total_size_of_incoming_bodies_is_bounded(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "BODIES_LIMIT_BYTES", 3000)
     face = make_face()
     unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
@@ -327,7 +327,7 @@ def test_bodies_on_their_way_in_are_bounded_together(make_face: MakeFace, monkey
     face.until(lambda: face.server.body_budget.used_bytes == 0)
 
 
-def test_an_address_has_so_many_requests_in_flight(make_face: MakeFace) -> None:
+def test_in_flight_requests_are_limited_per_address(make_face: MakeFace) -> None:
     face = make_face()
     face.service.addresses = RateLimiterRegistry(RequestStats(), in_flight=2)
     face.service.hold = True

@@ -33,7 +33,7 @@ def test_the_page_is_small() -> None:
     assert sum(len(file.gzipped) for file in console.FILES.values()) < GZIPPED_LIMIT_BYTES
 
 
-def test_every_file_is_needed_and_there() -> None:
+def test_every_file_is_used_and_present() -> None:
     """What the page names, and what that imports, is what there is."""
     named, unread = set(), {b"/console"}
     while unread:
@@ -47,7 +47,7 @@ def test_every_file_is_needed_and_there() -> None:
 
 
 @pytest.mark.parametrize("path", console.FILES)
-def test_nothing_comes_from_elsewhere_and_no_text_becomes_markup(path: bytes) -> None:
+def test_no_external_resources_and_no_text_becomes_markup(path: bytes) -> None:
     text = console.FILES[path].content.decode()
     assert set(re.findall(r"\bhttps?://[^\s'\"]+", text)) <= {"http://www.w3.org/2000/svg"}
     assert not re.search(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\b|new Function", text)
@@ -78,7 +78,7 @@ print("\\n".join(command.get_outputs(include_bytecode=0)))
 
 
 @pytest.mark.parametrize("path", console.FILES)
-def test_a_file_is_served_as_what_it_is_and_keeps_to_itself(face: Face, path: bytes) -> None:
+def test_a_file_has_its_content_type_and_security_headers(face: Face, path: bytes) -> None:
     answer = face.request("GET", path.decode())
     assert (answer.status, answer.content) == (200, console.FILES[path].content)
     assert answer.headers["Content-Type"].encode() == console.FILES[path].content_type
@@ -93,7 +93,7 @@ def test_a_file_is_served_as_what_it_is_and_keeps_to_itself(face: Face, path: by
     assert "Access-Control-Allow-Origin" not in answer.headers
 
 
-def test_who_takes_gzip_is_given_it(face: Face) -> None:
+def test_gzip_is_served_if_accepted(face: Face) -> None:
     plain = face.request("GET", "/console").content
     answer = face.request("GET", "/console", headers={"Accept-Encoding": "br, gzip, deflate"})
     assert answer.headers["Content-Encoding"] == "gzip"
@@ -103,7 +103,7 @@ def test_who_takes_gzip_is_given_it(face: Face) -> None:
     assert "Content-Encoding" not in face.request("GET", "/console", headers={"Accept-Encoding": "gzip;q=0"}).headers
 
 
-def test_there_is_nothing_else_below_it(face: Face) -> None:
+def test_other_console_paths_are_not_found(face: Face) -> None:
     for path in ("/console/", "/console/..", "/console/%2e%2e/kv", "/console/nothing.js", "/console/index.html"):
         assert face.request("GET", path).status == 404, path
     assert face.request("POST", "/console").status == 405
@@ -111,7 +111,7 @@ def test_there_is_nothing_else_below_it(face: Face) -> None:
     assert face.request("GET", "/console?x=1").json["code"] == "INVALID_PARAMETER"
 
 
-def test_it_can_be_switched_off(face: Face) -> None:
+def test_the_console_can_be_disabled(face: Face) -> None:
     face.service.config = switched(enabled=False)
     for path in console.FILES:
         answer = face.request("GET", path.decode())
@@ -119,7 +119,7 @@ def test_it_can_be_switched_off(face: Face) -> None:
         assert "console.enabled" in answer.json["error"]
 
 
-def test_the_overview_is_the_service_s_and_is_not_kept(face: Face) -> None:
+def test_the_overview_comes_from_the_service_and_is_not_cached(face: Face) -> None:
     answer = face.request("GET", "/cluster/overview")
     assert answer.json == face.service.overview()
     assert answer.headers["Cache-Control"] == "no-store"
@@ -131,7 +131,7 @@ FORM = {"Content-Type": "text/plain"}
 
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null", "http://127.0.0.1:1", "https://127.0.0.1"])
-def test_a_page_of_another_site_changes_nothing(face: Face, origin: str) -> None:
+def test_cross_origin_writes_change_nothing(face: Face, origin: str) -> None:
     headers = {**FORM, "Origin": origin}
     for method, path, body in [
         ("POST", "/cluster/leader", '{"to": "node-2"}'),
@@ -145,7 +145,7 @@ def test_a_page_of_another_site_changes_nothing(face: Face, origin: str) -> None
     assert face.service.asked == []
 
 
-def test_the_node_s_own_page_and_who_is_no_browser_may_write(face: Face) -> None:
+def test_same_origin_and_non_browser_clients_may_write(face: Face) -> None:
     own = {"Origin": f"http://127.0.0.1:{face.port}"}
     assert face.request("PUT", "/kv/a", "x", own).status == 201
     assert face.request("DELETE", "/kv/a", None, own).status == 200
@@ -153,7 +153,7 @@ def test_the_node_s_own_page_and_who_is_no_browser_may_write(face: Face) -> None
     assert face.request("PUT", "/kv/a", "x").status == 201
 
 
-def test_no_answer_lets_another_site_read_or_ask(face: Face) -> None:
+def test_no_response_allows_cross_origin_access(face: Face) -> None:
     face.request("PUT", "/kv/a", "x")
     other = {"Origin": "http://evil.example", "Access-Control-Request-Method": "PUT"}
     for method, path in [("GET", "/kv/a"), ("GET", "/cluster/overview"), ("OPTIONS", "/kv/a")]:

@@ -24,7 +24,7 @@ def test_every_key_with_the_prefix_is_deleted_over_many_pages(face: Face) -> Non
 
 
 @pytest.mark.parametrize("target", ["/kv", "/kv?prefix=", "/kv?prefix", "/kv?prefix=a&limit=1"])
-def test_what_may_be_every_key_is_refused(face: Face, target: str) -> None:
+def test_a_request_that_could_delete_every_key_is_refused(face: Face, target: str) -> None:
     fill(face, b"a")
     answer = face.request("DELETE", target)
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
@@ -32,7 +32,7 @@ def test_what_may_be_every_key_is_refused(face: Face, target: str) -> None:
 
 
 @pytest.mark.parametrize("header", ["If-Match", "Idempotency-Key"])
-def test_a_promise_for_one_key_is_refused_and_not_ignored(face: Face, header: str) -> None:
+def test_single_key_options_are_refused_and_not_ignored(face: Face, header: str) -> None:
     fill(face, b"a")
     assert face.request("DELETE", "/kv?prefix=a", headers={header: '"1"'}).status == 400
     assert b"a" in face.service.data
@@ -47,7 +47,7 @@ def test_a_promise_for_one_key_is_refused_and_not_ignored(face: Face, header: st
         ([None, Status.OUTCOME_UNKNOWN, Status.NO_LEADER], 504, "PARTLY_DONE", 0),
     ],
 )
-def test_not_done_and_partly_done_are_told_apart(
+def test_not_done_and_partly_done_are_distinguished(
     face: Face, answers: list[int | None], status: int, code: str, deleted: int | None
 ) -> None:
     """The first answer is that of the listing, the others are of the two keys; None stands for the true one."""
@@ -57,7 +57,7 @@ def test_not_done_and_partly_done_are_told_apart(
     assert (answer.status, answer.json["code"], answer.json.get("deleted")) == (status, code, deleted)
 
 
-def test_all_go_at_one_revision(node: NodeFace) -> None:
+def test_all_keys_are_deleted_at_one_revision(node: NodeFace) -> None:
     for key in ("all/1", "all/2", "all0"):
         before = node.request("PUT", f"/kv/{key}", b"v").json["revision"]
     once = {"Idempotency-Key": "all"}
@@ -69,7 +69,7 @@ def test_all_go_at_one_revision(node: NodeFace) -> None:
     assert node.request("DELETE", "/kv?prefix=all0", headers=once).json["code"] == "IDEMPOTENCY_KEY_REUSED"
 
 
-def test_too_many_go_in_parts_and_the_answer_says_so(face: Face) -> None:
+def test_too_many_keys_are_deleted_in_batches_and_this_is_reported(face: Face) -> None:
     face.service.protocol_version = 3
     fill(face, b"a1", b"a2")
     refused = face.request("DELETE", "/kv?prefix=a", headers={"Idempotency-Key": "x"})

@@ -60,7 +60,7 @@ def test_a_request_that_trickles_is_answered_408(face: Face, start: bytes) -> No
     assert b"Connection: close" in top
 
 
-def test_a_request_that_waits_for_the_node_is_not_cut(face: Face) -> None:
+def test_a_request_waiting_for_the_node_is_not_disconnected(face: Face) -> None:
     face.service.hold = True
     with face.connect() as connection:
         connection.sendall(get("/kv/a"))
@@ -72,7 +72,7 @@ def test_a_request_that_waits_for_the_node_is_not_cut(face: Face) -> None:
         assert read_response(connection)[0].startswith(b"HTTP/1.1 404 ")
 
 
-def test_a_client_that_never_reads_is_cut(face: Face) -> None:
+def test_a_client_that_never_reads_is_disconnected(face: Face) -> None:
     face.request("PUT", "/kv/a", b"v" * 1_000_000)
     with face.connect() as connection:
         connection.sendall(get("/kv/a") * 16)
@@ -81,7 +81,7 @@ def test_a_client_that_never_reads_is_cut(face: Face) -> None:
         face.until(lambda: not face.server.connections)
 
 
-def test_a_refused_client_that_does_not_hang_up_is_cut(face: Face) -> None:
+def test_a_refused_client_that_stays_connected_is_disconnected(face: Face) -> None:
     with face.connect() as connection:
         connection.sendall(b"nonsense\r\n\r\n")
         read_response(connection)
@@ -93,7 +93,7 @@ def test_a_refused_client_that_does_not_hang_up_is_cut(face: Face) -> None:
 # -- closing the server -----------------------------------------------------------------------------------------------
 
 
-def test_close_lets_due_answers_out(make_face: MakeFace) -> None:
+def test_close_flushes_pending_responses(make_face: MakeFace) -> None:
     face = make_face()
     face.service.hold = True
     with face.connect() as idle, face.connect() as busy:
@@ -122,7 +122,7 @@ def test_close_does_not_wait_for_ever(make_face: MakeFace) -> None:
     release(face)
 
 
-def test_answers_on_their_way_are_sent_although_the_client_sends_nothing_more(make_face: MakeFace) -> None:
+def test_pending_responses_are_sent_after_the_client_stops_sending(make_face: MakeFace) -> None:
     """Both come in one turn of the loop, and so does the end of what the client sends."""
     face = make_face()
     face.service.hold = True

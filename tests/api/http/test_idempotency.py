@@ -16,7 +16,7 @@ def once(face: Face) -> tuple[int, ...] | None:
 
 
 @pytest.mark.parametrize(("method", "body"), WRITES)
-def test_a_key_is_always_the_same_number(face: Face, method: str, body: bytes | None) -> None:
+def test_a_key_always_maps_to_the_same_number(face: Face, method: str, body: bytes | None) -> None:
     face.request(method, "/kv/a", body)
     assert once(face) is None
     face.request(method, "/kv/a", body, {"Idempotency-Key": "9b2d6c0e-5d3f"})
@@ -36,7 +36,7 @@ def test_texts_that_differ_are_different_keys(face: Face) -> None:
     assert len(set(face.service.once)) == len(texts)
 
 
-def test_a_key_goes_with_a_condition(face: Face) -> None:
+def test_a_key_combines_with_a_condition(face: Face) -> None:
     face.request("PUT", "/kv/a?if_revision=0", b"v", {"Idempotency-Key": "x"})
     assert face.service.asked[-1] == ("put", (b"a", b"v", 0))
     assert once(face) is not None
@@ -54,19 +54,19 @@ def test_a_header_that_comes_twice_is_refused(face: Face, method: str, body: byt
     assert face.service.asked == []
 
 
-def test_a_read_does_not_care(face: Face) -> None:
+def test_reads_ignore_the_header(face: Face) -> None:
     assert face.request("GET", "/kv/a", headers={"Idempotency-Key": "not a key"}).status == 404
 
 
 @pytest.mark.parametrize(("method", "body"), WRITES)
-def test_a_key_that_came_with_another_write(face: Face, method: str, body: bytes | None) -> None:
+def test_a_key_reused_for_a_different_write(face: Face, method: str, body: bytes | None) -> None:
     face.service.forced.append((Status.INVALID_REQUEST, 0, 0, b"said by the node"))
     answer = face.request(method, "/kv/a", body, {"Idempotency-Key": "x"})
     assert (answer.status, answer.json["code"], answer.json["key"]) == (422, "IDEMPOTENCY_KEY_REUSED", "a")
     assert "nothing was changed" in answer.json["error"]
 
 
-def test_a_remembered_answer_is_an_answer(face: Face) -> None:
+def test_a_replayed_result_is_a_normal_response(face: Face) -> None:
     face.service.forced.append((Status.OK, FrameFlag.CREATED, 7, b""))
     answer = face.request("PUT", "/kv/a", b"v", {"Idempotency-Key": "x"})
     assert (answer.status, answer.json["revision"], answer.headers["ETag"]) == (201, 7, '"7"')

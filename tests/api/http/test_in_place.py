@@ -11,7 +11,7 @@ from tests.api.http.harness import Face, Stored
     ("stored", "by", "sum_"),
     [(None, "1", "1"), (b"41", "1", "42"), (b"-3", "-4", "-7"), (b"0", "9223372036854775807", "9223372036854775807")],
 )
-def test_it_adds_to_what_is_there(face: Face, stored: bytes | None, by: str, sum_: str) -> None:
+def test_incr_adds_to_the_stored_value(face: Face, stored: bytes | None, by: str, sum_: str) -> None:
     if stored is not None:
         face.service.revision = 4
         face.service.data[b"a/n"] = Stored(4, 4, 1, stored)
@@ -21,7 +21,7 @@ def test_it_adds_to_what_is_there(face: Face, stored: bytes | None, by: str, sum
 
 
 @pytest.mark.parametrize("stored", [b"", b"x", b"1.5", b"9223372036854775807"])
-def test_what_is_no_number_stays(face: Face, stored: bytes) -> None:
+def test_a_non_numeric_value_is_unchanged(face: Face, stored: bytes) -> None:
     face.service.data[b"n"] = Stored(4, 4, 1, stored)
     answer = face.request("POST", "/kv/n?incr=1")
     assert (answer.status, answer.json["code"]) == (409, "NOT_A_NUMBER")
@@ -29,13 +29,13 @@ def test_what_is_no_number_stays(face: Face, stored: bytes) -> None:
 
 
 @pytest.mark.parametrize("query", ["incr=x", "incr=1.5", "incr=9223372036854775808", "incr", "incr=1&ttl=x"])
-def test_what_says_no_number_is_refused(face: Face, query: str) -> None:
+def test_a_non_numeric_increment_is_refused(face: Face, query: str) -> None:
     answer = face.request("POST", f"/kv/n?{query}")
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
     assert not face.service.data
 
 
-def test_it_keeps_to_a_condition_and_an_idempotency_key(face: Face) -> None:
+def test_incr_honours_a_condition_and_an_idempotency_key(face: Face) -> None:
     face.service.data[b"n"] = Stored(4, 4, 1, b"5")
     assert face.request("POST", "/kv/n?incr=1", headers={"If-Match": '"3"'}).status == 412
     assert face.request("POST", "/kv/n?incr=1&if_revision=3").status == 412
@@ -52,11 +52,11 @@ def test_the_body_is_appended(face: Face) -> None:
     assert face.service.data[b"log"].value == b"one, two"
 
 
-def test_a_value_that_would_be_too_long_stays(face: Face) -> None:
+def test_an_append_over_the_limit_changes_nothing(face: Face) -> None:
     face.service.data[b"log"] = Stored(4, 4, 1, bytes(face.service.config.limits.value_bytes))
     assert face.request("POST", "/kv/log?append", b"x").status == 413
 
 
 @pytest.mark.parametrize("query", ["", "?append=no", "?append=yes&incr=1"])
-def test_a_post_says_what_it_changes(face: Face, query: str) -> None:
+def test_a_post_must_specify_its_operation(face: Face, query: str) -> None:
     assert face.request("POST", f"/kv/log{query}", b"x").status == 405

@@ -26,7 +26,7 @@ def put_json(face: Face, path: str, document: Any, **headers: str) -> Any:
 # -- what is stored ---------------------------------------------------------------------------------------------------
 
 
-def test_put_makes_then_replaces(face: Face) -> None:
+def test_put_creates_then_replaces(face: Face) -> None:
     first = put_json(face, "/kv/user:john", {"value": "John Doe"})
     assert first.status == 201
     assert first.json == {
@@ -41,7 +41,7 @@ def test_put_makes_then_replaces(face: Face) -> None:
     assert second.json["revision"] == 2
 
 
-def test_get_says_revision_and_version(face: Face) -> None:
+def test_get_returns_revision_and_version(face: Face) -> None:
     put_json(face, "/kv/a", {"value": "1"})
     put_json(face, "/kv/a", {"value": "2"})
     answer = face.request("GET", "/kv/a")
@@ -220,7 +220,7 @@ def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(face: Face) 
     ],
 )
 @pytest.mark.parametrize("method", ["PUT", "GET", "DELETE"])
-def test_what_the_node_refuses(face: Face, method: str, status: int, expected: int, code: str, retry: bool) -> None:
+def test_errors_from_the_node(face: Face, method: str, status: int, expected: int, code: str, retry: bool) -> None:
     face.service.forced.append((status, 0, 0, b"said by the node"))
     answer = face.request(method, "/kv/a", b"v" if method == "PUT" else None)
     assert (answer.status, answer.json["code"]) == (expected, code)
@@ -323,7 +323,7 @@ def test_consistency_reaches_the_node(face: Face, query: str, consistency: int) 
     assert face.service.asked[-1] == ("get", (b"a", consistency))
 
 
-def test_a_stale_answer_says_how_stale(face: Face) -> None:
+def test_a_stale_read_reports_its_staleness(face: Face) -> None:
     face.request("PUT", "/kv/a", b"v")
     answer = face.request("GET", "/kv/a?consistency=stale")
     assert answer.json == {
@@ -350,7 +350,7 @@ def test_a_stale_answer_says_how_stale(face: Face) -> None:
         ("text/html", False),
     ],
 )
-def test_raw_bytes_where_asked_for(face: Face, accept: str, raw: bool) -> None:
+def test_raw_bytes_on_request(face: Face, accept: str, raw: bool) -> None:
     face.request("PUT", "/kv/a", b"<script>")
     answer = face.request("GET", "/kv/a", headers={"Accept": accept})
     if raw:
@@ -375,7 +375,7 @@ def test_raw_bytes_where_asked_for(face: Face, accept: str, raw: bool) -> None:
         ("/kv", {"Accept": "application/x-ndjson"}, 200),
     ],
 )
-def test_a_cache_keeps_the_types_apart_and_asks_again(
+def test_caches_distinguish_content_types_and_revalidate(
     face: Face, path: str, headers: dict[str, str], status: int
 ) -> None:
     face.request("PUT", "/kv/a", b"v")
@@ -396,7 +396,7 @@ def test_head_is_get_without_the_body(face: Face) -> None:
 # -- faults of our own ------------------------------------------------------------------------------------------------
 
 
-def test_a_fault_while_reading_is_a_500_and_the_server_goes_on(face: Face, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_exception_in_a_read_is_a_500_and_the_server_continues(face: Face, caplog: pytest.LogCaptureFixture) -> None:
     face.service.fault = ZeroDivisionError("boom")
     answer = face.request("GET", "/kv/a")
     assert (answer.status, answer.json["code"]) == (500, "INTERNAL_ERROR")
@@ -406,7 +406,7 @@ def test_a_fault_while_reading_is_a_500_and_the_server_goes_on(face: Face, caplo
     assert face.request("GET", "/kv/a").status == 404
 
 
-def test_a_fault_while_writing_is_never_answered_as_a_plain_failure(face: Face) -> None:
+def test_an_exception_in_a_write_is_never_reported_as_not_done(face: Face) -> None:
     request = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv"
     face.service.forced.append((Status.OK, FrameFlag.CREATED, 2**70, b""))  # JSON has no such number
     assert face.raw(request, more=True) == b""
@@ -416,20 +416,20 @@ def test_a_fault_while_writing_is_never_answered_as_a_plain_failure(face: Face) 
     assert face.request("PUT", "/kv/a", b"v").status == 200
 
 
-def test_prev_tells_what_was_there(face: Face) -> None:
+def test_prev_returns_the_previous_value(face: Face) -> None:
     assert face.request("PUT", "/kv/k?prev=true", b"1").json["prev"] is None
     answer = face.request("PUT", "/kv/k?prev=true", b"2")
     assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": 1, "version": 1})
     assert "prev" not in face.request("PUT", "/kv/k", b"3").json
 
 
-def test_a_former_value_that_is_not_known_any_more(face: Face) -> None:
+def test_a_previous_value_that_is_no_longer_available(face: Face) -> None:
     face.service.forced.append((Status.OK, FrameFlag.RESULT_DROPPED, 7, b""))
     answer = face.request("PUT", "/kv/k?prev=true", b"1", headers={"Idempotency-Key": "a"})
     assert (answer.status, answer.json["code"], answer.json["revision"]) == (410, "ANSWER_LOST", 7)
 
 
-def test_a_delete_tells_what_was_there(face: Face) -> None:
+def test_a_delete_returns_the_previous_value(face: Face) -> None:
     face.request("PUT", "/kv/k", b"1")
     answer = face.request("DELETE", "/kv/k?prev=true")
     assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": 1, "version": 1})

@@ -25,7 +25,7 @@ ASKED: list[tuple[str, str, bytes, dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("method", "path", "body", "request_"), ASKED, ids=[f"{m} {p}" for m, p, _, _ in ASKED])
-def test_what_is_asked(face: Face, method: str, path: str, body: bytes, request_: dict[str, Any]) -> None:
+def test_requests_reach_the_node(face: Face, method: str, path: str, body: bytes, request_: dict[str, Any]) -> None:
     face.service.admin_answer = (Status.OK, MEMBERS)
     answer = face.request(method, path, body)
     assert (answer.status, answer.json) == (200, MEMBERS)
@@ -41,7 +41,7 @@ def test_what_is_asked(face: Face, method: str, path: str, body: bytes, request_
         (Status.INVALID_REQUEST, 400, "INVALID_REQUEST"),
     ],
 )
-def test_why_not(face: Face, status: int, expected: int, code: str) -> None:
+def test_errors_from_the_node(face: Face, status: int, expected: int, code: str) -> None:
     face.service.admin_answer = (status, {"error": "because"})
     answer = face.request("DELETE", "/cluster/members/a")
     assert (answer.status, answer.json) == (expected, {"error": "because", "code": code})
@@ -65,7 +65,7 @@ def test_why_not(face: Face, status: int, expected: int, code: str) -> None:
         ("GET", "/cluster/members/a", b"", "METHOD_NOT_ALLOWED"),
     ],
 )
-def test_what_is_no_request(face: Face, method: str, path: str, body: bytes, code: str) -> None:
+def test_invalid_requests_are_refused(face: Face, method: str, path: str, body: bytes, code: str) -> None:
     assert face.request(method, path, body).json["code"] == code
     assert face.service.asked == []
 

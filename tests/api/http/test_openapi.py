@@ -48,7 +48,7 @@ def test_the_document_has_the_routes_of_the_node() -> None:
     assert {f"{method} {path}" for method, path, _ in operations()} == {*cluster.ENDPOINTS, "GET /"}
 
 
-def test_operations_are_called_as_in_the_metrics() -> None:
+def test_operation_names_match_the_metrics() -> None:
     every = [*routes.ROUTES.values(), routes.KEY, routes.LEASE, routes.MEMBER, routes.PROMOTION]
     counted = {name for route in every for name, _ in route.methods.values()}
     assert {operation["operationId"] for _, _, operation in operations()} == counted

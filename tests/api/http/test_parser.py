@@ -77,12 +77,12 @@ def test_one_byte_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("at", range(1, len(PIPELINE)))
-def test_cut_anywhere(at: int) -> None:
+def test_split_at_any_position(at: int) -> None:
     assert Read(PIPELINE[:at], PIPELINE[at:]).seen == Read(PIPELINE).seen
 
 
 @given(cuts=st.sets(st.integers(1, len(PIPELINE) - 1)))
-def test_cut_everywhere(cuts: set[int]) -> None:
+def test_split_at_many_positions(cuts: set[int]) -> None:
     edges = [0, *sorted(cuts), len(PIPELINE)]
     parts = [PIPELINE[start:end] for start, end in pairwise(edges)]
     assert Read(*parts).seen == Read(PIPELINE).seen
@@ -98,7 +98,7 @@ TYPED = (
 
 
 @pytest.mark.parametrize("step", [len(TYPED), *range(1, 200)])
-def test_a_path_as_people_type_it(step: int) -> None:
+def test_an_unescaped_path(step: int) -> None:
     read = Read(*(TYPED[at : at + step] for at in range(0, len(TYPED), step)))
     assert [one[:4] for one in read.seen] == [
         (b"GET", b"/kv", b"prefix=%C3%A9", b""),
@@ -208,7 +208,7 @@ def test_connect_is_an_ordinary_request_and_the_last() -> None:
     assert (only.method, only.path, only.keep_alive) == (b"CONNECT", b"example.org:80", False)
 
 
-def test_what_is_known_before_a_request_is_whole() -> None:
+def test_events_before_a_request_is_complete() -> None:
     read = Read(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nExpect: 100-")
     assert read.events == [ParserSignal.INCOMPLETE]
     read.feed(b"continue\r\n\r\n")
@@ -222,7 +222,7 @@ def test_what_is_known_before_a_request_is_whole() -> None:
     assert read.requests[0].body == b"vw"
 
 
-def test_nobody_waits_for_a_continue_in_http_1_0() -> None:
+def test_http_1_0_does_not_wait_for_a_continue() -> None:
     read = Read(b"PUT /kv/a HTTP/1.0\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
     assert read.events == [ParserSignal.INCOMPLETE]
 
@@ -230,7 +230,7 @@ def test_nobody_waits_for_a_continue_in_http_1_0() -> None:
 @pytest.mark.parametrize(
     ("start", "method"), [(b"", b""), (b"PU", b""), (head(HOST, b"Content-Length: 2") + b"v", b"PUT")]
 )
-def test_whoever_has_waited_long_enough_refuses_what_has_begun(start: bytes, method: bytes) -> None:
+def test_a_timeout_rejects_a_partial_request(start: bytes, method: bytes) -> None:
     read = Read(start)
     refused = read.reader.refuse(408, "REQUEST_TIMEOUT", "too late")
     assert refused.failure is not None

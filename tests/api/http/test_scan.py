@@ -58,7 +58,7 @@ def test_a_page(face: Face) -> None:
     }
 
 
-def test_nothing(face: Face) -> None:
+def test_an_empty_result(face: Face) -> None:
     assert face.request("GET", "/kv").json == {"items": [], "count": 0, "cursor": None, "revision": 0}
 
 
@@ -168,7 +168,7 @@ def test_pages_show_one_view(face: Face) -> None:
         "consistency=stale",
     ],
 )
-def test_a_cursor_cannot_be_turned_to_another_question(face: Face, changed: str) -> None:
+def test_a_cursor_cannot_be_used_for_another_query(face: Face, changed: str) -> None:
     fill(face, 4)
     cursor = face.request("GET", "/kv?prefix=k&limit=2").json["cursor"]
     answer = face.request("GET", f"/kv?{changed}&cursor={cursor}")
@@ -217,7 +217,7 @@ def test_prefix_end(prefix: bytes, key: bytes) -> None:
 
 @pytest.mark.parametrize("status", [Status.NO_LEADER, Status.TIMEOUT, Status.OVERLOADED])
 @pytest.mark.parametrize("headers", [{}, NDJSON])
-def test_what_the_node_refuses(face: Face, status: int, headers: dict[str, str]) -> None:
+def test_errors_from_the_node(face: Face, status: int, headers: dict[str, str]) -> None:
     face.service.forced.append((status, 0, 0, b"said by the node"))
     answer = face.request("GET", "/kv", headers=headers)
     assert answer.status in (429, 503)
@@ -234,7 +234,7 @@ def lines(content: bytes) -> list[Any]:
 
 
 @pytest.mark.parametrize("count", [0, 1, 256, 257, 1500])
-def test_a_stream_is_all_of_it(face: Face, count: int) -> None:
+def test_a_stream_returns_every_key(face: Face, count: int) -> None:
     names = fill(face, count)
     answer = face.request("GET", "/kv", headers=NDJSON)
     assert answer.status == 200

@@ -15,7 +15,7 @@ def ask(node: NodeFace, document: Any, **headers: str) -> Answer:
     return node.request("POST", "/txn", json.dumps(document), headers)
 
 
-def test_every_step_says_what_came_of_it(node: NodeFace) -> None:
+def test_every_step_reports_its_result(node: NodeFace) -> None:
     before = node.request("PUT", "/kv/steps/a", b"5").json["revision"]
     steps = [
         {"put": {"key": "steps/b", "value": "two", "ttl": 9}},
@@ -64,7 +64,7 @@ def test_every_step_says_what_came_of_it(node: NodeFace) -> None:
         ({"prefix": "", "version": 1000, "op": "<"}, True),
     ],
 )
-def test_what_is_required(node: NodeFace, required: dict[str, Any], holds: bool) -> None:
+def test_conditions(node: NodeFace, required: dict[str, Any], holds: bool) -> None:
     node.request("PUT", "/kv/if/a", b"m")
     node.request("DELETE", "/kv/if/b")
     answer = ask(node, {"if": [required], "then": [{"get": "if/a"}]})
@@ -108,7 +108,7 @@ def test_what_is_required(node: NodeFace, required: dict[str, Any], holds: bool)
         ({"then": [{"put": {"key": "a", "value": "", "lease": 9999}}]}, "LEASE_NOT_FOUND", "lease not found"),
     ],
 )
-def test_a_mistake_has_its_place(node: NodeFace, document: Any, code: str, said: str) -> None:
+def test_an_error_reports_its_location(node: NodeFace, document: Any, code: str, said: str) -> None:
     revision = node.revision()
     answer = ask(node, document)
     assert answer.json["code"] == code
@@ -121,7 +121,7 @@ def test_opposite_branches_may_write_the_same_key(node: NodeFace) -> None:
     assert ask(node, {"then": [put], "else": [put]}).status == 200
 
 
-def test_transactions_end_somewhere(node: NodeFace) -> None:
+def test_transaction_size_is_limited(node: NodeFace) -> None:
     document: Any = {}
     for _ in range(5):
         document = {"then": [{"txn": document}]}
@@ -129,7 +129,7 @@ def test_transactions_end_somewhere(node: NodeFace) -> None:
     assert node.request("POST", "/txn", '{"then":[{"txn":' * 100_000).json["code"] == "INVALID_JSON"
 
 
-def test_it_is_done_once(node: NodeFace) -> None:
+def test_a_transaction_is_applied_once(node: NodeFace) -> None:
     document = {"then": [{"incr": "txn/once"}, {"get": "txn/once"}]}
     first, second = (ask(node, document, **{"Idempotency-Key": "txn"}) for _ in range(2))
     assert first.json == second.json

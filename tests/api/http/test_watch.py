@@ -84,7 +84,7 @@ def test_a_part_of_a_range_without_values(node: NodeFace) -> None:
         assert [values.line()["value"] for _ in "bcb"] == ["b", "c", "again"]
 
 
-def test_a_browser_goes_on_where_it_was(node: NodeFace) -> None:
+def test_a_browser_resumes_from_its_last_event(node: NodeFace) -> None:
     """It repeats the address that it was given, and names the last event that it had."""
     first = node.request("PUT", "/kv/again/a", b"1").json["revision"]
     node.request("PUT", "/kv/again/a", b"2")
@@ -121,7 +121,7 @@ def test_previous_values_and_one_key(node: NodeFace, parameter: str) -> None:
         assert listener.line()["prev"] is None
 
 
-def test_there_is_a_mark_while_nothing_happens(node: NodeFace) -> None:
+def test_an_idle_watch_gets_progress_notifications(node: NodeFace) -> None:
     with watching(node, "prefix=quiet/") as events, watching(node, "prefix=quiet/", NDJSON) as lines:
         events.event()
         lines.line()
@@ -158,7 +158,7 @@ def test_a_temporary_error_makes_an_event_source_reconnect(
         assert events.response.read() == b""
 
 
-def test_a_node_that_cannot_go_on_says_where_to(node: NodeFace) -> None:
+def test_a_node_that_cannot_continue_reports_where_to_resume(node: NodeFace) -> None:
     with watching(node, "prefix=end/") as events, watching(node, "prefix=end/", NDJSON) as lines:
         heard = int(events.event()["id"])
         lines.line()
@@ -171,7 +171,7 @@ def test_a_node_that_cannot_go_on_says_where_to(node: NodeFace) -> None:
         assert (events.response.read(), lines.response.read()) == (b"", b"")    # the body is complete
 
 
-def test_who_does_not_read_is_ended(node: NodeFace) -> None:
+def test_a_client_that_does_not_read_is_disconnected(node: NodeFace) -> None:
     """With what was sent before that, and with where to go on."""
     with watching(node, "prefix=slow/", NDJSON) as listener:
         listener.line()
@@ -186,7 +186,7 @@ def test_who_does_not_read_is_ended(node: NodeFace) -> None:
         assert (end["code"], end["revision"]) == ("WATCH_ENDED", heard)
 
 
-def test_where_a_watch_cannot_begin(node: NodeFace) -> None:
+def test_a_watch_that_cannot_start(node: NodeFace) -> None:
     newest = node.request("PUT", "/kv/newest", b"v").json["revision"]
     ahead = node.request("GET", f"/watch?from={newest + 2}")
     assert (ahead.status, ahead.json["code"], ahead.json["revision"]) == (400, "FUTURE_REVISION", newest)
@@ -208,11 +208,11 @@ def test_where_a_watch_cannot_begin(node: NodeFace) -> None:
         ("", {"Last-Event-ID": "-1"}),
     ],
 )
-def test_what_is_refused(node: NodeFace, query: str, headers: dict[str, str]) -> None:
+def test_invalid_requests_are_refused(node: NodeFace, query: str, headers: dict[str, str]) -> None:
     assert node.request("GET", f"/watch?{query}", headers=headers).json["code"] == "INVALID_PARAMETER"
 
 
-def test_a_client_that_sends_nothing_more_gets_an_end(node: NodeFace) -> None:
+def test_a_half_closed_connection_ends_the_stream(node: NodeFace) -> None:
     answer = node.raw(get("/watch", "Accept: application/x-ndjson") + get("/kv/never"))
     assert b"WATCH_ENDED" in answer
     assert answer.count(b"HTTP/1.1 ") == 2

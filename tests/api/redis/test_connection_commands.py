@@ -37,7 +37,7 @@ def redis(tmp_path_factory):
 
 
 @installed
-def test_the_words_are_those_of_redis(say: Client, redis: RealRedis) -> None:
+def test_replies_match_redis(say: Client, redis: RealRedis) -> None:
     redis(b"flushall")
     others = []
     for command in SAME:
@@ -54,7 +54,7 @@ def test_names_may_not_break_the_list_of_clients(say: Client) -> None:
         assert str(answer) == "ERR Client names cannot contain spaces, newlines or special characters."
 
 
-def test_hello_changes_the_protocol_and_says_what_this_is(say: Client) -> None:
+def test_hello_changes_the_protocol_and_identifies_the_server(say: Client) -> None:
     said = say("hello 3 setname me")
     assert say("client getname") == b"me"
     assert say.session.protocol == 3
@@ -77,7 +77,7 @@ def test_a_connection_that_quits_is_answered_first(say: Client) -> None:
     assert say.session.close_after_reply
 
 
-def test_clients_are_listed_and_ended(say: Client) -> None:
+def test_clients_are_listed_and_killed(say: Client) -> None:
     other = say.another()
     other("client setname other")
     other("client setinfo lib-name redis-py")
@@ -92,7 +92,7 @@ def test_clients_are_listed_and_ended(say: Client) -> None:
     assert say.session.close_after_reply
 
 
-def test_a_client_may_want_no_answers(say: Client) -> None:
+def test_a_client_can_turn_replies_off(say: Client) -> None:
     said = [say(what) for what in ("client reply skip", "ping", "ping", "client reply off", "ping", "client reply on")]
     assert [encode(answer, 2) for answer in said] == [b"", b"", b"+PONG\r\n", b"", b"", b"+OK\r\n"]
 
@@ -123,13 +123,13 @@ def test_every_command_is_described(say: Client) -> None:
     assert documented[b"client"][b"subcommands"][b"client|id"][b"summary"] == b"CLIENT ID"
 
 
-def test_the_time_is_the_clusters(say: Client) -> None:
+def test_time_returns_the_cluster_time(say: Client) -> None:
     seconds, microseconds = map(int, say("time"))
     assert seconds * 1000 + microseconds // 1000 == say.service.time_ms
     say.pass_time(5)
     assert int(say("time")[0]) in (seconds + 5, seconds + 6)
 
 
-def test_a_database_that_is_not_there(say: Client) -> None:
+def test_an_unknown_database(say: Client) -> None:
     assert isinstance(say("select 1"), CommandError)
     assert str(say("select 1")) == "ERR DB index is out of range"

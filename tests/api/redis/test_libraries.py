@@ -59,7 +59,7 @@ def test_a_lock() -> None:
     run(test)
 
 
-def test_a_rate_limiter_of_many_at_once() -> None:
+def test_a_rate_limiter_with_concurrent_clients() -> None:
     async def test(client: Redis) -> None:
         await client.script_flush()
         limit = client.register_script(COUNTER)

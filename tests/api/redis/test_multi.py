@@ -11,7 +11,7 @@ from tests.reference.delete_revisions import group_of
 from tests.reference.txn_codec import decode
 
 
-def test_all_of_it_has_one_revision(say):
+def test_a_transaction_has_one_revision(say):
     say("MULTI")
     for command in ("SET a 1", "INCR a", "SET b x EX 10", "APPEND b y", "DEL c"):
         assert say(command) == "QUEUED"
@@ -21,7 +21,7 @@ def test_all_of_it_has_one_revision(say):
     assert (say("MGET a b"), say("TTL b")) == ([b"2", b"xy"], 10)
 
 
-def test_an_error_within_it_undoes_nothing(say):
+def test_a_command_error_rolls_nothing_back(say):
     say("MULTI")
     for command in ("SET a x", "INCR a", "APPEND a y"):
         say(command)
@@ -29,7 +29,7 @@ def test_an_error_within_it_undoes_nothing(say):
     assert (first, str(refusal), last) == (OK, "ERR value is not an integer or out of range", 2)
 
 
-def test_a_key_that_ends_has_changed(say):
+def test_an_expired_key_counts_as_changed(say):
     say("PSETEX a 100 x")
     say("WATCH a")
     say.pass_time(0.1)
@@ -39,7 +39,7 @@ def test_a_key_that_ends_has_changed(say):
     assert say("EXISTS b") == 0
 
 
-def test_a_key_that_came_and_went_has_changed(say):
+def test_a_created_and_deleted_key_counts_as_changed(say):
     other = say.another()
     for key, answer in (("lock", NULL_ARRAY), ("unwatched", [OK])):
         say("WATCH lock")
@@ -64,7 +64,7 @@ def overtaken_by(key, say, monkeypatch):
     monkeypatch.setattr(say.service, "write", overtaken)
 
 
-def test_a_key_that_comes_and_goes_while_exec_is_under_way_has_changed(say, monkeypatch):
+def test_a_key_created_and_deleted_during_exec_counts_as_changed(say, monkeypatch):
     for _ in range(2):      # the first transaction that asks for deletions begins their table
         say("WATCH lock")
         say("MULTI")
@@ -74,7 +74,7 @@ def test_a_key_that_comes_and_goes_while_exec_is_under_way_has_changed(say, monk
         assert say("EXISTS b") == 0
 
 
-def test_another_key_that_comes_and_goes_meanwhile_changes_nothing(say, monkeypatch):
+def test_creating_and_deleting_another_key_is_no_conflict(say, monkeypatch):
     alike = next(key for key in (b"%d" % number for number in count()) if group_of(key) == group_of(b"lock"))
     for done, key in enumerate([b"other", b"other", alike], 1):
         say("WATCH lock")
@@ -84,7 +84,7 @@ def test_another_key_that_comes_and_goes_meanwhile_changes_nothing(say, monkeypa
         assert say("EXEC") == [done]
 
 
-def test_another_client_is_faster(say):
+def test_another_client_writes_first(say):
     other = say.another()
     say("SET stock 1")
     say("WATCH stock")
@@ -95,7 +95,7 @@ def test_another_client_is_faster(say):
     assert (say("GET stock"), say("INCR stock")) == (b"0", 1)
 
 
-def test_it_cannot_grow_without_end(say):
+def test_transaction_size_is_bounded(say):
     say("MULTI")
     answers = [say("SET", "k", "x" * (1 << 20)) for _ in range(5)]
     assert str(answers[-1]) == "ERR the transaction exceeds limits.client_frame_bytes"
@@ -103,7 +103,7 @@ def test_it_cannot_grow_without_end(say):
     assert say("EXISTS k") == 0
 
 
-def test_what_is_plain_waits_for_exec(say):
+def test_fast_path_commands_wait_for_exec(say):
     assert say.session.fast_path_allowed
     say("MULTI")
     assert not say.session.fast_path_allowed
@@ -122,7 +122,7 @@ def test_any_of_many_missing_keys_is_noticed(say):
     assert say("EXEC") is NULL_ARRAY
 
 
-def test_nothing_is_done_if_the_history_cannot_tell(say):
+def test_exec_aborts_if_the_history_is_insufficient(say):
     say("WATCH lock")
     other = say.another()
     other("SET lock v")

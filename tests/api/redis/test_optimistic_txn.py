@@ -26,13 +26,13 @@ def run(say: Client, *attempts):
     return say._loop.run_until_complete(all_of_them())
 
 
-def test_many_at_once_lose_nothing(say):
+def test_concurrent_updates_are_not_lost(say):
     attempts = [OptimisticTxnRunner(say.service, UNRESTRICTED) for _ in range(20)]
     assert sorted(run(say, *(each.execute(add_one) for each in attempts))) == list(range(1, 21))
     assert say("GET n") == b"20"
 
 
-def test_what_is_required_of_a_key_must_still_be_so(say):
+def test_a_condition_must_still_hold_at_commit(say):
     attempts = OptimisticTxnRunner(say.service, UNRESTRICTED)
     run(say, attempts.execute(add_one))
 
@@ -64,7 +64,7 @@ def test_a_rewritten_value_keeps_its_deadline_to_the_millisecond(say):
     assert say("GET k") is None
 
 
-def test_what_is_too_much_for_one_answer_is_read_as_of_one_moment(say):
+def test_a_read_too_large_for_one_response_uses_one_revision(say):
     for number in range(10):
         assert say("SET", f"k{number}", str(number) * 1_000_000) == "OK"
         say.pass_time(0.01)

@@ -48,7 +48,7 @@ async def all_said(client: Conversation, said: list[tuple[bytes, ...]]) -> list[
 
 @settings(max_examples=60)
 @given(st.lists(commands, max_size=40))
-def test_the_same_answers_as_without_the_compiled_connection(said: list[tuple[bytes, ...]]) -> None:
+def test_replies_match_those_without_the_fast_path(said: list[tuple[bytes, ...]]) -> None:
     async def scenario() -> None:
         with pytest.MonkeyPatch.context() as patch:
             async with AsyncExitStack() as stack:
@@ -60,7 +60,7 @@ def test_the_same_answers_as_without_the_compiled_connection(said: list[tuple[by
     run(scenario)
 
 
-def test_the_number_that_has_no_opposite():
+def test_the_integer_that_cannot_be_negated():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -78,7 +78,7 @@ def counted(served: Served, opcode: int) -> int:
 
 
 @pytest.mark.parametrize(("version", "compiled"), [(3, 0), (4, 1)])
-def test_a_number_is_written_in_one_way_only(version, compiled):
+def test_only_canonical_integers_are_accepted(version, compiled):
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -106,7 +106,7 @@ def test_mset_is_one_request_at_one_revision():
     run(scenario)
 
 
-def test_a_pipeline_of_reads_and_writes_has_their_order():
+def test_pipelined_reads_and_writes_keep_their_order():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -135,7 +135,7 @@ def test_a_time_to_live_needs_no_transaction():
     run(scenario)
 
 
-def test_a_long_pipeline_is_one_batch_after_the_other():
+def test_a_long_pipeline_runs_in_consecutive_batches():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -181,7 +181,7 @@ def test_answers_wait_for_those_before_them(monkeypatch):
     run(scenario)
 
 
-def test_a_pipeline_of_long_values_is_answered_whole():
+def test_a_pipeline_of_long_values_is_answered_completely():
     """As many at a time as fit, however many are asked for at once."""
 
     async def scenario():
@@ -210,7 +210,7 @@ def test_values_longer_than_those_before_do_not_fill_the_memory():
     run(scenario)
 
 
-def test_who_may_not_do_it_is_told_so(monkeypatch):
+def test_permission_errors_are_reported(monkeypatch):
     grants = Grants()
     grants.replace([(b"a", b"b")], [(b"a", b"b")])
     alice = Caller("alice", grants, frozenset())

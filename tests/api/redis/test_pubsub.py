@@ -17,7 +17,7 @@ get x|exec|unsubscribe b|subscribe c|multi|reset
 
 
 @installed
-def test_the_words_are_those_of_redis(say: Client, tmp_path) -> None:
+def test_replies_match_redis(say: Client, tmp_path) -> None:
     redis = RealRedis(tmp_path)
     try:
         for command in SAME:
@@ -33,7 +33,7 @@ def heard(client: Client) -> bytes:
     return pushed
 
 
-def test_messages_reach_all_who_listen(say: Client) -> None:
+def test_messages_reach_all_subscribers(say: Client) -> None:
     named, alike, modern = say.another(), say.another(), say.another()
     named("subscribe news other")
     alike("psubscribe n?ws")
@@ -61,7 +61,7 @@ def test_a_client_may_do_everything_else_in_resp3(say: Client) -> None:
     assert say("publish a hi") == 1
 
 
-def test_who_does_not_read_is_disconnected(say: Client) -> None:
+def test_a_subscriber_that_does_not_read_is_disconnected(say: Client) -> None:
     slow = say.another()
     slow("subscribe a")
     slow.line.unread = say.service.config.limits.watch_bytes + 1
@@ -69,13 +69,13 @@ def test_who_does_not_read_is_disconnected(say: Client) -> None:
     assert slow.line.closed
 
 
-def test_what_clients_of_other_nodes_publish_is_heard(say: Client) -> None:
+def test_messages_published_on_other_nodes_are_delivered(say: Client) -> None:
     say("subscribe a")
     say.service.on_published(b"a", b"from afar")
     assert say.line.pushed.endswith(b"$9\r\nfrom afar\r\n")
 
 
-def test_notices_say_what_happens_to_keys(say: Client) -> None:
+def test_keyspace_notifications_report_changes(say: Client) -> None:
     of_key, of_event, of_prefix = say.another(), say.another(), say.another()
     of_key("subscribe __keyspace@0__:k")
     of_event("subscribe __keyevent@0__:expired __keyevent@0__:del __keyevent@0__:lpush")
@@ -102,5 +102,5 @@ def words(messages: bytes) -> list[bytes]:
 
 
 @pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@1__:a"])
-def test_channels_on_which_nothing_is_ever_said_can_be_listened_to(say: Client, name: str) -> None:
+def test_unused_channels_can_be_subscribed_to(say: Client, name: str) -> None:
     assert encode(say("subscribe", name), 2).startswith(b"*3\r\n$9\r\nsubscribe\r\n")

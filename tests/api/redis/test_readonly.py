@@ -35,7 +35,7 @@ async def said(client: Conversation, *commands: str | bytes) -> list[object]:
 
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("setting", ["linearizable", "stale"])
-def test_the_setting_and_the_connection_choose(monkeypatch: pytest.MonkeyPatch, setting: str, read: str) -> None:
+def test_the_setting_and_the_connection_select_the_consistency(monkeypatch: pytest.MonkeyPatch, setting: str, read: str) -> None:
     async def scenario() -> None:
         async with serving() as served:
             served.service.config = replace(served.config, server=replace(served.config.server, redis_reads=setting))
@@ -50,7 +50,7 @@ def test_the_setting_and_the_connection_choose(monkeypatch: pytest.MonkeyPatch, 
 
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("write", [["SET k v"], ["MSET k v"], ["MULTI", "SET k v", "EXEC"], ["FLUSHALL"]])
-def test_the_first_read_behind_a_write_is_confirmed(
+def test_the_first_read_after_a_write_is_confirmed(
     monkeypatch: pytest.MonkeyPatch, write: list[str], read: str
 ) -> None:
     """A follower may answer a write before it has applied it."""
@@ -67,7 +67,7 @@ def test_the_first_read_behind_a_write_is_confirmed(
     run(scenario)
 
 
-def test_a_pipeline_of_long_values_is_answered_whole() -> None:
+def test_a_pipeline_of_long_values_is_answered_completely() -> None:
     async def scenario() -> None:
         async with serving(Limits(output_bytes=1 << 20)) as served:
             client, value = await served.connect(), b"x" * 100_000

@@ -82,7 +82,7 @@ def test_no_error_in_a_pipeline_or_a_transaction_has_a_code_that_clients_retry(s
     run(scenario)
 
 
-def test_the_parts_of_a_pipeline_around_a_long_value_are_not_taken_for_single_commands() -> None:
+def test_a_pipeline_split_by_a_long_value_is_not_treated_as_single_commands() -> None:
     """redis-py writes a long value separately from the commands before and after it."""
 
     async def scenario() -> None:

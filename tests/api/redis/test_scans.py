@@ -46,14 +46,14 @@ def scanned(say: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
 
 
 @installed
-def test_the_words_are_those_of_redis(say: Client, redis: RealRedis) -> None:
+def test_replies_match_redis(say: Client, redis: RealRedis) -> None:
     redis(b"flushall")
     assert [encode(say(what), 2) for what in WRONG] == [redis(*what.encode().split()) for what in WRONG]
 
 
 @installed
 @pytest.mark.parametrize("seed", seeds(30, quick=5))
-def test_patterns_mean_what_they_mean_to_redis(redis: RealRedis, seed: int) -> None:
+def test_patterns_match_as_in_redis(redis: RealRedis, seed: int) -> None:
     some = random.Random(seed)
 
     def word(letters: bytes, most: int) -> bytes:
@@ -83,7 +83,7 @@ def test_a_scan_shows_every_key_once(say: Client) -> None:
     assert scanned(say, "type", "list") == []
 
 
-def test_what_is_there_throughout_is_seen_while_others_come_and_go(say: Client) -> None:
+def test_keys_present_throughout_a_scan_are_returned(say: Client) -> None:
     keys = [b"k" * 500 + b"%010d" % number for number in range(200)]        # as long as keys can be, nearly
     store(say, keys)
     some = random.Random(1)
@@ -97,7 +97,7 @@ def test_what_is_there_throughout_is_seen_while_others_come_and_go(say: Client) 
     assert len(set(found)) == len(found)
 
 
-def test_any_node_goes_on_with_a_cursor(say: Client) -> None:
+def test_any_node_can_resume_a_cursor(say: Client) -> None:
     store(say, [b"%04d" % number for number in range(3000)])
     cursor, _ = say("scan 0 count 900")
     say.session.clients.scan_cursors = sessions.ScanCursors()      # as on another node, or behind a restart
@@ -107,14 +107,14 @@ def test_any_node_goes_on_with_a_cursor(say: Client) -> None:
     assert say("scan", cursor_for(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
 
 
-def test_all_keys_of_one_moment(say: Client) -> None:
+def test_keys_returns_one_consistent_view(say: Client) -> None:
     store(say, [b"a%04d" % number for number in range(2500)] + [b"b", b"\xff"])
     assert encode(say("keys *"), 2).startswith(b"*2502\r\n$5\r\na0000\r\n$5\r\na0001\r\n")
     assert encode(say("keys a000?"), 3).count(b"\r\n") == 21
     assert encode(say("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
 
 
-def test_others_get_their_turn_while_all_keys_are_read(say: Client) -> None:
+def test_reading_all_keys_does_not_block_other_clients(say: Client) -> None:
     store(say, [b"%05d" % number for number in range(20_000)])
     turns = 0
 

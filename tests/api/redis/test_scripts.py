@@ -182,30 +182,30 @@ def test_commands_about_scripts_answer_as_in_redis(say: Client, redis: RealRedis
         "return setmetatable({}, {__index = function() while true do end end})[1]",
     ],
 )
-def test_a_script_ends(say: Client, script: str) -> None:
+def test_a_script_has_a_run_time_limit(say: Client, script: str) -> None:
     assert "the script ran for more than 50 ms" in str(say("EVAL", script, 0))
     assert say("EVAL", "return 5", 0) == 5
 
 
-def test_what_a_script_answers_cannot_run_on(say: Client) -> None:
+def test_converting_a_script_s_reply_always_terminates(say: Client) -> None:
     endless = "{__index = function() while true do end end, __len = function() while true do end end}"
     assert say("EVAL", f"return setmetatable({{1}}, {endless})", 0) == [1]
     assert "stack limit" in str(say("EVAL", "local t = {} t[1] = t return t", 0))
 
 
-def test_a_script_has_so_much_memory(say: Client) -> None:
+def test_a_script_has_a_memory_limit(say: Client) -> None:
     for script in ("return ('x'):rep(1e9)", "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1e6) .. i end"):
         assert "not enough memory" in str(say("EVAL", script, 0))
         assert say("EVAL", "return 5", 0) == 5
 
 
 @pytest.mark.parametrize("name", LEADS_OUT)
-def test_what_leads_out_is_not_there(say: Client, name: str) -> None:
+def test_sandbox_escapes_are_unavailable(say: Client, name: str) -> None:
     answer = say("EVAL", f"return type({name})", 0)
     assert answer == b"nil" or "nonexistent global" in str(answer)
 
 
-def test_scripts_change_nothing_for_each_other(say: Client) -> None:
+def test_scripts_are_isolated_from_each_other(say: Client) -> None:
     say("EVAL", "getmetatable('').__index = {}", 0)
     for script in ("getmetatable(string).__index = {}", "setmetatable(string, {})", "string.rep = nil"):
         assert isinstance(say("EVAL", script, 0), CommandError)

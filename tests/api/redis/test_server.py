@@ -94,7 +94,7 @@ def run(scenario: Callable[[], Awaitable[None]]) -> None:
     uvloop.run(bounded())
 
 
-def test_commands_written_at_once_are_answered_in_order():
+def test_pipelined_commands_are_answered_in_order():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -106,7 +106,7 @@ def test_commands_written_at_once_are_answered_in_order():
     run(scenario)
 
 
-def test_bytes_that_are_no_request_are_told_after_what_came_before():
+def test_a_protocol_error_is_reported_after_earlier_replies():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -118,7 +118,7 @@ def test_bytes_that_are_no_request_are_told_after_what_came_before():
     run(scenario)
 
 
-def test_who_says_all_at_once_and_ends_hears_all_answers():
+def test_a_half_closed_client_receives_all_replies():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -131,7 +131,7 @@ def test_who_says_all_at_once_and_ends_hears_all_answers():
 
 
 @pytest.mark.parametrize("first", [b"POST / HTTP/1.1", b"GET /it's HTTP/1.0", b"SET k HTTP/1.1", b"PRI * HTTP/2.0"])
-def test_no_line_of_http_is_taken_for_a_command(first: bytes):
+def test_no_http_line_is_executed_as_a_command(first: bytes):
     async def scenario():
         async with serving() as served:
             browser, client = await served.connect(), await served.connect()
@@ -143,7 +143,7 @@ def test_no_line_of_http_is_taken_for_a_command(first: bytes):
     run(scenario)
 
 
-def test_connections_over_the_limit_are_told_so():
+def test_connections_over_the_limit_get_an_error():
     async def scenario():
         async with serving(Limits(connections=8)) as served:
             clients = [await served.connect() for _ in range(8)]
@@ -176,7 +176,7 @@ def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
     run(scenario)
 
 
-def test_who_reads_nothing_is_not_listened_to(monkeypatch):
+def test_a_client_that_does_not_read_is_not_read(monkeypatch):
     transports = []
 
     class Observed(module.RedisConnection):
@@ -208,7 +208,7 @@ def test_who_reads_nothing_is_not_listened_to(monkeypatch):
     run(scenario)
 
 
-def test_strangers_are_dropped(monkeypatch):
+def test_unauthenticated_clients_are_dropped(monkeypatch):
     monkeypatch.setattr(module, "AUTH_TIMEOUT_S", 0.05)
 
     async def scenario():

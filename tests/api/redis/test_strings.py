@@ -15,7 +15,7 @@ YEAR_10000_S = 253_402_300_800
 
 
 @pytest.mark.parametrize("command", ["GET", "SETNX {} 1", "SET {} 1", "MSET a 1 {} 1", "INCR", "DEL a {}", "TTL"])
-def test_a_key_that_is_too_long_is_an_error_that_says_so(say, command):
+def test_an_oversized_key_is_reported(say, command):
     text = command if "{}" in command else f"{command} {{}}"
     assert str(say(text.format("k" * 512))) == "ERR key length must be 1 to 511 bytes, got 512"
     assert not isinstance(say(text.format("k" * 511)), CommandError)
@@ -35,7 +35,7 @@ def test_a_value_grows_to_its_limit_and_no_further(say):
     assert say("STRLEN k") == limit
 
 
-def test_a_deadline_beyond_the_year_9999_is_the_end_of_it(say):
+def test_a_deadline_beyond_the_year_9999_is_clamped(say):
     for command in ("SET k v EXAT {}", "EXPIREAT k {}", "EXPIRE k {}", "GETEX k EX {}"):
         assert not isinstance(say(command.format(YEAR_10000_S * 3)), CommandError)
         assert say("PEXPIRETIME k") == YEAR_10000_S * 1000 - 1
@@ -46,7 +46,7 @@ def test_more_than_a_hundred_years_from_now_is_possible(say):
     assert say("TTL k") == 200 * 366 * 86400
 
 
-def test_times_pass(say):
+def test_ttls_count_down(say):
     say("PSETEX a 100 x")
     say("SET b x EX 5")
     say.pass_time(0.099)
@@ -67,7 +67,7 @@ def ask(say, *arguments, **options) -> bytes:
     return payload
 
 
-def test_a_key_of_a_lease_keeps_it_until_it_is_stored_anew(say):
+def test_a_leased_key_keeps_its_lease_until_it_is_overwritten(say):
     """Redis has none; those who use one and the same key through both find what they expect."""
     lease = int.from_bytes(ask(say, Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=60_000)), "little")
     for key in (b"a", b"b"):
@@ -77,7 +77,7 @@ def test_a_key_of_a_lease_keeps_it_until_it_is_stored_anew(say):
     assert say("MGET a b") == [None, b"2"]
 
 
-def test_a_key_that_is_due_is_gone_for_everybody_before_the_log_has_ended_it(say):
+def test_an_expired_key_is_invisible_before_the_log_deletes_it(say):
     say("PSETEX a 100 x")
     say("PSETEX b 100 5")
     say.bench.clock_ns += 100_000_000       # and no tick, so the leader has not noticed
@@ -86,14 +86,14 @@ def test_a_key_that_is_due_is_gone_for_everybody_before_the_log_has_ended_it(say
     assert say.bench.machine.key_count == 1
 
 
-def test_a_counter_that_is_due_begins_anew(say):
+def test_an_expired_counter_restarts(say):
     say("PSETEX n 100 57")
     say.bench.clock_ns += 100_000_000
     assert int.from_bytes(ask(say, Opcode.INCR, b"n", (1).to_bytes(8, "little")), "little") == 1
     assert say("TTL n") == -1
 
 
-def test_whoever_reads_waits_until_a_key_that_is_due_is_gone(say):
+def test_a_read_waits_until_an_expired_key_is_deleted(say):
     """Also by the other faces, and by the quick GET."""
     for key in ("a", "b", "c"):
         say("SET", key, "x", *(("PX", "100") if key != "b" else ()))

@@ -26,7 +26,7 @@ def stranger(say: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
     return say.another()
 
 
-def test_a_stranger_may_only_say_who_it_is(stranger: Client) -> None:
+def test_an_anonymous_client_may_only_authenticate(stranger: Client) -> None:
     for command in ("get a", "ping", "client list", "subscribe a", "multi"):
         assert str(stranger(command)) == "NOAUTH Authentication required."
     assert str(stranger("hello 3")).startswith("NOAUTH HELLO must be called with the client already authenticated")
@@ -39,7 +39,7 @@ def test_a_stranger_may_only_say_who_it_is(stranger: Client) -> None:
     assert str(stranger("ping")) == "NOAUTH Authentication required."
 
 
-def test_hello_signs_in_as_well(stranger: Client) -> None:
+def test_hello_authenticates_too(stranger: Client) -> None:
     assert str(stranger("hello", 3, "auth", "alice", "guess")) == WRONG
     assert stranger.session.protocol == 2
     assert stranger("hello", 3, "auth", "alice", PASSWORD)[b"proto"] == 3
@@ -51,7 +51,7 @@ def test_a_token_is_a_password_without_a_user(stranger: Client, command: str) ->
     assert stranger("acl whoami") == b"bob"
 
 
-def test_users_have_their_keys_and_the_channels_of_these_names(stranger: Client) -> None:
+def test_permissions_cover_keys_and_channels_of_the_same_names(stranger: Client) -> None:
     stranger("auth t1.s3cret")
     assert stranger("set web:a 1") == "OK"
     assert stranger("scan 0 match web:*") == [b"0", [b"web:a"]]
@@ -64,7 +64,7 @@ def test_users_have_their_keys_and_the_channels_of_these_names(stranger: Client)
     assert str(stranger("subscribe web:news")).startswith("((b'subscribe', b'web:news', 1)")
 
 
-def test_a_subscription_that_comes_to_nothing_leaves_no_watch(stranger: Client) -> None:
+def test_a_failed_subscription_leaves_no_watch(stranger: Client) -> None:
     stranger("auth t1.s3cret")
     assert str(stranger("subscribe __keyspace@0__:web:a news")).startswith("NOPERM")
     stranger.session.clients.remove_session(stranger.session)
@@ -72,14 +72,14 @@ def test_a_subscription_that_comes_to_nothing_leaves_no_watch(stranger: Client) 
     assert len(stranger.bench.node.watches) == 0
 
 
-def test_stale_reads_need_the_same_rights(stranger: Client) -> None:
+def test_stale_reads_need_the_same_permissions(stranger: Client) -> None:
     stranger("auth t1.s3cret")
     stranger("readonly")
     assert stranger("mget web:a") == [None]
     assert str(stranger("mget web:a a")).startswith("NOPERM")
 
 
-def test_a_long_command_may_follow_auth_at_once() -> None:
+def test_a_long_command_may_directly_follow_auth() -> None:
     async def scenario() -> None:
         async with serving() as served:
             served.service.authenticator = made(known_users())
@@ -90,7 +90,7 @@ def test_a_long_command_may_follow_auth_at_once() -> None:
     run(scenario)
 
 
-def test_users_see_and_end_their_own_connections(stranger: Client) -> None:
+def test_users_list_and_kill_their_own_connections(stranger: Client) -> None:
     other = stranger.another()
     other("auth", "alice", PASSWORD)
     stranger("auth t1.s3cret")

@@ -33,20 +33,20 @@ def test_64_clients_count_in_transactions(say):
     assert say.bench.machine.revision - before <= 10
 
 
-def test_each_sees_what_those_before_it_did(say):
+def test_each_transaction_sees_the_earlier_ones(say):
     say("SET k ........")
     together(say, *(said(say.another(), f"SETRANGE k {place} {place}", "APPEND k x") for place in range(8)))
     assert say("GET k") == b"01234567xxxxxxxx"
 
 
-def test_of_those_who_watch_a_key_one_is_the_first(say):
+def test_only_one_watcher_of_a_key_commits(say):
     clients = [say.another() for _ in range(8)]
     together(say, *(said(client, "WATCH n", "MULTI", "INCR n") for client in clients))
     results = [answers[0] for answers in together(say, *(said(client, "EXEC") for client in clients))]
     assert sorted(results, key=lambda result: result is NULL_ARRAY) == [[1], *[NULL_ARRAY] * 7]
 
 
-def test_who_fails_fails_alone(say):
+def test_a_failure_does_not_affect_other_clients(say):
     def fail(keys: TxnBuffer) -> None:
         keys.put(b"n", b"9")
         raise ValueError("a mistake in the function")

@@ -54,7 +54,7 @@ def test_strings_in_every_form(redis: RealRedis, policy: str) -> None:
     assert not refused
 
 
-def test_keys_have_the_time_that_is_left_now(redis: RealRedis, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_keep_their_remaining_ttl(redis: RealRedis, monkeypatch: pytest.MonkeyPatch) -> None:
     data = saved(redis, "set gone v exat 5000000000", "set soon v exat 5000000060", "set stays v")
     monkeypatch.setattr(time, "time", lambda: 5_000_000_010)
     assert {key: entry.ttl_s for key, entry in read(data)[0].items()} == {b"soon": 50, b"stays": None}
@@ -75,7 +75,7 @@ def test_what_fastkv_cannot_store_is_named(redis: RealRedis) -> None:
     assert (list(entries), refused) == ([b"k"], sorted(expected))
 
 
-def test_any_damage_is_noticed(redis: RealRedis) -> None:
+def test_any_corruption_is_detected(redis: RealRedis) -> None:
     data = saved(redis, f"set k {'abc' * 30} ex 1000", "rpush l 1", "xadd s * f v")
     broken = [data + b"*1\r\n$8\r\nFLUSHALL\r\n"]
     for at in range(len(data)):

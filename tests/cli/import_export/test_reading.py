@@ -69,7 +69,7 @@ ETCD = json.dumps(
     ids=["csv", "Windows", "lines", "array", "comments", "object", "indented", "consul", "etcd", "etcd through jq"],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
-def test_every_kind_is_recognised_in_every_encoding_that_marks_itself(
+def test_every_format_is_detected_in_every_self_describing_encoding(
     tmp_path: Path, content: str, encoding: str
 ) -> None:
     assert pairs(content.encode(encoding), tmp_path) == PAIRS
@@ -91,7 +91,7 @@ def test_every_kind_is_recognised_in_every_encoding_that_marks_itself(
         'a, "1"\nb, "2,5"\n',
     ],
 )
-def test_tables_of_spreadsheets(tmp_path: Path, content: str) -> None:
+def test_csv_from_spreadsheets(tmp_path: Path, content: str) -> None:
     assert pairs(content, tmp_path) == {"a": "1", "b": "2,5"}
 
 
@@ -99,7 +99,7 @@ DATA = st.binary() | (st.text() | st.text('="&1a,\n', max_size=300)).map(str.enc
 
 
 @given(st.dictionaries(DATA.filter(bool), DATA), st.booleans())
-def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes], escaped: bool) -> None:
+def test_csv_round_trips_every_byte(stored: dict[bytes, bytes], escaped: bool) -> None:
     written = csv_format.header_row(escaped=escaped).removeprefix("\ufeff")
     written += "".join(csv_format.row(key, value, escaped=escaped) for key, value in stored.items())
     found = list(read_entries(io.StringIO(written, newline="")))
@@ -161,7 +161,7 @@ def test_one_bad_entry_is_named_and_the_others_are_read(
         ("a,1\n".encode("utf-16") + b"\x00", "not UTF-16"),
     ],
 )
-def test_what_is_no_such_file_is_refused_whole_with_its_cause(
+def test_an_invalid_file_is_refused_with_the_cause(
     tmp_path: Path, content: bytes | str, cause: str
 ) -> None:
     with pytest.raises(BadImportError, match=r"(?s).*") as refused:

@@ -17,7 +17,7 @@ from tests.e2e.cluster import eventually, running_cluster
 pytestmark = [pytest.mark.e2e, installed]
 
 
-def test_strings_come_with_their_time_and_the_rest_is_named(tmp_path) -> None:
+def test_strings_keep_their_ttl_and_other_types_are_reported(tmp_path) -> None:
     redis = RealRedis(tmp_path)
     address = f"unix://{tmp_path}/redis.sock"
     try:
@@ -44,7 +44,7 @@ def test_strings_come_with_their_time_and_the_rest_is_named(tmp_path) -> None:
     assert "redis.sock" in errors
 
 
-def test_what_redis_cli_has_fetched_needs_no_redis(tmp_path) -> None:
+def test_an_rdb_file_from_redis_cli_needs_no_redis(tmp_path) -> None:
     file = tmp_path / "fetched.rdb"
     with closing(RealRedis(tmp_path)) as redis:
         redis(b"config", b"set", b"repl-diskless-sync-delay", b"0")

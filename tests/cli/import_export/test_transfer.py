@@ -41,7 +41,7 @@ def fastkv(node: Node, *arguments: str | Path, stdin: bytes = b"") -> tuple[int,
 
 
 @pytest.mark.parametrize("kind", ["json", "csv"])
-def test_what_was_exported_is_imported_to_the_byte(node: Node, kv: Client, tmp_path: Path, kind: str) -> None:
+def test_export_and_import_round_trip_every_byte(node: Node, kv: Client, tmp_path: Path, kind: str) -> None:
     stored = {b"all/" + BINARY: BINARY, b"all/text": "Zürich\r\n".encode(), b"all/empty": b""}
     for number in range(1500):
         stored[b"all/%d" % number] = b"%d" % number
@@ -61,7 +61,7 @@ def _lines(stored: dict[bytes, bytes]) -> bytes:
     return "\n".join(json.dumps(as_fields("key", k) | as_fields("value", v)) for k, v in stored.items()).encode()
 
 
-def test_what_became_of_each_entry_is_told_and_a_dry_run_writes_nothing(node: Node, kv: Client) -> None:
+def test_each_outcome_is_reported_and_a_dry_run_writes_nothing(node: Node, kv: Client) -> None:
     kv.put("told/old", "1")
     kv.put("told/same", "1")
     large = b"x" * 70_001
@@ -86,14 +86,14 @@ def test_what_became_of_each_entry_is_told_and_a_dry_run_writes_nothing(node: No
     "content",
     [b'key,value\nbroken/a,1\nbroken/b,"2\n', b'{"key":"broken/a","value":"1"}\n\n{"key":"broken/b","value":"'],
 )
-def test_a_file_that_breaks_off_changes_nothing(node: Node, kv: Client, content: bytes) -> None:
+def test_a_truncated_file_changes_nothing(node: Node, kv: Client, content: bytes) -> None:
     status, out, errors = fastkv(node, "import", "-", stdin=content)
     assert (status, out) == (1, b"")
     assert errors.startswith("error: line 3: ")
     assert not list(kv.scan("broken/"))
 
 
-def test_an_interrupted_import_says_how_to_go_on(node: Node, tmp_path: Path) -> None:
+def test_an_interrupted_import_explains_how_to_resume(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "far.csv"
     file.write_text("key,value\n" + "".join(f"far/{number},{number}\n" for number in range(100_000)))
     command = [sys.executable, "-m", "fastkv", "import", str(file), "--endpoints", node.endpoint]
@@ -106,7 +106,7 @@ def test_an_interrupted_import_says_how_to_go_on(node: Node, tmp_path: Path) -> 
     assert "of 100,000 entries; rerun the command to resume" in errors
 
 
-def test_nothing_to_export_is_told(node: Node) -> None:
+def test_an_empty_export_is_reported(node: Node) -> None:
     status, out, errors = fastkv(node, "export", "all.jsonl")
     assert (status, out) == (0, b"")
     assert errors.startswith("no keys found with prefix 'all.jsonl'; FILE comes after PREFIX")
