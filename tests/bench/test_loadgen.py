@@ -33,7 +33,7 @@ def puts() -> Workload:
 
 
 def keys_of(node: FakeNode, opcode: int) -> Counter[bytes]:
-    return Counter(request.key for request in node.asked(opcode))
+    return Counter(request.key for request in node.received(opcode))
 
 
 def test_fill_writes_every_key_once_with_a_unique_value(node: FakeNode) -> None:
@@ -58,7 +58,7 @@ def test_mix_follows_its_ratio_and_seed(node: FakeNode) -> None:
     def run(seed: int) -> tuple[int, Counter[bytes]]:
         node.requests.clear()
         runner.run(node.address, Workload({"get": 0.9, "put": 0.1}, keys=64, seed=seed, value_bytes=0), count=1000)
-        return len(node.asked(Opcode.GET)), keys_of(node, Opcode.PUT)
+        return len(node.received(Opcode.GET)), keys_of(node, Opcode.PUT)
 
     reads, writes = run(7)
     assert 850 < reads < 950
@@ -92,12 +92,12 @@ def test_full_socket_buffer_is_waited_for(node: FakeNode) -> None:
     # 256 values of 32 KiB are more than the kernel takes at once.
     result = runner.run(node.address, Workload({"put": 1}, value_bytes=32_000, keys=1000), depth=256, count=600)
     assert result["ok"] == 600
-    assert all(len(request.body) == 4 + 16 + 32_000 for request in node.asked(Opcode.PUT))
+    assert all(len(request.body) == 4 + 16 + 32_000 for request in node.received(Opcode.PUT))
 
 
 def test_errors_are_counted_by_status(node: FakeNode) -> None:
     statuses = [Status.NO_LEADER, Status.OVERLOADED, Status.OK, Status.OVERLOADED]
-    node.on[Opcode.PUT] = lambda request: request.reply(statuses[len(node.asked(Opcode.PUT)) % 4], b"12345678")
+    node.on[Opcode.PUT] = lambda request: request.reply(statuses[len(node.received(Opcode.PUT)) % 4], b"12345678")
     result = runner.run(node.address, puts(), count=400)
     assert result["errors"] == {"NO_LEADER": 100, "OVERLOADED": 200}
     assert result["ok"] == 100
@@ -111,9 +111,9 @@ def test_forwarded_responses_are_counted(node: FakeNode) -> None:
 
 def test_disconnect_loses_in_flight_requests_and_ends_the_run(node: FakeNode) -> None:
     def cut_at_ten(request: Request) -> None:
-        if len(node.asked(Opcode.PUT)) == 10:
+        if len(node.received(Opcode.PUT)) == 10:
             request.link.cut()
-        elif len(node.asked(Opcode.PUT)) < 10:
+        elif len(node.received(Opcode.PUT)) < 10:
             request.serve()
 
     node.on[Opcode.PUT] = cut_at_ten
@@ -183,7 +183,7 @@ def test_rejected_hello_reports_the_server_message(node: FakeNode) -> None:
 def test_invalid_parameters_are_rejected(node: FakeNode, wrong: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="must"):
         runner.run(node.address, puts(), **wrong)
-    assert not node.asked(Opcode.PUT)
+    assert not node.received(Opcode.PUT)
 
 
 # -- mixtures ----------------------------------------------------------------------------------------------------------
@@ -196,9 +196,9 @@ def test_operations_are_counted_by_kind(node: FakeNode) -> None:
     result = runner.run(node.address, mix, connections=2, depth=3, count=500)
     kinds = {kind: output["count"] for kind, output in result["operations"].items()}
     assert result["ok"] == sum(kinds.values()) == 500
-    assert kinds["get"] == len(node.asked(Opcode.GET))
-    assert kinds["scan"] == len(node.asked(Opcode.SCAN))
-    assert kinds["put"] + kinds["insert"] == len(node.asked(Opcode.PUT))
+    assert kinds["get"] == len(node.received(Opcode.GET))
+    assert kinds["scan"] == len(node.received(Opcode.SCAN))
+    assert kinds["put"] + kinds["insert"] == len(node.received(Opcode.PUT))
     assert len(node.state.records) == 200 + kinds["insert"]
     slowest = max(output["latency_us"]["max"] for output in result["operations"].values())
     assert slowest == result["latency_us"]["max"] == result["curve_us"][-1][1]
@@ -217,14 +217,14 @@ def test_modify_does_not_write_after_a_failed_read(node: FakeNode) -> None:
     node.on[Opcode.GET] = lambda request: request.reply(Status.NO_LEADER)
     result = runner.run(node.address, Workload({"modify": 1}), count=10)
     assert result["errors"] == {"NO_LEADER": 10}
-    assert not node.asked(Opcode.PUT)
+    assert not node.received(Opcode.PUT)
 
 
 def test_connections_are_spread_over_the_endpoints() -> None:
     with threaded(FakeNode()) as first, threaded(FakeNode()) as second:
         runner.run(f"{first.address},{second.address}", puts(), connections=4, count=400)
         for node in (first, second):
-            assert len({request.link for request in node.asked(Opcode.PUT)}) == 2
+            assert len({request.link for request in node.received(Opcode.PUT)}) == 2
 
 
 # -- open loads --------------------------------------------------------------------------------------------------------
@@ -236,7 +236,7 @@ def test_open_loop_sends_at_its_rate(node: FakeNode) -> None:
     assert 850 < due < 1150
     assert result["ok"] > 0
     assert result["lost"] == 0
-    links = Counter(request.link for request in node.asked(Opcode.PUT))
+    links = Counter(request.link for request in node.received(Opcode.PUT))
     assert len(links) == 3
     assert max(links.values()) - min(links.values()) < 100      # they take turns
 
@@ -250,7 +250,7 @@ def test_open_loop_latency_includes_stalls(node: FakeNode) -> None:
     stall_s = 1.5
 
     def stall_once(request: Request) -> None:
-        if len(node.asked(Opcode.PUT)) == 50:
+        if len(node.received(Opcode.PUT)) == 50:
             time.sleep(stall_s)         # the whole node
         request.serve()
 

@@ -37,7 +37,7 @@ FRAME_LIMIT_BYTES = 64 * 1024
 VALUE_LIMIT_BYTES = 16 * 1024
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
 
-NOT_YET = (Opcode.TXN, Opcode.DELETE_RANGE, Opcode.LEASE)
+UNSUPPORTED_OPCODES = (Opcode.TXN, Opcode.DELETE_RANGE, Opcode.LEASE)
 """What a fake cluster does not speak of, unless a test answers it."""
 
 
@@ -166,19 +166,19 @@ class FakeNode:
         self._server.close()
         for link in list(self.links):
             link.cut()
-        await self.until_alone()
+        await self.until_disconnected()
         await self._server.wait_closed()
 
-    def asked(self, opcode: int) -> list[Request]:
+    def received(self, opcode: int) -> list[Request]:
         """The requests with that opcode so far."""
         return [request for request in self.requests if request.opcode == opcode]
 
-    async def until_asked(self, opcode: int, count: int = 1) -> list[Request]:
+    async def until_received(self, opcode: int, count: int = 1) -> list[Request]:
         """Wait until there were so many requests with that opcode."""
-        await self.state.until(lambda: len(self.asked(opcode)) >= count)
-        return self.asked(opcode)
+        await self.state.until(lambda: len(self.received(opcode)) >= count)
+        return self.received(opcode)
 
-    async def until_alone(self) -> None:
+    async def until_disconnected(self) -> None:
         """Wait until no client is connected."""
         await self.state.until(lambda: not self.links)
 
@@ -193,7 +193,7 @@ class FakeNode:
             Opcode.SESSION: self._open_session,
             Opcode.SCAN: self._scan,
             **dict.fromkeys(KINDS, self._once),
-            **dict.fromkeys(NOT_YET, lambda request: (Status.UNSUPPORTED, b"the cluster is being upgraded")),
+            **dict.fromkeys(UNSUPPORTED_OPCODES, lambda request: (Status.UNSUPPORTED, b"the cluster is being upgraded")),
         }
         return serve[Opcode(request.opcode)](request)
 
@@ -246,7 +246,7 @@ class FakeNode:
             return Status.PRECONDITION_FAILED, found.to_bytes(8, "little")
         argument = completed(command.kind, command.value, VALUE_LIMIT_BYTES)
         change = DECIDE[command.kind](before.value if before else None, argument)
-        status, changes, value, answer = *change[:3], change.told(encode_record(before) if before else b"")
+        status, changes, value, answer = *change[:3], change.payload_for(encode_record(before) if before else b"")
         if changes:
             state.revision += 1
         if changes and value is None:

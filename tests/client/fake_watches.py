@@ -23,11 +23,11 @@ class FakeWatches:
 
     def __init__(self, *nodes: FakeNode) -> None:
         self.revision = 0
-        self.told: list[tuple[int, bytes]] = []
+        self.history: list[tuple[int, bytes]] = []
         self.compacted: dict[str, int] = {}
         """By the ids of nodes that have forgotten changes: up to which revision."""
         self.open: dict[int, Request] = {}
-        self.asked: list[WatchRequest] = []
+        self.requests: list[WatchRequest] = []
         for node in nodes:
             node.on[Opcode.WATCH] = self.serve
 
@@ -37,29 +37,29 @@ class FakeWatches:
         if isinstance(wanted, int):
             self.open.pop(wanted, None)
             return
-        self.asked.append(wanted)
+        self.requests.append(wanted)
         compacted = self.compacted.get(request.link.node.id, 0)
         after = self.revision if wanted.after is None else wanted.after
         if after < compacted:
             request.reply(Status.COMPACTED, compacted.to_bytes(8, "little"))
             return
         self.open[request.id] = request
-        self._tell(request, after, b"")
-        for revision, events in self.told:
+        self._send(request, after, b"")
+        for revision, events in self.history:
             if revision > after:
-                self._tell(request, revision, events)
+                self._send(request, revision, events)
 
     def change(self, **values: str | None) -> int:
         """Change keys at one revision, and tell everybody. Answers the revision."""
         self.revision += 1
         encoded = {key.encode(): None if value is None else value.encode() for key, value in values.items()}
         events = b"".join(event(self.revision, key, value) for key, value in encoded.items())
-        self.told.append((self.revision, events))
+        self.history.append((self.revision, events))
         for request in self.open.values():
-            self._tell(request, self.revision, events)
+            self._send(request, self.revision, events)
         return self.revision
 
     @staticmethod
-    def _tell(request: Request, revision: int, events: bytes) -> None:
+    def _send(request: Request, revision: int, events: bytes) -> None:
         if not request.link.transport.is_closing():
             request.reply(Status.OK, revision.to_bytes(8, "little") + events)

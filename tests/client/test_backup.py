@@ -71,7 +71,7 @@ async def test_all_bytes_arrive_in_order_for_any_buffer_size(room_bytes: int) ->
         node.on[Opcode.BACKUP] = source = Source()
         assert await download(node, room_bytes=room_bytes) == CONTENT
         assert source.asked == [BackupRequest(0, 0), BackupRequest(OFFER.index, OFFER.state_hash)]
-        await node.until_alone()
+        await node.until_disconnected()
 
 
 async def test_a_backup_larger_than_one_receive() -> None:
@@ -107,7 +107,7 @@ async def test_a_refusal_includes_the_reason(status: int, error: type[FastKVErro
         node.on[Opcode.BACKUP] = Source(lambda request: request.reply(status, b"later"))
         with pytest.raises(error, match="later"):
             await download(node)
-        await node.until_alone()
+        await node.until_disconnected()
 
 
 def say(opcode: int, status: int = 0, body: bytes = b"") -> Callable[[Request], None]:
@@ -135,7 +135,7 @@ async def test_a_truncated_backup(
         node.on[Opcode.BACKUP] = Source(send)
         with pytest.raises(error, match=says):
             await download(node)
-        await node.until_alone()
+        await node.until_disconnected()
 
 
 async def test_a_node_that_is_unreachable_or_disconnects_before_its_offer() -> None:

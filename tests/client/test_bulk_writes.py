@@ -41,9 +41,9 @@ async def test_more_small_values_than_large_ones_are_in_flight(nbytes: int, batc
         node.on[Opcode.PUT] = lambda request: None
         keys = [f"k{number}" for number in range(1 + (WORKERS + 1) * DEFAULT_BATCH_SIZE)]     # the first goes by itself
         puts = asyncio.gather(*(kv.put(key, bytes(nbytes)) for key in keys), return_exceptions=True)
-        await node.until_asked(Opcode.PUT, 1 + batches * DEFAULT_BATCH_SIZE)
+        await node.until_received(Opcode.PUT, 1 + batches * DEFAULT_BATCH_SIZE)
         await kv.get("behind them")
-        assert len(node.asked(Opcode.PUT)) == 1 + batches * DEFAULT_BATCH_SIZE
+        assert len(node.received(Opcode.PUT)) == 1 + batches * DEFAULT_BATCH_SIZE
     await puts
 
 
@@ -72,7 +72,7 @@ async def test_nothing_is_sent_if_one_pair_is_invalid() -> None:
             await kv.put_many({"a": "1", "": "2"})
         with pytest.raises(TypeError):
             await kv.put_many({"a": "1", "b": 2})  # type: ignore[arg-type]
-        assert not node.asked(Opcode.PUT)
+        assert not node.received(Opcode.PUT)
 
 
 async def test_not_done_and_unknown_writes_are_distinguished() -> None:
@@ -102,7 +102,7 @@ async def test_an_unavailable_cluster_fails_the_call_once_and_not_per_key() -> N
         node.on[Opcode.PUT] = lambda request: request.reply(Status.NO_SPACE)
         with pytest.raises(fastkv.NotDone):
             await kv.put_many({f"k{n}": "v" for n in range(5000)})
-        assert len(node.asked(Opcode.PUT)) <= 4096
+        assert len(node.received(Opcode.PUT)) <= 4096
 
 
 async def test_bytes_in_flight_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -111,7 +111,7 @@ async def test_bytes_in_flight_are_limited(monkeypatch: pytest.MonkeyPatch) -> N
         held: list[Request] = []
         node.on[Opcode.PUT] = held.append
         writing = asyncio.create_task(kv.put_many({f"k{n:04}": bytes(995) for n in range(100)}))
-        await node.until_asked(Opcode.PUT, 4 * 10)      # four batches
+        await node.until_received(Opcode.PUT, 4 * 10)      # four batches
         await kv.get("k")                               # whatever was to come has come
         assert len(held) == 4 * 10
         del node.on[Opcode.PUT]
@@ -154,10 +154,10 @@ async def test_unanswered_writes_are_unknown_and_later_ones_not_done(clock: Cloc
         node.on[Opcode.PUT] = lambda request: None if request.key == b"k7" else request.serve()
 
         async def the_others_are_answered() -> None:
-            await node.until_asked(Opcode.PUT, 9)
+            await node.until_received(Opcode.PUT, 9)
             seen = 0
-            while seen < len(node.asked(Opcode.PUT)):
-                seen = len(node.asked(Opcode.PUT))
+            while seen < len(node.received(Opcode.PUT)):
+                seen = len(node.received(Opcode.PUT))
                 await kv.status()       # a barrier: its response follows all earlier responses
 
         writing = kv.put_many({f"k{n}": "v" for n in range(500)}, timeout=1)

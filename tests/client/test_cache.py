@@ -18,13 +18,13 @@ async def test_a_cache_reloads_after_compaction() -> None:
             watches.change(**{key: "1"})
         async with kv.cache("f/") as flags:
             assert (flags.revision, flags["f/a"].text, len(flags)) == (2, "1", 2)
-            await node.until_asked(Opcode.WATCH)
+            await node.until_received(Opcode.WATCH)
 
             held: list[Request] = []
             node.on[Opcode.WATCH] = held.append
             watches.open.clear()
             node.links[0].cut()
-            await node.until_asked(Opcode.WATCH, 2)
+            await node.until_received(Opcode.WATCH, 2)
             await kv.delete("f/a")
             await kv.put("f/c", "2")
             assert flags.revision == 2

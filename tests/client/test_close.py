@@ -23,7 +23,7 @@ async def test_every_call_fails_after_close() -> None:
         for call in (kv.put("k", "v"), kv.get("k"), kv.delete("k"), kv.status(), kv.connect(), kv.scan().next_page()):
             with pytest.raises(ClientClosed):
                 await call
-        await node.until_alone()
+        await node.until_disconnected()
 
 
 async def test_close_ends_in_flight_calls_and_a_sent_write_is_unknown() -> None:
@@ -32,8 +32,8 @@ async def test_close_ends_in_flight_calls_and_a_sent_write_is_unknown() -> None:
         silent: list[Request] = []
         node.on[Opcode.PUT] = node.on[Opcode.GET] = silent.append
         calls = [asyncio.ensure_future(call) for call in (kv.put("k", "v"), kv.get("k"), kv.put("waits", "v"))]
-        await node.until_asked(Opcode.PUT)
-        await node.until_asked(Opcode.GET)
+        await node.until_received(Opcode.PUT)
+        await node.until_received(Opcode.GET)
         await kv.close()
         outcomes = await asyncio.gather(*calls, return_exceptions=True)
         assert [type(outcome) for outcome in outcomes] == [fastkv.OutcomeUnknown, ClientClosed, ClientClosed]
@@ -104,4 +104,4 @@ async def test_leaving_the_block_with_an_error_closes_too() -> None:
         with pytest.raises(LookupError):
             async with AsyncClient(node.address):
                 raise LookupError
-        await node.until_alone()
+        await node.until_disconnected()

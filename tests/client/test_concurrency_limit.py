@@ -19,7 +19,7 @@ async def test_a_moving_queue_may_take_longer_than_the_timeout(clock: Clock) -> 
         node.on[Opcode.PUT] = lambda request: None
         puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(20)))
         for count in range(1, 21):
-            asked = await node.until_asked(Opcode.PUT, count)
+            asked = await node.until_received(Opcode.PUT, count)
             await clock.advance(0.05)
             asked[-1].serve()
         assert len(await puts) == 20
@@ -29,10 +29,10 @@ async def test_a_stalled_queue_fails_all_waiters_as_not_done(clock: Clock) -> No
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.3) as kv:
         node.on[Opcode.PUT] = lambda request: None
         puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(50)), return_exceptions=True)
-        results = await clock.run_out(puts, after=node.until_asked(Opcode.PUT))
+        results = await clock.run_out(puts, after=node.until_received(Opcode.PUT))
         await kv.status()       # a barrier: the node has received all that was sent
         unknown = [result for result in results if isinstance(result, fastkv.OutcomeUnknown)]
-        assert len(unknown) == len(node.asked(Opcode.PUT)) < 4
+        assert len(unknown) == len(node.received(Opcode.PUT)) < 4
         assert all(isinstance(result, fastkv.Timeout) for result in results if result not in unknown)
 
 
@@ -74,7 +74,7 @@ async def test_a_permit_for_a_cancelled_request_goes_to_the_next() -> None:
         first.cancel()
         assert await second == 1
         assert first.cancelled()
-        assert len(node.asked(Opcode.PUT)) == 1
+        assert len(node.received(Opcode.PUT)) == 1
 
 
 async def test_a_permit_has_the_deadline_of_its_request() -> None:
@@ -107,14 +107,14 @@ async def test_cancelled_queued_puts_are_not_sent_and_the_others_continue() -> N
         held: list[Request] = []
         node.on[Opcode.PUT] = held.append
         puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(600)]
-        await node.until_asked(Opcode.PUT, 4)
+        await node.until_received(Opcode.PUT, 4)
         for put in puts[4:500]:
             put.cancel()
         node.on[Opcode.PUT] = Request.serve
         for request in held:
             request.serve()
         assert len(await asyncio.gather(*puts[:4], *puts[500:])) == 104
-        assert len(node.asked(Opcode.PUT)) == 104
+        assert len(node.received(Opcode.PUT)) == 104
 
 
 async def test_each_of_many_puts_gets_its_own_error() -> None:
@@ -139,11 +139,11 @@ async def test_unsendable_puts_fail_together_and_close_fails_queued_ones() -> No
         await kv.put("k", "v")
         node.on[Opcode.PUT] = lambda request: None
         puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(300)]
-        await node.until_asked(Opcode.PUT, 3)
+        await node.until_received(Opcode.PUT, 3)
         await kv.close()
         found = await asyncio.gather(*puts, return_exceptions=True)
         unknown = [one for one in found if isinstance(one, fastkv.OutcomeUnknown)]
-        assert len(unknown) == len(node.asked(Opcode.PUT)) - 1
+        assert len(unknown) == len(node.received(Opcode.PUT)) - 1
         assert all(isinstance(one, ClientClosed) for one in found if one not in unknown)
 
 
@@ -152,7 +152,7 @@ async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again() -
         await kv.put("k", "v")
         node.on[Opcode.PUT] = lambda request: None
         puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(10)]
-        await node.until_asked(Opcode.PUT, 11)
+        await node.until_received(Opcode.PUT, 11)
         for put in puts[::2]:
             put.cancel()
         await asyncio.wait(puts[::2])
@@ -166,10 +166,10 @@ async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again() -
         node.on[Opcode.PUT] = answer
         node.links[0].cut()
         assert len(await asyncio.gather(*puts[3::2])) == 4
-        await node.until_asked(Opcode.PUT, 16)      # those four, and the first one
+        await node.until_received(Opcode.PUT, 16)      # those four, and the first one
         puts[1].cancel()                # while it is tried again and again
         await kv._puts.close()        # nobody goes on with it
-        again = {request.key for request in node.asked(Opcode.PUT)[11:]}
+        again = {request.key for request in node.received(Opcode.PUT)[11:]}
         assert again == {b"k1", b"k3", b"k5", b"k7", b"k9"}
 
 

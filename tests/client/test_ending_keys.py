@@ -76,12 +76,12 @@ def test_a_lease_is_kept_alive(address: str) -> None:
     with fastkv.connect(address) as kv, kv.lease(6) as lease:
         lowest = lease.left
 
-        def begins_anew() -> bool:
+        def is_renewed() -> bool:
             nonlocal lowest
             before, lowest = lowest, min(lowest, lease.left)
             return lease.left > before
 
-        eventually(begins_anew, within_s=30, what="more time than before")
+        eventually(is_renewed, within_s=30, what="more time than before")
 
 
 async def test_a_lost_lease_is_noticed_and_ends_the_block_with_an_error(address: str) -> None:

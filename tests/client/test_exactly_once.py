@@ -40,7 +40,7 @@ async def test_a_write_whose_answer_was_lost_is_sent_again_and_done_once() -> No
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.on[Opcode.PUT] = Loses(2)
         assert await kv.put("k", "v") == 1
-        first, second, third = node.asked(Opcode.PUT)
+        first, second, third = node.received(Opcode.PUT)
         assert first.body == second.body == third.body
         assert node.state.revision == 1
         assert await kv.put("k", "w") == 2
@@ -101,7 +101,7 @@ async def test_a_deadline_makes_only_sent_writes_unknown(
         await kv.put("k", "v")
         node.on[Opcode.PUT] = lambda request: None
         with pytest.raises(fastkv.OutcomeUnknown):
-            await clock.run_out(kv.put("k", "w", timeout=0.5), after=node.until_asked(Opcode.PUT, 2))
+            await clock.run_out(kv.put("k", "w", timeout=0.5), after=node.until_received(Opcode.PUT, 2))
         node.on[Opcode.PUT] = lambda request: request.reply(Status.NO_LEADER)
         monkeypatch.setattr(Backoff, "next_s", lambda self: 60)         # the deadline comes between two tries
         with pytest.raises(fastkv.Unavailable):
@@ -113,7 +113,7 @@ async def test_a_write_whose_session_was_not_opened_in_time_is_not_done() -> Non
         node.on[Opcode.SESSION] = lambda request: None
         with pytest.raises(fastkv.Timeout):
             await kv.put("k", "v", timeout=0.5)
-        assert node.asked(Opcode.PUT) == []
+        assert node.received(Opcode.PUT) == []
 
 
 async def test_a_write_with_more_time_outlasts_one_with_less_in_opening_their_session() -> None:
@@ -145,11 +145,11 @@ async def test_writes_wait_if_the_cluster_could_evict_the_oldest_result(clock: C
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=SESSION_WINDOW) as kv:
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(SESSION_WINDOW + 5)]
-        await node.until_asked(Opcode.PUT, SESSION_WINDOW)
+        await node.until_received(Opcode.PUT, SESSION_WINDOW)
         # A barrier. It needs another client, because the writes may occupy all of this one's slots.
         async with AsyncClient(node.address) as other:
             await other.get("k1")
-        assert len(node.asked(Opcode.PUT)) == SESSION_WINDOW
+        assert len(node.received(Opcode.PUT)) == SESSION_WINDOW
         held[0].serve()
         await asyncio.gather(*writes)
         assert len(node.state.sessions) == 1
@@ -159,7 +159,7 @@ async def test_writes_beyond_the_session_window_use_another_session(clock: Clock
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=SESSION_WINDOW + 1) as kv:
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(2 * SESSION_WINDOW)]
-        await node.until_asked(Opcode.PUT, 2 * SESSION_WINDOW)
+        await node.until_received(Opcode.PUT, 2 * SESSION_WINDOW)
         assert len(node.state.sessions) == 2
         held[0].serve()
         await asyncio.gather(*writes)
@@ -178,7 +178,7 @@ async def test_goodbye_means_not_done_and_sends_everything_elsewhere() -> None:
             revision, item = await asyncio.gather(kv.put("k", "w"), kv.get("k"))
             assert revision == 2
             assert item.value in (b"v", b"w")
-            assert two.asked(Opcode.PUT)
+            assert two.received(Opcode.PUT)
 
 
 def test_the_synchronous_client_does_the_same() -> None:

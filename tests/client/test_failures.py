@@ -52,7 +52,7 @@ async def test_a_request_that_was_not_done_is_retried_until_it_succeeds(status: 
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         node.on[Opcode.PUT] = Times(3, status)
         assert await kv.put("k", "v") == 1
-        assert len(node.asked(Opcode.PUT)) == 4
+        assert len(node.received(Opcode.PUT)) == 4
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ async def test_a_request_that_keeps_failing_raises_its_error_at_the_deadline(
         node.on[Opcode.PUT] = Times(1_000_000, status)
         with pytest.raises(error, match="not now"):
             await kv.put("k", "v", timeout=60)
-        assert len(node.asked(Opcode.PUT)) == 2
+        assert len(node.received(Opcode.PUT)) == 2
 
 
 async def test_a_node_without_a_leader_is_left_for_one_that_has_one() -> None:
@@ -92,7 +92,7 @@ async def test_a_node_without_a_leader_is_left_for_one_that_has_one() -> None:
         async with AsyncClient([first.address, second.address]) as kv:
             items = [await kv.get("k") for _ in range(5)]
         assert all(item.value is None for item in items)
-        assert len(first.asked(Opcode.GET)) <= 1
+        assert len(first.received(Opcode.GET)) <= 1
 
 
 async def test_a_read_that_the_server_could_not_finish_is_retried() -> None:
@@ -101,7 +101,7 @@ async def test_a_read_that_the_server_could_not_finish_is_retried() -> None:
         assert (await kv.get("k")).value is None
         node.on[Opcode.GET] = Times(1, Status.OUTCOME_UNKNOWN)  # of a read that is as good as a timeout
         assert (await kv.get("k")).value is None
-        assert len(node.asked(Opcode.GET)) == 4
+        assert len(node.received(Opcode.GET)) == 4
 
 
 # -- connections that end ----------------------------------------------------------------------------------------------
@@ -117,8 +117,8 @@ async def test_a_write_that_was_sent_and_not_answered_is_unknown_and_not_repeate
         node.on[Opcode.DELETE] = cut
         with pytest.raises(fastkv.OutcomeUnknown):
             await kv.delete("k")
-        assert len(node.asked(Opcode.PUT)) == 2
-        assert len(node.asked(Opcode.DELETE)) == 1
+        assert len(node.received(Opcode.PUT)) == 2
+        assert len(node.received(Opcode.DELETE)) == 1
 
 
 async def test_a_read_is_retried_on_a_new_connection() -> None:
@@ -131,7 +131,7 @@ async def test_a_read_is_retried_on_a_new_connection() -> None:
 
         node.on[Opcode.GET] = cut_once
         assert (await kv.get("k")).text == "v"
-        assert len(node.asked(Opcode.GET)) == 2
+        assert len(node.received(Opcode.GET)) == 2
 
 
 async def test_reads_and_new_writes_fail_over_to_another_node() -> None:
@@ -139,16 +139,16 @@ async def test_reads_and_new_writes_fail_over_to_another_node() -> None:
     async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
         state.leader = first
         async with AsyncClient(first.address) as kv:
-            await first.until_asked(Opcode.STATUS)  # that is where it learns of the second
+            await first.until_received(Opcode.STATUS)  # that is where it learns of the second
             await kv.put("k", "v")
             first.on[Opcode.GET] = ignore
             read = asyncio.ensure_future(kv.get("k"))
-            await first.until_asked(Opcode.GET)
+            await first.until_received(Opcode.GET)
             state.leader = second
             await first.stop()
             assert (await read).text == "v"
             assert await kv.put("k", "w") == 2
-            assert second.asked(Opcode.PUT)
+            assert second.received(Opcode.PUT)
         await first.start()
 
 
@@ -156,7 +156,7 @@ async def test_in_flight_requests_notice_a_disconnect_immediately() -> None:
     async with FakeNode() as node, AsyncClient(node.address, exactly_once=False) as kv:
         node.on[Opcode.PUT] = ignore
         puts = asyncio.gather(*(kv.put(f"k{i}", b"v") for i in range(10)), return_exceptions=True)
-        await node.until_asked(Opcode.PUT, 10)
+        await node.until_received(Opcode.PUT, 10)
         node.links[0].cut()
         assert {type(outcome) for outcome in await puts} == {fastkv.OutcomeUnknown}
 
@@ -204,18 +204,18 @@ async def test_a_sent_write_without_an_answer_is_unknown_at_the_deadline(clock: 
         node.requests.clear()
         node.on[Opcode.PUT] = ignore
         with pytest.raises(fastkv.OutcomeUnknown):
-            await clock.run_out(kv.put("k", "v", timeout=0.5), after=node.until_asked(Opcode.PUT))
-        assert len(node.asked(Opcode.PUT)) == 1
+            await clock.run_out(kv.put("k", "v", timeout=0.5), after=node.until_received(Opcode.PUT))
+        assert len(node.received(Opcode.PUT)) == 1
 
 
 async def test_a_write_that_never_left_the_queue_is_not_done() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
         node.on[Opcode.GET] = ignore
         read = asyncio.ensure_future(kv.get("k", timeout=60))
-        await node.until_asked(Opcode.GET)
+        await node.until_received(Opcode.GET)
         with pytest.raises(fastkv.Timeout):
             await kv.put("k", "v", timeout=0.05)
-        assert not node.asked(Opcode.PUT)
+        assert not node.received(Opcode.PUT)
         read.cancel()
         await asyncio.wait([read])
 
@@ -242,7 +242,7 @@ async def test_a_late_answer_is_ignored(clock: Clock) -> None:
         late: list[Request] = []
         node.on[Opcode.GET] = late.append
         with pytest.raises(fastkv.Timeout):
-            await clock.run_out(kv.get("a", timeout=0.5), after=node.until_asked(Opcode.GET))
+            await clock.run_out(kv.get("a", timeout=0.5), after=node.until_received(Opcode.GET))
         del node.on[Opcode.GET]
         late[0].serve()
         await kv.put("b", "w")
@@ -259,12 +259,12 @@ async def test_a_cancelled_request_frees_its_slot_and_its_reply_is_discarded() -
         held: list[Request] = []
         node.on[Opcode.GET] = held.append
         read = asyncio.ensure_future(kv.get("a"))
-        await node.until_asked(Opcode.GET)
+        await node.until_received(Opcode.GET)
         read.cancel()
         with pytest.raises(asyncio.CancelledError):
             await read
         second = asyncio.ensure_future(kv.get("none"))
-        await node.until_asked(Opcode.GET, 2)
+        await node.until_received(Opcode.GET, 2)
         assert held[0].id != held[1].id
         held[0].serve()
         held[1].serve()
@@ -278,7 +278,7 @@ async def test_a_write_cancelled_in_the_same_iteration_is_never_sent() -> None:
         with pytest.raises(asyncio.CancelledError):
             await put
         assert (await kv.get("k")).value is None
-        assert not node.asked(Opcode.PUT)
+        assert not node.received(Opcode.PUT)
 
 
 # -- HELLO -------------------------------------------------------------------------------------------------------------

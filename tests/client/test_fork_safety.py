@@ -129,7 +129,7 @@ async def test_using_a_client_on_another_event_loop_is_an_error() -> None:
                 asyncio.run(kv.get("k"))
 
         await asyncio.to_thread(elsewhere)
-        assert not node.asked(Opcode.GET)
+        assert not node.received(Opcode.GET)
         assert not (await kv.get("k")).exists
 
 

@@ -16,7 +16,7 @@ async def test_a_keep_alive_waits_for_no_other_call() -> None:
         node.on[Opcode.PUT] = held.append
         node.on[Opcode.LEASE] = lambda request: request.reply(Status.OK, struct.pack("<QQ", 1, 10_000))
         writing = asyncio.create_task(kv.put("k", "v"))
-        await node.until_asked(Opcode.PUT)
+        await node.until_received(Opcode.PUT)
         assert await kv.keep_alive(7, timeout=5) == 10
         held[0].serve()
         await writing

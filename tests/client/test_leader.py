@@ -21,8 +21,8 @@ async def test_a_client_that_meets_a_follower_moves_to_the_leader() -> None:
         async with AsyncClient(follower.address) as kv:
             await state.until(lambda: bool(leader.links) and not follower.links)
             await kv.put("k", "v")
-            assert len(leader.asked(Opcode.PUT)) == 1
-            assert not follower.asked(Opcode.PUT)
+            assert len(leader.received(Opcode.PUT)) == 1
+            assert not follower.received(Opcode.PUT)
 
 
 async def test_a_client_can_be_configured_not_to_follow_the_leader() -> None:
@@ -33,7 +33,7 @@ async def test_a_client_can_be_configured_not_to_follow_the_leader() -> None:
             for i in range(5):
                 await kv.put(f"k{i}", "v")
             assert not leader.links
-            assert not follower.asked(Opcode.STATUS)
+            assert not follower.received(Opcode.STATUS)
 
 
 async def test_a_forwarded_answer_makes_the_client_look_for_the_leader() -> None:
@@ -47,7 +47,7 @@ async def test_a_forwarded_answer_makes_the_client_look_for_the_leader() -> None
             await kv.put("k", "w")
             await state.until(lambda: bool(second.links) and not first.links)
             await kv.put("k", "x")
-            assert len(second.asked(Opcode.PUT)) == 1
+            assert len(second.received(Opcode.PUT)) == 1
 
 
 async def test_requests_in_flight_end_on_the_connection_they_began_on() -> None:
@@ -59,21 +59,21 @@ async def test_requests_in_flight_end_on_the_connection_they_began_on() -> None:
         state.leader = leader
         async with AsyncClient(follower.address) as kv:
             slow = asyncio.ensure_future(kv.put("slow", "v"))
-            await follower.until_asked(Opcode.PUT)
-            await follower.until_asked(Opcode.STATUS)
+            await follower.until_received(Opcode.PUT)
+            await follower.until_received(Opcode.STATUS)
             for request in held:
                 if request.opcode == Opcode.STATUS:
                     request.serve()
-            while not leader.asked(Opcode.GET):
+            while not leader.received(Opcode.GET):
                 await kv.get("k")
             assert await kv.put("fast", "v") == 1
-            assert leader.asked(Opcode.PUT)
+            assert leader.received(Opcode.PUT)
             assert not slow.done()
             for request in held:
                 if request.opcode == Opcode.PUT:
                     request.serve()
             assert await slow == 2
-            await follower.until_alone()
+            await follower.until_disconnected()
 
 
 async def test_a_client_stays_with_the_follower_while_the_leader_cannot_be_reached() -> None:
@@ -86,7 +86,7 @@ async def test_a_client_stays_with_the_follower_while_the_leader_cannot_be_reach
         async with AsyncClient(follower.address) as kv:
             for i in range(3):
                 await kv.put(f"k{i}", "v")
-            assert len(follower.asked(Opcode.PUT)) == 3
+            assert len(follower.received(Opcode.PUT)) == 3
             await leader.start()  # and moves as soon as it can be
             await state.until(lambda: bool(leader.links) and not follower.links)
         await leader.stop()
@@ -99,11 +99,11 @@ async def test_a_client_keeps_searching_while_there_is_no_leader() -> None:
         FakeNode("node-2", state) as second,
         AsyncClient(first.address) as kv,
     ):
-        await first.until_asked(Opcode.STATUS, 3)
+        await first.until_received(Opcode.STATUS, 3)
         state.leader = second
         await state.until(lambda: bool(second.links) and not first.links)
         await kv.put("k", "v")
-        assert second.asked(Opcode.PUT)
+        assert second.received(Opcode.PUT)
 
 
 async def test_one_endpoint_is_enough_to_survive_its_node() -> None:
@@ -111,12 +111,12 @@ async def test_one_endpoint_is_enough_to_survive_its_node() -> None:
     async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
         state.leader = first
         async with AsyncClient(first.address) as kv:
-            await first.until_asked(Opcode.STATUS)
+            await first.until_received(Opcode.STATUS)
             await kv.put("k", "v")
             state.leader = second
             await first.stop()
             assert (await kv.get("k")).text == "v"
-            assert second.asked(Opcode.GET)
+            assert second.received(Opcode.GET)
         await first.start()
 
 
@@ -155,7 +155,7 @@ async def test_a_write_is_kept_back_while_there_is_no_leader(
             node.on[Opcode.PUT] = lose_leader
         async with AsyncClient(node.address, exactly_once=exactly_once) as kv:
             with pytest.raises(fastkv.Unavailable, match="no leader"):
-                await clock.run_out(kv.put("k", "v", timeout=0.3), after=node.until_asked(Opcode.GET))
-            assert len(node.asked(Opcode.PUT)) == (missing == "while connected")
+                await clock.run_out(kv.put("k", "v", timeout=0.3), after=node.until_received(Opcode.GET))
+            assert len(node.received(Opcode.PUT)) == (missing == "while connected")
             node.on.clear()
             assert await kv.put("k", "v") == 1

@@ -143,11 +143,11 @@ async def test_no_more_requests_are_in_flight_than_allowed() -> None:
         held: list[Request] = []
         node.on[Opcode.PUT] = held.append
         puts = asyncio.gather(*(kv.put(f"k{i}", b"v") for i in range(20)))
-        await node.until_asked(Opcode.PUT, 8)
+        await node.until_received(Opcode.PUT, 8)
         await kv_turns()
         assert len(held) == 8
         for i in range(20):
-            await node.until_asked(Opcode.PUT, i + 1)
+            await node.until_received(Opcode.PUT, i + 1)
             held[i].serve()
         assert sorted(await puts) == list(range(1, 21))
 
@@ -166,7 +166,7 @@ async def test_an_oversized_request_is_refused_before_it_is_sent() -> None:
             await kv.put("k" * 512, b"v")
         with pytest.raises(fastkv.InvalidKey):
             await kv.get("")
-        assert not node.asked(Opcode.PUT)
+        assert not node.received(Opcode.PUT)
         assert await kv.put("k" * 511, b"v") == 1  # and the connection is as good as before
         assert len(node.links) == 1
 
@@ -183,7 +183,7 @@ async def test_an_error_of_the_server_is_raised_as_its_class() -> None:
             node.on[Opcode.PUT] = partial(Request.reply, status=status, body=b"the server's words")
             with pytest.raises(expected, match="the server's words"):
                 await kv.put("k", "v")
-        assert len(node.asked(Opcode.PUT)) == 5
+        assert len(node.received(Opcode.PUT)) == 5
 
 
 @pytest.mark.parametrize(
@@ -201,8 +201,8 @@ async def test_wrong_use_is_a_type_or_value_error(call: object, error: type[Exce
         assert callable(call)
         with pytest.raises(error):
             await call(kv)
-        assert not node.asked(Opcode.PUT)
-        assert not node.asked(Opcode.GET)
+        assert not node.received(Opcode.PUT)
+        assert not node.received(Opcode.GET)
 
 
 async def test_status_returns_the_node_s_report() -> None:

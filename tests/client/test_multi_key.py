@@ -75,7 +75,7 @@ async def test_a_range_with_too_many_keys_is_deleted_in_parts(monkeypatch: pytes
         await kv.put_many({f"k{number:02}": "v" for number in range(20)} | {"l": "v"})
         assert await kv.delete_prefix("k") == 20
         assert records.keys() == {b"l"}
-        assert len(node.asked(Opcode.DELETE_RANGE)) == 1 + 7
+        assert len(node.received(Opcode.DELETE_RANGE)) == 1 + 7
 
         await kv.put_many({f"k{number:02}": "v" for number in range(20)})
 

@@ -35,16 +35,16 @@ async def test_a_node_that_answers_pings_may_take_its_time(clock: Clock) -> None
         cluster = impatient(node)
         node.on[Opcode.GET] = ignore
         read = read_of(cluster)
-        (held,) = await node.until_asked(Opcode.GET)
+        (held,) = await node.until_received(Opcode.GET)
         assert cluster._current is not None
         watchdog = cluster._current._keepalive
         for count in range(1, 5):  # longer than the silence limit
             await clock.advance(0.11)
-            await node.until_asked(Opcode.PING, count)
+            await node.until_received(Opcode.PING, count)
             await until(lambda: not watchdog._pinged)
         held.serve()
         assert (await read).status == Status.KEY_NOT_FOUND
-        assert len(node.asked(Opcode.GET)) == 1
+        assert len(node.received(Opcode.GET)) == 1
         await cluster.close()
 
 
@@ -54,15 +54,15 @@ async def test_a_node_that_does_not_even_answer_a_ping_is_gone(clock: Clock, mon
         cluster = impatient(node)
         node.on[Opcode.PING] = node.on[Opcode.GET] = ignore
         read = read_of(cluster)
-        await node.until_asked(Opcode.GET)
+        await node.until_received(Opcode.GET)
         del node.on[Opcode.GET]
         await clock.advance(0.16)
         assert (await read).status == Status.KEY_NOT_FOUND
-        assert len(node.asked(Opcode.GET)) == 2
+        assert len(node.received(Opcode.GET)) == 2
         node.on[Opcode.PUT] = ignore
         write = cluster.request(Opcode.PUT, b"\1\0\0\0k", writes=True)
         with pytest.raises(fastkv.OutcomeUnknown, match="PING"):
-            await clock.run_out(write, after=node.until_asked(Opcode.PUT))
+            await clock.run_out(write, after=node.until_received(Opcode.PUT))
         await cluster.close()
 
 
@@ -72,13 +72,13 @@ async def test_a_client_whose_own_loop_stalled_does_not_blame_the_node(answer: s
         cluster = impatient(node)
         node.on[Opcode.GET] = ignore
         read = read_of(cluster)
-        (held,) = await node.until_asked(Opcode.GET)
+        (held,) = await node.until_received(Opcode.GET)
         clock.stall(0.3)  # as a garbage collection does, for longer than the silence limit
         if answer == "after the stall":
-            await node.until_asked(Opcode.PING)
+            await node.until_received(Opcode.PING)
         held.serve()
         assert (await read).status == Status.KEY_NOT_FOUND
-        assert len(node.asked(Opcode.GET)) == 1
+        assert len(node.received(Opcode.GET)) == 1
         await cluster.close()
 
 
@@ -90,6 +90,6 @@ async def test_an_idle_connection_is_left_alone(clock: Clock) -> None:
         (link,) = node.links
         await clock.advance(60)
         await read_of(cluster)  # a barrier: a PING would have arrived before it
-        assert not node.asked(Opcode.PING)
+        assert not node.received(Opcode.PING)
         assert node.links == [link]
         await cluster.close()

@@ -39,7 +39,7 @@ async def test_a_scan_walks_all_pages_in_order() -> None:
         assert [item.key for item in items] == keys
         assert items[3].text == "vuser:003"
         assert items[3].version == 1
-        assert len(node.asked(Opcode.SCAN)) == 3
+        assert len(node.received(Opcode.SCAN)) == 3
         everything = await collect(kv.scan())
         assert [item.key for item in everything] == [b"other", *keys]
 
@@ -57,7 +57,7 @@ async def test_a_scan_ends_at_its_limit_and_asks_for_no_page_more(limit: int) ->
         keys = await filled(kv)
         items = await collect(kv.scan(prefix="user:", limit=limit))
         assert [item.key for item in items] == keys[:limit]
-        assert len(node.asked(Opcode.SCAN)) == -(-min(limit, 25) // 10)
+        assert len(node.received(Opcode.SCAN)) == -(-min(limit, 25) // 10)
 
 
 async def test_a_scan_of_keys_has_no_values() -> None:
@@ -93,15 +93,15 @@ async def test_later_pages_are_asked_of_the_node_that_holds_the_view(monkeypatch
             state.leader = second
             first.on[Opcode.PUT] = lambda request: request.serve(FrameFlag.FORWARDED)
             await kv.put("x", "y")
-            await first.until_alone()  # until the client has moved
+            await first.until_disconnected()  # until the client has moved
             assert [item.key async for item in scan] == keys[10:]
-            assert len(first.asked(Opcode.SCAN)) == 3
-            assert not second.asked(Opcode.SCAN)
+            assert len(first.received(Opcode.SCAN)) == 3
+            assert not second.received(Opcode.SCAN)
             if kept_s:
-                _, one, other = first.asked(Opcode.SCAN)
+                _, one, other = first.received(Opcode.SCAN)
                 assert one.link is other.link
             else:
-                await first.until_alone()
+                await first.until_disconnected()
 
 
 async def test_a_view_that_is_gone_ends_the_scan() -> None:
@@ -166,7 +166,7 @@ async def test_a_page_without_an_answer_times_out(clock: Clock) -> None:
         await scan.next_page()
         node.on[Opcode.SCAN] = lambda request: None
         with pytest.raises(fastkv.Timeout):
-            await clock.run_out(scan.next_page(), after=node.until_asked(Opcode.SCAN, 2))
+            await clock.run_out(scan.next_page(), after=node.until_received(Opcode.SCAN, 2))
 
 
 async def test_an_empty_page_that_is_not_the_last_is_refused_instead_of_asked_for_ever() -> None:

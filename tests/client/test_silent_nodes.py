@@ -42,7 +42,7 @@ async def connected_to(node: FakeNode, *others: FakeNode, limit_s: float = 3600.
 
 async def enough(cluster: Cluster, node: FakeNode, opcode: int) -> None:
     """The node has been asked, and has been silent for too long."""
-    await node.state.until(lambda: node.asked(opcode))
+    await node.state.until(lambda: node.received(opcode))
     assert cluster._current is not None
     cluster._current._give_up()
 
@@ -55,7 +55,7 @@ async def test_a_read_fails_over_when_the_node_only_answers_pings() -> None:
         read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
         await enough(cluster, silent, Opcode.GET)
         assert (await read).status == Status.KEY_NOT_FOUND
-        assert len(held) == len(other.asked(Opcode.GET)) == 1
+        assert len(held) == len(other.received(Opcode.GET)) == 1
         await cluster.request(Opcode.GET, GET, writes=False)
         assert len(held) == 1, "it is not asked again while the other one answers"
         await cluster.close()
@@ -83,7 +83,7 @@ async def test_a_write_of_a_session_is_sent_to_another_node_and_done_once() -> N
         write = asyncio.ensure_future(kv.put("k", "v"))
         await enough(cluster, silent, Opcode.PUT)
         assert await write == 1
-        assert len(silent.asked(Opcode.PUT)) == len(other.asked(Opcode.PUT)) == 1
+        assert len(silent.received(Opcode.PUT)) == len(other.received(Opcode.PUT)) == 1
         assert state.revision == 1
         await kv.close()
 
@@ -96,13 +96,13 @@ async def test_a_write_that_must_not_be_resent_keeps_waiting() -> None:
         cluster = await connected_to(silent, other)
         write = asyncio.ensure_future(cluster.request(Opcode.PUT, PUT, writes=True))
         read = asyncio.ensure_future(cluster.request(Opcode.GET, GET, writes=False))
-        await silent.state.until(lambda: silent.asked(Opcode.PUT))
+        await silent.state.until(lambda: silent.received(Opcode.PUT))
         await enough(cluster, silent, Opcode.GET)
         await read
         assert not write.done()
         next(request for request in held if request.opcode == Opcode.PUT).reply(Status.OK, bytes(8))
         assert (await write).status == Status.OK
-        assert other.asked(Opcode.PUT) == []
+        assert other.received(Opcode.PUT) == []
         await cluster.close()
 
 

@@ -48,9 +48,9 @@ def test_a_scan_fetches_pages_as_they_are_needed(node: FakeNode) -> None:
             kv.put(f"k{i:04}", b"v")
         items = kv.scan(prefix="k")
         assert next(items).key == b"k0000"
-        assert len(node.asked(Opcode.SCAN)) == 1
+        assert len(node.received(Opcode.SCAN)) == 1
         assert sum(1 for _ in items) == 1499
-        assert len(node.asked(Opcode.SCAN)) == 2
+        assert len(node.received(Opcode.SCAN)) == 2
 
 
 def test_many_threads_share_one_client(node: FakeNode) -> None:

@@ -28,9 +28,9 @@ async def test_the_block_is_entered_once_the_watch_is_established() -> None:
         node.on[Opcode.WATCH] = held.append
         watch = kv.watch(prefix="k")
         entering = asyncio.create_task(watch.__aenter__())
-        await node.until_asked(Opcode.WATCH, 1)
+        await node.until_received(Opcode.WATCH, 1)
         held[0].link.cut()                              # nothing was said yet: it begins anew
-        await node.until_asked(Opcode.WATCH, 2)
+        await node.until_received(Opcode.WATCH, 2)
         assert not entering.done()
         watches.serve(held[1])
         await entering
@@ -53,10 +53,10 @@ async def test_a_lost_connection_loses_no_change_and_repeats_none() -> None:
             await node.state.until(lambda: watch.feed._unread)      # it is here, and nobody has taken it
             watches.open.clear()
             node.links[0].cut()
-            await node.until_alone()
+            await node.until_disconnected()
             watches.change(c="3", d=None)
             assert await take(watch, 3) == [(b"b", 2), (b"c", 3), (b"d", 3)]
-            assert [request.after for request in watches.asked] == [None, 2]
+            assert [request.after for request in watches.requests] == [None, 2]
 
 
 async def test_waiting_with_a_time_limit_loses_nothing() -> None:
@@ -94,7 +94,7 @@ async def test_a_compacted_watch_tries_another_node() -> None:
         watches.compacted["node-1"] = 4
         async with fastkv.AsyncClient(first.address) as kv, kv.watch(after=1) as watch:
             assert await take(watch, 4) == [(b"k", revision) for revision in (2, 3, 4, 5)]
-            await first.until_asked(Opcode.WATCH, 2)    # it can go on from there
+            await first.until_received(Opcode.WATCH, 2)    # it can go on from there
             watches.change(k="v")
             assert await take(watch, 1) == [(b"k", 6)]
             watches.compacted["node-2"] = 3
@@ -113,7 +113,7 @@ async def test_a_watch_moves_with_the_client_to_the_leader() -> None:
             state.leader = second
             first.on[Opcode.PUT] = lambda request: request.serve(FrameFlag.FORWARDED)
             await kv.put("k", "w")
-            await second.until_asked(Opcode.WATCH)
+            await second.until_received(Opcode.WATCH)
             assert not first.links
             watches.change(k="2")
             assert await take(watch, 2) == [(b"k", 1), (b"k", 2)]
@@ -144,7 +144,7 @@ async def test_changes_that_are_too_long_for_an_answer_end_the_watch_and_not_the
         node.on[Opcode.WATCH] = tell_too_much
         with pytest.raises(fastkv.ProtocolError, match="frame"):
             await anext(kv.watch())
-        assert len(watches.asked) == 2
+        assert len(watches.requests) == 2
         assert await kv.put("k", "v")
 
 
@@ -154,7 +154,7 @@ async def test_a_watch_that_cannot_start_fails_within_the_client_s_timeout(
     async with FakeNode() as node, fastkv.AsyncClient(node.address, timeout=0.2) as kv:
         node.on[Opcode.WATCH] = lambda request: None
         with pytest.raises(fastkv.Timeout, match="establishing the watch"):
-            await clock.run_out(kv.watch().__aenter__(), after=node.until_asked(Opcode.WATCH))
+            await clock.run_out(kv.watch().__aenter__(), after=node.until_received(Opcode.WATCH))
         node.on[Opcode.HELLO] = lambda request: request.link.cut()
         backed_off.clear()
         other = fastkv.AsyncClient(node.address, timeout=0.2)
@@ -172,7 +172,7 @@ async def test_two_tasks_share_the_changes_of_a_watch() -> None:
             watches.change(a="1")
             watches.change(b="2")
             assert sorted([*await waiting[0], *await waiting[1]]) == [(b"a", 1), (b"b", 2)]
-            assert len(watches.asked) == 1
+            assert len(watches.requests) == 1
 
 
 async def test_waiters_are_notified_of_the_end() -> None:

@@ -64,7 +64,7 @@ WHERE = """
 """What to say of a page that is not as it should be: where it is, and what it lacks."""
 
 
-class Refused(AssertionError):
+class CommandError(AssertionError):
     """The browser does not carry a command out, as while a page gives way to another one."""
 
 
@@ -111,7 +111,7 @@ class Browser:
             assert answer is not None, f"no answer to {method}; see {self.log_path}"
             if answer.get("id") == self._last_id:
                 if "error" in answer:
-                    raise Refused(f"{method}: {answer['error']}")
+                    raise CommandError(f"{method}: {answer['error']}")
                 result: dict[str, Any] = answer["result"]
                 return result
             if "method" in answer:
@@ -178,7 +178,7 @@ class Page:
                 if self.js("location.href") != url:
                     self.call("Page.navigate", url=url)
                 return bool(self.js(f"location.href === {json.dumps(url)} && document.readyState === 'complete'"))
-            except Refused:
+            except CommandError:
                 return False
 
         eventually(arrived, within_s=WITHIN_S, what=f"{url} to be loaded")
@@ -272,7 +272,7 @@ class Page:
         listed = [{"name": name.replace("_", "-"), "value": value} for name, value in features.items()]
         self.call("Emulation.setEmulatedMedia", features=listed)
 
-    def picture(self, path: Path, *, whole: bool = False) -> None:
+    def screenshot(self, path: Path, *, whole: bool = False) -> None:
         """A screenshot, as PNG: of what is seen, or of the whole page."""
         shot = self.call("Page.captureScreenshot", format="png", captureBeyondViewport=whole)
         path.write_bytes(base64.b64decode(shot["data"]))

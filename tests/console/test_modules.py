@@ -13,7 +13,7 @@ import pytest
 import uvloop
 
 from fastkv.api.http.params import percent_decode
-from tests.api.http.harness import Face
+from tests.api.http.harness import HttpApi
 from tests.console.browser import Browser, Page
 
 pytestmark = pytest.mark.e2e
@@ -22,15 +22,15 @@ pytestmark = pytest.mark.e2e
 @pytest.fixture(scope="module")
 def modules(browser: Browser) -> Iterator[Page]:
     """A page of an HTTP server without a cluster."""
-    face = Face(uvloop.new_event_loop())
+    api = HttpApi(uvloop.new_event_loop())
     opened = browser.open()
     try:
-        opened.go(f"http://127.0.0.1:{face.port}/console")
+        opened.go(f"http://127.0.0.1:{api.port}/console")
         opened.until("document.querySelector('#keys')")
         yield opened
     finally:
         opened.close()
-        face.close()
+        api.close()
 
 
 def run(page: Page, module: str, body: str, argument: Any = None) -> Any:

@@ -32,7 +32,7 @@ def base_image(engine: Engine, directory: Path) -> Iterator[str]:
     if engine.docker("images", "--quiet", NAME):
         yield "the engine's own image"
         return
-    if engine.pulls(NAME):
+    if engine.pull(NAME):
         yield "pulled from a registry"
         return
     _stand_in(engine, directory)

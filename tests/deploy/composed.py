@@ -37,8 +37,8 @@ class Composed:
         self.nodes = {
             f"node-{n}": Node(f"node-{n}", None, ports[2 * n - 2], ports[2 * n - 1], directory) for n in (1, 2, 3)
         }
-        self.authority = directory / f"{self.project}.crt"
-        files = [ROOT / "docker-compose.yml", *more, _patient(directory, cluster)]
+        self.ca_file = directory / f"{self.project}.crt"
+        files = [ROOT / "docker-compose.yml", *more, _tolerant_override(directory, cluster)]
         self.command = [*compose_command(engine), "--project-name", self.project]
         self.command += [part for path in files for part in ("--file", str(path))]
         self.environment = {"KVSTORE_IMAGE": image, "KVSTORE_PASSWORD": PASSWORD}
@@ -59,11 +59,11 @@ class Composed:
             image = self.environment["KVSTORE_IMAGE"]
             self.engine.docker(*as_root, "--volume", volume, "--volume", f"{data}:/left:ro", image, "-c", take)
 
-    def sign_in(self) -> None:
+    def authenticate(self) -> None:
         """Have the nodes asked as the first user, with the authority that the first start has made."""
-        self.authority.write_text(self.compose("exec", "-T", "kvstore-node-1", "cat", f"{CERTS}/ca.crt"))
+        self.ca_file.write_text(self.compose("exec", "-T", "kvstore-node-1", "cat", f"{CERTS}/ca.crt"))
         for node in self.nodes.values():
-            node.tls = ssl.create_default_context(cafile=self.authority)
+            node.tls = ssl.create_default_context(cafile=self.ca_file)
             node.headers = {"Authorization": "Basic " + b64encode(f"admin:{PASSWORD}".encode()).decode()}
 
     def container(self, node_id: str) -> str:
@@ -102,11 +102,11 @@ class Composed:
         asked = among or tuple(self.nodes)
 
         def agreed() -> str | None:
-            said = set()
+            leaders = set()
             for node_id in asked:
                 shown = self.nodes[node_id].status().get("nodes", {})
-                said.add(next((name for name, one in shown.items() if one["is_leader"]), None))
-            leader = said.pop() if len(said) == 1 else None
+                leaders.add(next((name for name, one in shown.items() if one["is_leader"]), None))
+            leader = leaders.pop() if len(leaders) == 1 else None
             return leader if leader in asked else None
 
         return eventually(agreed, within_s=WITHIN_S, what="one leader")
@@ -120,7 +120,7 @@ class Composed:
         return self.compose("logs", "--no-color", "--tail", "40")
 
 
-def _patient(directory: Path, cluster: str) -> Path:
+def _tolerant_override(directory: Path, cluster: str) -> Path:
     """A second file for Compose: the same, with timeouts that no busy machine exceeds, and the cluster's name."""
     config = yaml.safe_load((ROOT / "deploy" / "docker" / "compose.yaml").read_text())
     config["cluster"]["name"] = cluster
@@ -156,7 +156,7 @@ def composed(
             project.fill(data)
         project.compose("up", "--detach", "--no-build")
         project.wait_until_healthy()
-        project.sign_in()
+        project.authenticate()
         yield project
     finally:
         project.compose("down", "--volumes", "--timeout", UNTIL_STOPPED_S)

@@ -64,7 +64,7 @@ class Engine:
             raise EngineUnavailable(f"the build reaches no package index ({found[0]})")
         assert done.returncode == 0, (done.stdout + done.stderr)[-5000:]
 
-    def pulls(self, image: str) -> bool:
+    def pull(self, image: str) -> bool:
         """Whether a registry has given the image."""
         try:
             return self.run("docker", "pull", "--quiet", image, check=False, limit_s=PULL_LIMIT_S).returncode == 0
@@ -76,7 +76,7 @@ class Engine:
         return int(self.docker("image", "inspect", "--format", "{{.Size}}", image))
 
     @property
-    def answers(self) -> bool:
+    def is_running(self) -> bool:
         """Whether the engine is there."""
         return self.run("docker", "info", "--format", "{{.ServerVersion}}", check=False).returncode == 0
 
@@ -95,7 +95,7 @@ def running_engine(directory: Path) -> Iterator[Engine]:
     if not shutil.which("docker"):
         raise EngineUnavailable("no docker command: apt-get install docker.io docker-compose")
     present = Engine({})
-    if present.answers:
+    if present.is_running:
         yield present
         return
     # The engine sets up the names within a container's network by iptables, in the container's own namespace.
@@ -118,10 +118,10 @@ def _own_engine(directory: Path) -> Iterator[Engine]:
         process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
     engine = Engine({"DOCKER_HOST": address}, is_ours=True)
     try:
-        eventually(lambda: process.poll() is not None or engine.answers, within_s=START_LIMIT_S, what="dockerd")
+        eventually(lambda: process.poll() is not None or engine.is_running, within_s=START_LIMIT_S, what="dockerd")
         if process.poll() is not None:
-            said = " | ".join(log_path.read_text(errors="replace").splitlines()[-3:])
-            raise EngineUnavailable(f"dockerd does not start here: {said}")
+            output = " | ".join(log_path.read_text(errors="replace").splitlines()[-3:])
+            raise EngineUnavailable(f"dockerd does not start here: {output}")
         yield engine
     finally:
         process.terminate()

@@ -33,7 +33,7 @@ exec postgres -c listen_addresses='*' -c unix_socket_directories=/var/run/postgr
 @contextmanager
 def postgres_image(engine: Engine, directory: Path) -> Iterator[str]:
     """The name of an image that the engine has. EngineUnavailable where it cannot be had."""
-    if engine.docker("images", "--quiet", NAME) or engine.pulls(NAME):
+    if engine.docker("images", "--quiet", NAME) or engine.pull(NAME):
         yield NAME
         return
     context = directory / "postgres"

@@ -14,10 +14,10 @@ ALERTS = DEPLOY / "prometheus" / "alerts.yml"
 def promtool(*arguments: str | Path, stdin: bytes | None = None) -> str:
     """Run promtool, and what it printed. Fails the test where it is not content."""
     done = subprocess.run(["promtool", *map(str, arguments)], input=stdin, capture_output=True, timeout=110)
-    said = (done.stdout + done.stderr).decode()
+    output = (done.stdout + done.stderr).decode()
     if done.returncode:
-        pytest.fail(f"promtool {' '.join(map(str, arguments))}:\n{said}")
-    return said
+        pytest.fail(f"promtool {' '.join(map(str, arguments))}:\n{output}")
+    return output
 
 
 def parses(directory: Path, expressions: list[str]) -> None:

@@ -31,7 +31,7 @@ def cluster(engine: Engine, image: str, directory: Path) -> Iterator[Composed]:
 
 
 @pytest.fixture(autouse=True)
-def _told(request: pytest.FixtureRequest) -> Iterator[None]:
+def _report_logs(request: pytest.FixtureRequest) -> Iterator[None]:
     """What the containers said, with the report of a test that failed."""
     yield
     if "cluster" in request.fixturenames:
@@ -74,9 +74,9 @@ def test_the_readme_walkthrough(cluster: Composed) -> None:
     for node_id in cluster.nodes:
         eventually(lambda node_id=node_id: "Unknown" not in states(cluster, node_id), within_s=WITHIN_S, what=node_id)
         print(f"{node_id}: healthy {cluster.seconds_until_healthy(node_id):.2f} s after its start")
-    walk_through(cluster.nodes.values(), f"--cacert {cluster.authority} -u 'admin:{PASSWORD}'")
+    walk_through(cluster.nodes.values(), f"--cacert {cluster.ca_file} -u 'admin:{PASSWORD}'")
     endpoints = ",".join(node.endpoint for node in cluster.nodes.values())
-    with fastkv.connect(endpoints, timeout=60, tls=cluster.authority, user="admin", password=PASSWORD) as kv:
+    with fastkv.connect(endpoints, timeout=60, tls=cluster.ca_file, user="admin", password=PASSWORD) as kv:
         kv.put("from/outside", b"the leader's own name leads nowhere here")
         assert kv.get("from/outside").value == b"the leader's own name leads nowhere here"
 
@@ -84,7 +84,7 @@ def test_the_readme_walkthrough(cluster: Composed) -> None:
 def test_lua_scripts_run(cluster: Composed) -> None:
     cluster.leader()
     node = cluster.nodes["node-1"]
-    tls = {"ssl": True, "ssl_ca_certs": str(cluster.authority)}
+    tls = {"ssl": True, "ssl_ca_certs": str(cluster.ca_file)}
     with redis.Redis("127.0.0.1", node.raft_port, username="admin", password=PASSWORD, **tls) as client:
         assert client.eval("return {ARGV[1], 6 * 7}", 0, "answer") == [b"answer", 42]
 
@@ -189,6 +189,6 @@ def test_the_volumes_of_an_open_cluster(engine: Engine, image: str, tmp_path: Pa
     former = json.loads((tmp_path / "data" / "node-1" / "identity.json").read_text())["cluster"]
     with composed(engine, image, tmp_path, cluster=former, data=tmp_path / "data") as up:
         up.leader()
-        signed_in = {"tls": up.authority, "user": "admin", "password": PASSWORD}
+        signed_in = {"tls": up.ca_file, "user": "admin", "password": PASSWORD}
         assert keys_of(up.nodes["node-1"], **signed_in) == content("cluster", "9a73eff")["keys"]
         put(up, "node-2", "after/the/upgrade")

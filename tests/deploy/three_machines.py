@@ -117,16 +117,16 @@ def follow(machines: list[Machine]) -> dict[str, object]:
 
     def whole() -> str:
         """A busy machine may take longer to check a password than the command waits for a node."""
-        said = first.run([*signed_in, status], FASTKV_PASSWORD=PASSWORD).stdout
-        return said if "Unreachable" not in said else ""
+        output = first.run([*signed_in, status], FASTKV_PASSWORD=PASSWORD).stdout
+        return output if "Unreachable" not in output else ""
 
-    said = eventually(whole, within_s=LIMIT_S, what="the status of all")
+    output = eventually(whole, within_s=LIMIT_S, what="the status of all")
     (second.root / "backup").mkdir()
     second.checked([*signed_in, *backup], FASTKV_PASSWORD=PASSWORD)
     saved = second.run([second.unit("fastkv-backup.service")])
     return {
         "a stranger": stranger.stderr,
-        "status": said,
+        "status": output,
         "without a name": second.run([*signed_in[:1], "fastkv get a"]).stderr,
         "backup": [saved.returncode, saved.stderr, len(list((second.root / "backup").glob("*.fkvbackup")))],
         "token": oct((second.root / "etc/fastkv/backup-token").stat().st_mode)[-3:],

@@ -204,11 +204,11 @@ class Cluster:
         asked = among if among is not None else [node for node in self if node.running]
 
         def agreed() -> Node | None:
-            said = set()
+            leaders = set()
             for node in asked:
                 nodes = node.status().get("nodes", {})
-                said.add(next((name for name, shown in nodes.items() if shown["is_leader"]), None))
-            leader = said.pop() if len(said) == 1 else None
+                leaders.add(next((name for name, shown in nodes.items() if shown["is_leader"]), None))
+            leader = leaders.pop() if len(leaders) == 1 else None
             return self.nodes[leader] if leader in {node.node_id for node in asked} else None
 
         return eventually(agreed, within_s=within_s, what=f"one leader; logs in {self.directory}")

@@ -50,7 +50,7 @@ def hold(kv: fastkv.Client, lock: Any) -> dict[str, object]:
     return seen
 
 
-def go_on(kv: fastkv.Client, lock: Any) -> None:
+def hold_repeatedly(kv: fastkv.Client, lock: Any) -> None:
     """Hold it again and again, until there is a key "stop"."""
     while not kv.get("stop"):
         try:
@@ -64,7 +64,7 @@ def main() -> None:
     """One thread for the lock, and one for the semaphore."""
     with fastkv.connect(sys.argv[1], timeout=60) as kv, ThreadPoolExecutor() as threads:
         locks = kv.lock(LOCK, ttl=TTL_S), kv.semaphore(SEMAPHORE, PLACES, ttl=TTL_S)
-        for done in [threads.submit(go_on, kv, lock) for lock in locks]:
+        for done in [threads.submit(hold_repeatedly, kv, lock) for lock in locks]:
             done.result()
 
 

@@ -23,9 +23,9 @@ def snapshot(*arguments: str) -> tuple[int, dict[str, Any]]:
 
 def save(path: Path, endpoints: str, *more: str) -> dict[str, Any]:
     """A backup in that file."""
-    status, said = snapshot("save", str(path), "--endpoints", endpoints, *more)
-    assert status == 0, said
-    return said
+    status, result = snapshot("save", str(path), "--endpoints", endpoints, *more)
+    assert status == 0, result
+    return result
 
 
 def new_cluster(directory: Path, nodes: int = 3) -> Cluster:
@@ -42,9 +42,9 @@ def restore(path: Path, cluster: Cluster, node_id: str, *more: str) -> tuple[int
 def restored_cluster(path: Path, directory: Path, *more: str) -> tuple[Cluster, list[dict[str, Any]]]:
     """A cluster of three that is restored from the file, and not started yet; what each restore has said."""
     cluster = new_cluster(directory)
-    said = []
+    result = []
     for node in cluster:
         status, answer = restore(path, cluster, node.node_id, *more)
         assert status == 0, answer
-        said.append(answer)
-    return cluster, said
+        result.append(answer)
+    return cluster, result

@@ -22,7 +22,7 @@ from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
-from tests.e2e.test_rolling_upgrade import held, spoken
+from tests.e2e.test_rolling_upgrade import cluster_versions, held
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -150,7 +150,7 @@ def test_tls_is_enabled_without_a_failed_write(tmp_path: Path, certs: Path) -> N
         cluster.leader()
         with Writers(cluster.endpoints) as in_clear_text:
             roll(cluster, "")
-            eventually(lambda: spoken(cluster) == {PROTOCOL_VERSION}, within_s=60, what="the newest protocol")
+            eventually(lambda: cluster_versions(cluster) == {PROTOCOL_VERSION}, within_s=60, what="the newest protocol")
             roll(cluster, settings(certs, "required: false"))
             with fastkv.connect(cluster.endpoints) as kv:
                 kv.admin({"do": "rules", "set": "user", "name": "alice", "roles": ["admin"], "password": "secret"})

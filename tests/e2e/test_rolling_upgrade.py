@@ -68,7 +68,7 @@ def former(tmp_path: Path, release: str) -> Iterator[Cluster]:
             cluster.close()
 
 
-def spoken(cluster: Cluster) -> set[int]:
+def cluster_versions(cluster: Cluster) -> set[int]:
     """What the nodes take for their cluster's version."""
 
     def answered(node: Node) -> int:
@@ -153,7 +153,7 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
         until_known(former, dict(zip(names, (new, old, old), strict=True)))
         replace(former, second, writers)
         until_known(former, dict(zip(names, (new, new, old), strict=True)))
-        assert spoken(former) == {old}, "one node of the former release holds all back"
+        assert cluster_versions(former) == {old}, "one node of the former release holds all back"
         for node in former:
             assert [type(error) for error in asyncio.run(ask_for_what_is_new(node))] == [Unsupported] * 5
         if order == "the leader last":      # and so the upgraded ones can go back
@@ -161,7 +161,7 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
             until_known(former, dict(zip(names, (new, old, old), strict=True)))
             replace(former, second, writers)
         replace(former, third, writers)
-        eventually(lambda: spoken(former) == {new}, within_s=WITHIN_S, what="the cluster to go on")
+        eventually(lambda: cluster_versions(former) == {new}, within_s=WITHIN_S, what="the cluster to go on")
         writers.until(50)
     assert writers.failures == []
     assert writers.lost() == []
@@ -235,7 +235,7 @@ def test_the_page_s_commands(former: Cluster) -> None:
             if command == ["fastkv", "cluster", "status"] and "node-1" not in released:
                 assert f"cluster protocol version: {OLDEST_PROTOCOL_VERSION}" in said
             writers.until(20)
-        eventually(lambda: spoken(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the cluster to go on")
+        eventually(lambda: cluster_versions(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the cluster to go on")
         said = typed("fastkv", "cluster", "status", *endpoints).stdout
     assert f"cluster protocol version: {PROTOCOL_VERSION}" in said
     assert said.count(__version__) == 3
@@ -251,7 +251,7 @@ def test_the_next_release_and_this_one(tmp_path: Path) -> None:
     ours, later = PROTOCOL_VERSION, PROTOCOL_VERSION + 1
     with running_cluster(tmp_path, 1) as cluster:
         node = cluster.nodes["node-1"]
-        eventually(lambda: spoken(cluster) == {ours}, within_s=WITHIN_S, what="today's version")
+        eventually(lambda: cluster_versions(cluster) == {ours}, within_s=WITHIN_S, what="today's version")
         client = b"fkv1" + struct.pack("<HBB", later, CLIENT_ROLE, later - 1) + bytes(6)
         for body in (node_of(tmp_path, later, 1) + b"what it has appended", client):
             answer = hello(node, body)

@@ -169,8 +169,8 @@ def test_two_nodes_in_one_process_do_not_meet() -> None:
 
 def test_requests_of_all_protocols_are_added_up() -> None:
     http, raw = RequestMetrics(), RequestMetrics()
-    for face in (http, raw):
-        face.observe("get", "OK", 0.002)
+    for protocol in (http, raw):
+        protocol.observe("get", "OK", 0.002)
     http.observe("get", "KEY_NOT_FOUND", 20.0)
     raw.observe("put", "OK", 0.00005)
     text = NodeMetrics(figures, [http, raw]).render()

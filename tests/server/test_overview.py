@@ -68,9 +68,9 @@ def test_the_load_covers_all_protocols() -> None:
 
 @pytest.mark.parametrize("code", sorted(FAULTS))
 def test_server_errors_count_as_failures(code: str) -> None:
-    face = RequestMetrics()
-    face.observe("put", code, 0.0)
-    assert overview_of(Node(), face).report()["load"]["failed"] == 1
+    counters = RequestMetrics()
+    counters.observe("put", code, 0.0)
+    assert overview_of(Node(), counters).report()["load"]["failed"] == 1
 
 
 def test_only_a_leader_reports_lag() -> None:

@@ -88,7 +88,7 @@ def test_most_ticks_of_a_pause_are_discarded(loop: Loop) -> None:
     assert sum(counted) in (24, 25)
 
 
-class Resting:
+class IdleNode:
     """A node that may rest for `rest` ticks, and notes how many have passed and when."""
 
     def __init__(self, loop: Loop, rest: int) -> None:
@@ -107,14 +107,14 @@ class Resting:
 
 
 def test_an_idle_node_is_woken_once_with_all_ticks(loop: Loop) -> None:
-    node = Resting(loop, 40)
+    node = IdleNode(loop, 40)
     loop.run(1_005)
     assert node.ticks == 201
     assert loop.rung == 6
 
 
 def test_ticks_are_counted_before_a_message_is_handled(loop: Loop) -> None:
-    node = Resting(loop, 40)
+    node = IdleNode(loop, 40)
     loop.run(50)
     node.ticker.count()
     assert node.ticks == 10
@@ -124,7 +124,7 @@ def test_ticks_are_counted_before_a_message_is_handled(loop: Loop) -> None:
 
 
 def test_it_is_woken_earlier_if_something_has_come_up(loop: Loop) -> None:
-    node = Resting(loop, 40)
+    node = IdleNode(loop, 40)
     loop.run(52)
     node.ticker.count()
     node.rest = 1
@@ -136,7 +136,7 @@ def test_it_is_woken_earlier_if_something_has_come_up(loop: Loop) -> None:
 @pytest.mark.parametrize("pause_ms", [110, 1_000])
 def test_after_a_pause_peers_get_one_heartbeat_interval(loop: Loop, pause_ms: int) -> None:
     """They may have stood still, too."""
-    node = Resting(loop, 20)
+    node = IdleNode(loop, 20)
     loop.run(10)
     loop.pause(pause_ms)
     node.rest = 1
@@ -145,7 +145,7 @@ def test_after_a_pause_peers_get_one_heartbeat_interval(loop: Loop, pause_ms: in
 
 
 def test_woken_a_little_late_it_first_reads_what_has_arrived(loop: Loop) -> None:
-    node = Resting(loop, 20)
+    node = IdleNode(loop, 20)
     loop.run(10)
     loop.pause(100)
     loop.run(1)

@@ -17,7 +17,7 @@ from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.api.http.protocol import State
 from fastkv.server import tracing
 from fastkv.server.tracing import CONTEXT_BYTES, CONTEXTS_LIMIT, TracedLinks, Tracing
-from tests.api.http.harness import Face, Stored, get, put, receive_all, release
+from tests.api.http.harness import HttpApi, Stored, get, put, receive_all, release
 
 TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 PARENT = f"00-{TRACE_ID}-b7ad6b7169203331-01"
@@ -60,8 +60,8 @@ def traced() -> Traced:
 
 
 @pytest.fixture
-def face(traced: Traced) -> Iterator[Face]:
-    started = Face(uvloop.new_event_loop(), tracing=traced.tracing)
+def api(traced: Traced) -> Iterator[HttpApi]:
+    started = HttpApi(uvloop.new_event_loop(), tracing=traced.tracing)
     yield started
     started.close()
 
@@ -71,14 +71,14 @@ def attributes(span: ReadableSpan) -> dict[str, object]:
 
 
 @contextmanager
-def under_way(face: Face, traceparent: str) -> Iterator[None]:
+def in_flight(api: HttpApi, traceparent: str) -> Iterator[None]:
     """A write that has been handed to the node, and is answered at the end."""
-    face.service.hold = True
-    with face.connect() as client:
+    api.service.hold = True
+    with api.connect() as client:
         client.sendall(put("/kv/a", b"v", f"traceparent: {traceparent}", "Connection: close"))
-        face.until(lambda: bool(face.service.held))
+        api.until(lambda: bool(api.service.held))
         yield
-        assert release(face) == 1
+        assert release(api) == 1
         assert receive_all(client).startswith(b"HTTP/1.1 201 ")
 
 
@@ -86,9 +86,9 @@ def forward(number: int, body: bytes = b"batch") -> bytes:
     return encode_frame(Opcode.FORWARD, 0, 0, number, body)
 
 
-def test_a_request_continues_the_trace_of_its_header(face: Face, traced: Traced) -> None:
-    face.request("PUT", "/kv/a", b"v", {"traceparent": PARENT})
-    face.request("GET", "/kv/none")
+def test_a_request_continues_the_trace_of_its_header(api: HttpApi, traced: Traced) -> None:
+    api.request("PUT", "/kv/a", b"v", {"traceparent": PARENT})
+    api.request("GET", "/kv/none")
     put, get = traced.spans()
     assert (put.name, get.name) == ("PUT put", "GET get")
     assert put.parent is not None
@@ -100,24 +100,24 @@ def test_a_request_continues_the_trace_of_its_header(face: Face, traced: Traced)
 
 
 @pytest.mark.parametrize("header", ["nonsense", "", "00-0-0-00", PARENT * 2, UNSAMPLED])
-def test_an_invalid_header_starts_a_trace_and_a_header_may_disable_sampling(face: Face, traced: Traced, header: str) -> None:
-    face.request("GET", "/livez", headers={"traceparent": header})
+def test_an_invalid_header_starts_a_trace_and_a_header_may_disable_sampling(api: HttpApi, traced: Traced, header: str) -> None:
+    api.request("GET", "/livez", headers={"traceparent": header})
     spans = traced.spans()
     assert len(spans) == (0 if header == UNSAMPLED else 1)
     assert all(span.parent is None for span in spans)
 
 
-def test_a_cluster_error_marks_the_span_as_failed(face: Face, traced: Traced) -> None:
-    face.service.forced.append((Status.NO_LEADER, 0, 0, b""))
-    face.request("PUT", "/kv/a", b"v")
+def test_a_cluster_error_marks_the_span_as_failed(api: HttpApi, traced: Traced) -> None:
+    api.service.forced.append((Status.NO_LEADER, 0, 0, b""))
+    api.request("PUT", "/kv/a", b"v")
     (span,) = traced.spans()
     assert attributes(span)["fastkv.code"] == "NO_LEADER"
     assert span.status.status_code == StatusCode.ERROR
 
 
-def test_an_exception_ends_the_span_too(face: Face, traced: Traced) -> None:
-    face.service.fault = RuntimeError("a fault")
-    face.request("GET", "/kv/a")
+def test_an_exception_ends_the_span_too(api: HttpApi, traced: Traced) -> None:
+    api.service.fault = RuntimeError("a fault")
+    api.request("GET", "/kv/a")
     (span,) = traced.spans()
     assert attributes(span)["fastkv.code"] == "INTERNAL_ERROR"
     assert span.status.status_code == StatusCode.ERROR
@@ -125,23 +125,23 @@ def test_an_exception_ends_the_span_too(face: Face, traced: Traced) -> None:
 
 @pytest.mark.parametrize("waits_for", ["the node", "the client"])
 def test_a_client_that_leaves_within_a_stream_ends_its_span_and_is_counted(
-    face: Face, traced: Traced, waits_for: str, caplog: pytest.LogCaptureFixture
+    api: HttpApi, traced: Traced, waits_for: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    face.service.data = {b"k%05d" % number: Stored(number, number, 1, b"v" * 10_000) for number in range(5000)}
-    face.service.hold = waits_for == "the node"
-    with face.connect() as client:
+    api.service.data = {b"k%05d" % number: Stored(number, number, 1, b"v" * 10_000) for number in range(5000)}
+    api.service.hold = waits_for == "the node"
+    with api.connect() as client:
         client.sendall(get("/kv", "Accept: application/x-ndjson"))
-        if face.service.hold:
-            face.until(lambda: bool(face.service.held))
-            release(face)
-            face.until(lambda: bool(face.service.held))         # the second page
+        if api.service.hold:
+            api.until(lambda: bool(api.service.held))
+            release(api)
+            api.until(lambda: bool(api.service.held))         # the second page
         else:
-            face.until(lambda: any(one.state is State.STALLED for one in face.server.connections))
-    face.until(lambda: not face.server.connections)
-    release(face)
+            api.until(lambda: any(one.state is State.STALLED for one in api.server.connections))
+    api.until(lambda: not api.server.connections)
+    release(api)
     (span,) = traced.spans()
     assert (span.name, attributes(span)["fastkv.code"]) == ("GET scan", "CLIENT_GONE")
-    assert face.server.requests.totals["scan", "CLIENT_GONE"] == 1
+    assert api.server.requests.totals["scan", "CLIENT_GONE"] == 1
     assert caplog.text == ""
 
 
@@ -155,11 +155,11 @@ def test_the_environment_names_the_service(monkeypatch: pytest.MonkeyPatch) -> N
     assert known["fastkv.cluster"] == "main"
 
 
-def test_a_forwarded_write_is_executed_within_its_trace(face: Face, traced: Traced) -> None:
+def test_a_forwarded_write_is_executed_within_its_trace(api: HttpApi, traced: Traced) -> None:
     wire, leader, leader_wire = Wire(), Traced(), Wire()
     links, back = TracedLinks(wire, traced.tracing), TracedLinks(leader_wire, leader.tracing)
-    with under_way(face, PARENT):
-        assert face.call(lambda: links.send("node-2", forward(7)))
+    with in_flight(api, PARENT):
+        assert api.call(lambda: links.send("node-2", forward(7)))
         assert [(to, opcode, number) for to, opcode, number, _ in wire.sent] == [
             ("node-2", Opcode.TRACE, 7), ("node-2", Opcode.FORWARD, 7)
         ]  # fmt: skip
@@ -179,10 +179,10 @@ def test_a_forwarded_write_is_executed_within_its_trace(face: Face, traced: Trac
     assert wire.flushed == 1
 
 
-def test_unsampled_requests_are_not_announced(face: Face, traced: Traced) -> None:
+def test_unsampled_requests_are_not_announced(api: HttpApi, traced: Traced) -> None:
     wire = Wire()
-    with under_way(face, UNSAMPLED):
-        face.call(lambda: TracedLinks(wire, traced.tracing).send("node-2", forward(7)))
+    with in_flight(api, UNSAMPLED):
+        api.call(lambda: TracedLinks(wire, traced.tracing).send("node-2", forward(7)))
     assert [opcode for _, opcode, _, _ in wire.sent] == [Opcode.FORWARD]
 
 

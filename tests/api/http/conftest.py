@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import uvloop
 
-from tests.api.http.harness import Face
-from tests.api.http.over_node import NodeFace
+from tests.api.http.harness import HttpApi
+from tests.api.http.over_node import NodeApi
 
 
 @pytest.fixture(params=["uvloop", "asyncio"])
@@ -20,28 +20,28 @@ def loop(request: pytest.FixtureRequest) -> asyncio.AbstractEventLoop:
 
 
 @pytest.fixture
-def face() -> Iterator[Face]:
+def api() -> Iterator[HttpApi]:
     """A server over an empty service."""
-    running = Face(uvloop.new_event_loop())
+    running = HttpApi(uvloop.new_event_loop())
     yield running
     running.close()
 
 
 @pytest.fixture(scope="module")
-def node() -> Iterator[NodeFace]:
+def node() -> Iterator[NodeApi]:
     """A server over a real node, which all tests of a module share: each has keys of its own."""
-    running = NodeFace()
+    running = NodeApi()
     yield running
     running.close()
 
 
 @pytest.fixture
-def make_face(loop: asyncio.AbstractEventLoop) -> Iterator[Callable[..., Face]]:
+def make_api(loop: asyncio.AbstractEventLoop) -> Iterator[Callable[..., HttpApi]]:
     """Makes one server with options of its own, on either loop."""
-    made: list[Face] = []
+    made: list[HttpApi] = []
 
-    def make(**options: Any) -> Face:
-        made.append(Face(loop, **options))
+    def make(**options: Any) -> HttpApi:
+        made.append(HttpApi(loop, **options))
         return made[0]
 
     yield make

@@ -64,7 +64,7 @@ class FakeService:
     nodes: dict[str, dict[str, Any]] = field(default_factory=lambda: NODES)
     views: dict[int, list[tuple[bytes, Stored]]] = field(default_factory=dict)
     admin_answer: tuple[int, dict[str, Any]] = (Status.OK, {"members": []})
-    asked: list[tuple[str, Any]] = field(default_factory=list)
+    requests: list[tuple[str, Any]] = field(default_factory=list)
     once: list[tuple[int, ...] | None] = field(default_factory=list)
     """The idempotency key of each write."""
     fault: Exception | None = None
@@ -102,7 +102,7 @@ class FakeService:
         assert caller == UNRESTRICTED
         assert lease is None, "what ends some time is tested over a node"
         self.once.append(once)
-        self.asked.append((NAMES[operation], (key, argument, compare)))
+        self.requests.append((NAMES[operation], (key, argument, compare)))
         if operation == Opcode.DELETE_RANGE:
             self._answer(deliver, Status.TOO_MANY_KEYS)
             return
@@ -112,7 +112,7 @@ class FakeService:
             self._answer(deliver, Status.PRECONDITION_FAILED, 0, before.mod_revision if before else 0)
             return
         change = DECIDE[kind](before.value if before else None, argument)
-        status, changes, value, told = *change[:3], change.told(before.record() if before else b"")
+        status, changes, value, payload = *change[:3], change.payload_for(before.record() if before else b"")
         if changes:
             self.revision += 1
         if changes and value is None:
@@ -121,10 +121,10 @@ class FakeService:
             created, version = (before.create_revision, before.version + 1) if before else (self.revision, 1)
             self.data[key] = Stored(self.revision, created, version, value)
         created_now = changes and before is None
-        self._answer(deliver, status, FrameFlag.CREATED if created_now else 0, self.revision, told)
+        self._answer(deliver, status, FrameFlag.CREATED if created_now else 0, self.revision, payload)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
-        self.asked.append(("get", (key, consistency)))
+        self.requests.append(("get", (key, consistency)))
         stored = self.data.get(key)
         prefix = struct.pack("<QII", APPLIED_INDEX, AGE_MS, 0) if consistency == 2 else b""
         flags = FrameFlag.STALE if consistency == 2 else 0
@@ -139,7 +139,7 @@ class FakeService:
         start, end, cursor = rest[:start_len], rest[start_len:][:end_len], rest[start_len + end_len :]
         assert len(cursor) == cursor_len
         reverse, keys_only = bool(flags & 1), bool(flags & 2)
-        self.asked.append(("scan", (start, end, reverse, keys_only, consistency, limit)))
+        self.requests.append(("scan", (start, end, reverse, keys_only, consistency, limit)))
         if cursor:
             (view_id,) = struct.unpack_from("<Q", cursor)
             items = self.views.pop(view_id, None)
@@ -153,7 +153,7 @@ class FakeService:
         page, left = items[:limit], items[limit:]
         following = b""
         if left:
-            view_id = len(self.asked)
+            view_id = len(self.requests)
             self.views[view_id] = left
             following = struct.pack("<Q", view_id) + page[-1][0]
         payload = struct.pack("<QIHH", self.revision, len(page), len(following), 0) + following
@@ -163,7 +163,7 @@ class FakeService:
         self._answer(deliver, Status.OK, 0, 0, payload)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
-        self.asked.append(("admin", request))
+        self.requests.append(("admin", request))
         deliver(*self.admin_answer)
 
     def cluster_status(self) -> dict[str, Any]:
@@ -217,7 +217,7 @@ class Answer:
         return json.loads(self.content)
 
 
-class Face:
+class HttpApi:
     """A running `HttpServer` and its service; everything of the loop's runs on the loop's thread."""
 
     def __init__(
@@ -315,16 +315,16 @@ def put(path: str, body: bytes, *headers: str) -> bytes:
     return "\r\n".join(lines).encode() + body
 
 
-def release(face: Face, *, backwards: bool = False) -> int:
+def release(api: HttpApi, *, backwards: bool = False) -> int:
     """Deliver the answers held so far. Returns how many there were."""
 
     def deliver() -> int:
-        held, face.service.held = face.service.held, []
+        held, api.service.held = api.service.held, []
         for answer in reversed(held) if backwards else held:
             answer()
         return len(held)
 
-    return face.call(deliver)
+    return api.call(deliver)
 
 
 def read_response(connection: socket.socket) -> tuple[bytes, bytes]:
@@ -342,4 +342,4 @@ def read_response(connection: socket.socket) -> tuple[bytes, bytes]:
     return top, body
 
 
-MakeFace = Callable[..., Face]
+MakeApi = Callable[..., HttpApi]

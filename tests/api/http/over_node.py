@@ -9,11 +9,11 @@ import uvloop
 
 from fastkv.config import NodeConfig
 from fastkv.service.node_service import NodeService
-from tests.api.http.harness import Face
+from tests.api.http.harness import HttpApi
 from tests.node.conftest import Bench
 
 
-class Driven(Bench):
+class DrivenNode(Bench):
     """The single node of a cluster, which runs on a loop whenever it has something to do."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, **options: Any) -> None:
@@ -45,12 +45,12 @@ class Driven(Bench):
         self.ticks(1)
 
 
-class NodeFace(Face):
+class NodeApi(HttpApi):
     """A running `HttpServer` over such a node. `protocol_version` is what the node speaks."""
 
     def __init__(self, protocol_version: int = 3) -> None:
         loop = uvloop.new_event_loop()
-        self.bench = Driven(loop, protocol_version=protocol_version)
+        self.bench = DrivenNode(loop, protocol_version=protocol_version)
         self.bench.begin()
         config = NodeConfig()
         service = NodeService(config, self.bench.node, lambda: b"", dict, dict)

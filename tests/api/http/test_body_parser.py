@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.responses import HttpError
-from tests.api.http.harness import Face
+from tests.api.http.harness import HttpApi
 
 JSON = {"Content-Type": "application/json"}
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
@@ -49,12 +49,12 @@ FORM = {"Content-Type": "application/x-www-form-urlencoded"}
         (b"x", {"Content-Encoding": "identity"}, b"x"),
     ],
 )
-def test_put_stores(face: Face, body: bytes, headers: dict[str, str], stored: bytes) -> None:
-    answer = face.request("PUT", "/kv/k", body, headers)
+def test_put_stores(api: HttpApi, body: bytes, headers: dict[str, str], stored: bytes) -> None:
+    answer = api.request("PUT", "/kv/k", body, headers)
     assert answer.status == 201
-    assert face.service.data[b"k"].value == stored
+    assert api.service.data[b"k"].value == stored
     assert value_of(answer.json) == stored
-    assert value_of(face.request("GET", "/kv/k").json) == stored
+    assert value_of(api.request("GET", "/kv/k").json) == stored
 
 
 def value_of(document: dict[str, Any]) -> bytes:
@@ -65,13 +65,13 @@ def value_of(document: dict[str, Any]) -> bytes:
     return value.encode()
 
 
-def test_json_in_another_encoding_is_reported(face: Face) -> None:
-    error = face.request("PUT", "/kv/a", '{"value": "Jörg"}'.encode("latin-1"), JSON).json["error"]
+def test_json_in_another_encoding_is_reported(api: HttpApi) -> None:
+    error = api.request("PUT", "/kv/a", '{"value": "Jörg"}'.encode("latin-1"), JSON).json["error"]
     assert error == "the body is not UTF-8: byte 13 is 0xf6; save it as UTF-8"
 
 
-def test_the_error_for_a_form_explains_how_to_send_a_file(face: Face) -> None:
-    answer = face.request("PUT", "/kv/a", b"--x--", {"Content-Type": "multipart/form-data; boundary=x"})
+def test_the_error_for_a_form_explains_how_to_send_a_file(api: HttpApi) -> None:
+    answer = api.request("PUT", "/kv/a", b"--x--", {"Content-Type": "multipart/form-data; boundary=x"})
     assert "curl -T FILE" in answer.json["error"]
 
 
@@ -88,11 +88,11 @@ def test_the_error_for_a_form_explains_how_to_send_a_file(face: Face) -> None:
         pytest.param(b'{"value": 1e999}', id="a huge number"),
     ],
 )
-def test_ambiguous_json_is_refused(face: Face, body: bytes) -> None:
+def test_ambiguous_json_is_refused(api: HttpApi, body: bytes) -> None:
     for method, path in (("PUT", "/kv/a"), ("POST", "/txn")):
-        answer = face.request(method, path, body, JSON)
+        answer = api.request(method, path, body, JSON)
         assert (answer.status, answer.json["code"]) == (400, "INVALID_JSON")
-    assert not face.service.data
+    assert not api.service.data
 
 
 @given(st.lists(st.tuples(st.text('"\\,ü', max_size=2), st.text('"\\,ü')), max_size=4))

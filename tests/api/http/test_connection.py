@@ -16,90 +16,90 @@ from fastkv.api.http import protocol, server
 from fastkv.api.http.protocol import State
 from fastkv.config import Limits
 from fastkv.service.rate_limits import RateLimiterRegistry
-from tests.api.http.harness import MakeFace, get, put, read_response, receive_all, release, split_responses
+from tests.api.http.harness import MakeApi, get, put, read_response, receive_all, release, split_responses
 from tests.e2e.cluster import eventually
 
 # -- order ------------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("backwards", [False, True])
-def test_pipelined_responses_keep_request_order(make_face: MakeFace, backwards: bool) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_pipelined_responses_keep_request_order(make_api: MakeApi, backwards: bool) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(b"".join(get(f"/kv/{name}") for name in "abcdefgh"))
-        face.until(lambda: len(face.service.held) == 8)
-        release(face, backwards=backwards)
+        api.until(lambda: len(api.service.held) == 8)
+        release(api, backwards=backwards)
         bodies = [read_response(connection)[1] for _ in range(8)]
     assert [body.split(b'"key":"')[1][:1] for body in bodies] == [b"a", b"b", b"c", b"d", b"e", b"f", b"g", b"h"]
 
 
-def test_a_ready_response_waits_for_earlier_ones(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_a_ready_response_waits_for_earlier_ones(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") + get("/livez") + put("/kv/b", b"v") + get("/nowhere") + get("/kv/%"))
-        face.until(lambda: len(face.service.held) == 2)
-        face.request("GET", "/livez")       # a barrier: replies that were ready have been written
+        api.until(lambda: len(api.service.held) == 2)
+        api.request("GET", "/livez")       # a barrier: replies that were ready have been written
         assert not select.select([connection], [], [], 0)[0]
-        release(face, backwards=True)
+        release(api, backwards=True)
         statuses = [read_response(connection)[0].split()[1] for _ in range(5)]
     assert statuses == [b"404", b"200", b"201", b"404", b"400"]
 
 
-def test_responses_of_one_iteration_are_sent_together(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_responses_of_one_iteration_are_sent_together(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") * 16)
-        face.until(lambda: len(face.service.held) == 16)
-        (served,) = face.server.connections
+        api.until(lambda: len(api.service.held) == 16)
+        (served,) = api.server.connections
         transport = served._transport = mock.Mock(wraps=served._transport)
-        release(face)
+        release(api)
         for _ in range(16):
             read_response(connection)
     assert [len(split_responses(*call.args)) for call in transport.write.call_args_list] == [16]
 
 
-def test_a_long_pipeline_is_processed_in_chunks(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
+def test_a_long_pipeline_is_processed_in_chunks(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
     total, served = 1000, 0
-    with face.connect() as connection:
+    with api.connect() as connection:
         connection.sendall(b"".join(get(f"/kv/{number}") for number in range(total)))
         while served < total:
             expected = min(protocol.MAX_DISPATCHED, total - served)
-            face.until(lambda expected=expected: len(face.service.held) == expected)  # type: ignore[misc]
-            assert len(face.service.asked) == served + expected, "no more than that many at once"
-            served += release(face)
+            api.until(lambda expected=expected: len(api.service.held) == expected)  # type: ignore[misc]
+            assert len(api.service.requests) == served + expected, "no more than that many at once"
+            served += release(api)
         connection.shutdown(socket.SHUT_WR)
         responses = split_responses(receive_all(connection))
     assert [body.split(b'"key":"')[1].split(b'"')[0] for _, body in responses] == [b"%d" % n for n in range(total)]
 
 
-def test_a_long_pipeline_yields_to_other_clients(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_pipeline_yields_to_other_clients(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol, "DISPATCH_SLICE_S", 0)
-    face = make_face()
-    with face.connect() as one, face.connect() as other:
-        face.until(lambda: len(face.server.connections) == 2)
+    api = make_api()
+    with api.connect() as one, api.connect() as other:
+        api.until(lambda: len(api.server.connections) == 2)
         # On the loop's thread, so that both have asked before it looks.
-        face.call(lambda: [one.sendall(get("/kv/one") * 50), other.sendall(get("/kv/other") * 50)])
+        api.call(lambda: [one.sendall(get("/kv/one") * 50), other.sendall(get("/kv/other") * 50)])
         for connection in (one, other):
             for _ in range(50):
                 read_response(connection)
-    keys = [asked[0] for _, asked in face.service.asked]
+    keys = [asked[0] for _, asked in api.service.requests]
     assert {*keys[:10]} == {*keys[-10:]} == {b"one", b"other"}
 
 
-def test_a_client_that_does_not_read_is_not_read(make_face: MakeFace) -> None:
-    face = make_face()
-    face.request("PUT", "/kv/a", b"v" * 100_000)
-    face.service.asked.clear()
-    with face.connect() as connection:
+def test_a_client_that_does_not_read_is_not_read(make_api: MakeApi) -> None:
+    api = make_api()
+    api.request("PUT", "/kv/a", b"v" * 100_000)
+    api.service.requests.clear()
+    with api.connect() as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
         connection.sendall(get("/kv/a"))
-        face.until(lambda: len(face.service.asked) == len(face.server.connections) == 1)
-        (stalled,) = face.server.connections
+        api.until(lambda: len(api.service.requests) == len(api.server.connections) == 1)
+        (stalled,) = api.server.connections
         unsent = memoryview(get("/kv/a") * 1_000_000)
 
         def is_blocked() -> bool:
@@ -110,30 +110,30 @@ def test_a_client_that_does_not_read_is_not_read(make_face: MakeFace) -> None:
             return stalled.state is State.STALLED
 
         eventually(is_blocked, within_s=60, what="the server waits for the client to read")
-        face.request("GET", "/livez")       # a barrier: the loop polls every socket that it still reads
+        api.request("GET", "/livez")       # a barrier: the loop polls every socket that it still reads
         assert stalled.pending < 16 * 1024, "what one read held, and not all of it"
-        asked = len(face.service.asked)
+        asked = len(api.service.requests)
         assert asked < 200
         for _ in range(asked + 10):
             assert len(read_response(connection)[1]) > 100_000
-        assert len(face.service.asked) > asked, "it goes on once the client reads"
+        assert len(api.service.requests) > asked, "it goes on once the client reads"
 
 
 # -- keeping and closing ----------------------------------------------------------------------------------------------
 
 
-def test_keep_alive(make_face: MakeFace) -> None:
-    face = make_face()
-    connection = http.client.HTTPConnection("127.0.0.1", face.port, timeout=60)
+def test_keep_alive(make_api: MakeApi) -> None:
+    api = make_api()
+    connection = http.client.HTTPConnection("127.0.0.1", api.port, timeout=60)
     for number in range(20):
         connection.request("PUT", "/kv/a", b"v")
         response = connection.getresponse()
         assert response.status == (200 if number else 201)
         assert response.headers.get("Connection") is None
         response.read()
-    assert len(face.server.connections) == 1
+    assert len(api.server.connections) == 1
     connection.close()
-    face.until(lambda: not face.server.connections)
+    api.until(lambda: not api.server.connections)
 
 
 @pytest.mark.parametrize(
@@ -147,9 +147,9 @@ def test_keep_alive(make_face: MakeFace) -> None:
         (b"GET /livez HTTP/1.0\r\n\r\n", b"Connection: close", True),
     ],
 )
-def test_which_side_closes_the_connection(make_face: MakeFace, request_bytes: bytes, header: bytes | None, closed: bool) -> None:
-    face = make_face()
-    with face.connect() as connection:
+def test_which_side_closes_the_connection(make_api: MakeApi, request_bytes: bytes, header: bytes | None, closed: bool) -> None:
+    api = make_api()
+    with api.connect() as connection:
         connection.sendall(request_bytes)
         top, body = read_response(connection)
         assert body == b'{"status":"ok"}\n'
@@ -162,57 +162,57 @@ def test_which_side_closes_the_connection(make_face: MakeFace, request_bytes: by
             assert read_response(connection)[1] == body
 
 
-def test_nothing_is_answered_after_a_close(make_face: MakeFace) -> None:
-    face = make_face()
-    received = face.raw(get("/livez") + get("/livez", "Connection: close") + put("/kv/a", b"v"), more=True)
+def test_nothing_is_answered_after_a_close(make_api: MakeApi) -> None:
+    api = make_api()
+    received = api.raw(get("/livez") + get("/livez", "Connection: close") + put("/kv/a", b"v"), more=True)
     assert [status for status, _ in split_responses(received)] == [200, 200]
-    assert face.service.asked == []
+    assert api.service.requests == []
 
 
-def test_a_half_closed_client_still_gets_its_answers(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_a_half_closed_client_still_gets_its_answers(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") + put("/kv/b", b"v") + b"GET /kv/c HTTP/1.1\r\nHo")
         connection.shutdown(socket.SHUT_WR)
-        face.until(lambda: len(face.service.held) == 2)
-        release(face)
+        api.until(lambda: len(api.service.held) == 2)
+        release(api)
         responses = split_responses(receive_all(connection))
     assert [status for status, _ in responses] == [404, 201]
-    assert len(face.service.asked) == 2
+    assert len(api.service.requests) == 2
 
 
-def test_a_response_to_a_disconnected_client(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_a_response_to_a_disconnected_client(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") + put("/kv/b", b"v"))
-        face.until(lambda: len(face.service.held) == 2)
+        api.until(lambda: len(api.service.held) == 2)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-    face.until(lambda: not face.server.connections)
-    assert release(face) == 2
-    face.service.hold = False
-    assert face.request("GET", "/kv/b").status == 200
+    api.until(lambda: not api.server.connections)
+    assert release(api) == 2
+    api.service.hold = False
+    assert api.request("GET", "/kv/b").status == 200
 
 
-def test_the_node_answers_once(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_the_node_answers_once(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a"))
-        face.until(lambda: len(face.service.held) == 1)
-        face.call(face.service.held[0])
+        api.until(lambda: len(api.service.held) == 1)
+        api.call(api.service.held[0])
         with pytest.raises(AssertionError, match="twice"):
-            face.call(face.service.held[0])
+            api.call(api.service.held[0])
 
 
-def test_every_answer_has_a_date(make_face: MakeFace) -> None:
-    answer = make_face().request("GET", "/livez")
+def test_every_answer_has_a_date(make_api: MakeApi) -> None:
+    answer = make_api().request("GET", "/livez")
     assert abs(parsedate_to_datetime(answer.headers["Date"]).timestamp() - time.time()) < 600
 
 
-def test_nothing_of_a_request_reaches_a_header(make_face: MakeFace) -> None:
-    face = make_face()
+def test_nothing_of_a_request_reaches_a_header(make_api: MakeApi) -> None:
+    api = make_api()
     for method, path, body in [
         ("PUT", "/kv/a%0d%0aX-Evil:%201", b"v"),
         ("PUT", "/kv/a", b"v\r\nX-Evil: 1"),
@@ -221,7 +221,7 @@ def test_nothing_of_a_request_reaches_a_header(make_face: MakeFace) -> None:
         ("GET", "/no%0d%0aX-Evil:%201", None),
         ("GET", "/kv?prefix=a%0d%0aX-Evil:%201", None),
     ]:
-        answer = face.request(method, path, body)
+        answer = api.request(method, path, body)
         assert "X-Evil" not in answer.headers
         assert answer.headers["Content-Type"] == "application/json"
         assert b"\r" not in answer.content
@@ -230,9 +230,9 @@ def test_nothing_of_a_request_reaches_a_header(make_face: MakeFace) -> None:
 # -- expectations and upgrades ----------------------------------------------------------------------------------------
 
 
-def test_expect_100_continue(make_face: MakeFace) -> None:
-    face = make_face()
-    with face.connect() as connection:
+def test_expect_100_continue(make_api: MakeApi) -> None:
+    api = make_api()
+    with api.connect() as connection:
         connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
         assert read_response(connection)[0] == b"HTTP/1.1 100 Continue"
         connection.sendall(b"hello")
@@ -240,29 +240,29 @@ def test_expect_100_continue(make_face: MakeFace) -> None:
         # A client that does not wait for it needs none.
         connection.sendall(put("/kv/a", b"again", "Expect: 100-Continue"))
         assert read_response(connection)[0].startswith(b"HTTP/1.1 200 ")
-    assert face.service.data[b"a"].value == b"again"
+    assert api.service.data[b"a"].value == b"again"
 
 
-def test_a_continue_waits_for_the_answers_before_it(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_a_continue_waits_for_the_answers_before_it(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(
             get("/kv/a") + b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n"
         )
-        face.until(lambda: len(face.service.held) == 1)
-        release(face)
+        api.until(lambda: len(api.service.held) == 1)
+        release(api)
         assert read_response(connection)[0].startswith(b"HTTP/1.1 404")
         assert read_response(connection)[0].startswith(b"HTTP/1.1 100")
         connection.sendall(b"v")
-        face.until(lambda: len(face.service.held) == 1)
-        release(face)
+        api.until(lambda: len(api.service.held) == 1)
+        release(api)
         assert read_response(connection)[0].startswith(b"HTTP/1.1 201")
 
 
-def test_an_oversized_body_gets_no_continue(make_face: MakeFace) -> None:
-    face = make_face(limits=Limits(http_body_bytes=1024))
-    with face.connect() as connection:
+def test_an_oversized_body_gets_no_continue(make_api: MakeApi) -> None:
+    api = make_api(limits=Limits(http_body_bytes=1024))
+    with api.connect() as connection:
         connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1025\r\nExpect: 100-continue\r\n\r\n")
         top, body = read_response(connection)
         assert top.startswith(b"HTTP/1.1 413 ")
@@ -271,18 +271,18 @@ def test_an_oversized_body_gets_no_continue(make_face: MakeFace) -> None:
         assert connection.recv(1) == b""
 
 
-def test_an_upgrade_is_declined_by_answering(make_face: MakeFace) -> None:
-    face = make_face()
+def test_an_upgrade_is_declined_by_answering(make_api: MakeApi) -> None:
+    api = make_api()
     offer = ("Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA")
-    received = face.raw(put("/kv/a", b"body", *offer) + get("/kv/a", *offer) + get("/kv/a"))
+    received = api.raw(put("/kv/a", b"body", *offer) + get("/kv/a", *offer) + get("/kv/a"))
     assert [status for status, _ in split_responses(received)] == [201, 200, 200]
-    assert face.service.data[b"a"].value == b"body"
+    assert api.service.data[b"a"].value == b"body"
 
 
-def test_an_upgrade_whose_body_comes_later(make_face: MakeFace) -> None:
-    face = make_face()
+def test_an_upgrade_whose_body_comes_later(make_api: MakeApi) -> None:
+    api = make_api()
     whole = put("/kv/a", b"body", "Connection: Upgrade", "Upgrade: h2c") + get("/kv/a")
-    with face.connect() as connection:
+    with api.connect() as connection:
         for start in range(len(whole)):
             connection.sendall(whole[start : start + 1])
         assert read_response(connection)[0].startswith(b"HTTP/1.1 201")
@@ -292,10 +292,10 @@ def test_an_upgrade_whose_body_comes_later(make_face: MakeFace) -> None:
 # -- limits of size and number ----------------------------------------------------------------------------------------
 
 
-def test_an_answer_is_read_even_while_the_client_still_sends(make_face: MakeFace) -> None:
-    face = make_face(limits=Limits(http_body_bytes=1024))
+def test_an_answer_is_read_even_while_the_client_still_sends(make_api: MakeApi) -> None:
+    api = make_api(limits=Limits(http_body_bytes=1024))
     for top in (b"Content-Length: 30000000", b"Transfer-Encoding: chunked"):
-        with face.connect() as connection:
+        with api.connect() as connection:
             connection.sendall(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\n" + top + b"\r\n\r\n")
             for _ in range(300):
                 connection.sendall(b"2710\r\n" + b"v" * 10_000 + b"\r\n")
@@ -303,61 +303,61 @@ def test_an_answer_is_read_even_while_the_client_still_sends(make_face: MakeFace
             ((status, body),) = split_responses(receive_all(connection))
         assert status == 413
         assert b"1024" in body
-    assert face.service.asked == []
+    assert api.service.requests == []
 
 
-def test_total_size_of_incoming_bodies_is_bounded(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "BODIES_LIMIT_BYTES", 3000)
-    face = make_face()
+    api = make_api()
     unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
-    with face.connect() as first, face.connect() as second:
+    with api.connect() as first, api.connect() as second:
         first.sendall(unfinished)
-        face.until(lambda: face.server.body_budget.used_bytes == 1999)
+        api.until(lambda: api.server.body_budget.used_bytes == 1999)
         second.sendall(unfinished)
         top, body = read_response(second)
         assert top.startswith(b"HTTP/1.1 429 ")
         assert b"Retry-After: 1" in top
         assert b'"code":"OVERLOADED"' in body
-        assert face.server.body_budget.used_bytes == 1999
+        assert api.server.body_budget.used_bytes == 1999
         first.sendall(b"v")
         assert read_response(first)[0].startswith(b"HTTP/1.1 201 ")
-        assert face.server.body_budget.used_bytes == 0
+        assert api.server.body_budget.used_bytes == 0
         first.sendall(unfinished)
-        face.until(lambda: face.server.body_budget.used_bytes == 1999)
-    face.until(lambda: face.server.body_budget.used_bytes == 0)
+        api.until(lambda: api.server.body_budget.used_bytes == 1999)
+    api.until(lambda: api.server.body_budget.used_bytes == 0)
 
 
-def test_in_flight_requests_are_limited_per_address(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.addresses = RateLimiterRegistry(RequestStats(), in_flight=2)
-    face.service.hold = True
-    with face.connect() as connection:
+def test_in_flight_requests_are_limited_per_address(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.addresses = RateLimiterRegistry(RequestStats(), in_flight=2)
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") * 2)
-        face.until(lambda: len(face.service.held) == 2)
-        refused = face.request("GET", "/kv/a")
+        api.until(lambda: len(api.service.held) == 2)
+        refused = api.request("GET", "/kv/a")
         assert (refused.status, refused.json["code"], refused.headers["Retry-After"]) == (429, "OVERLOADED", "1")
-        assert face.request("GET", "/livez").status == 200
-        release(face)
+        assert api.request("GET", "/livez").status == 200
+        release(api)
         assert [read_response(connection)[0][:13] for _ in range(2)] == [b"HTTP/1.1 404 "] * 2
         connection.sendall(get("/kv/a") * 2)
-        face.until(lambda: len(face.service.held) == 2)
-    release(face)       # the node answers also whoever has left
-    face.until(lambda: not face.server.connections)
-    face.service.hold = False
-    assert face.request("GET", "/kv/a").status == 404
-    assert face.service.addresses.refused == 1
+        api.until(lambda: len(api.service.held) == 2)
+    release(api)       # the node answers also whoever has left
+    api.until(lambda: not api.server.connections)
+    api.service.hold = False
+    assert api.request("GET", "/kv/a").status == 404
+    assert api.service.addresses.refused == 1
 
 
-def test_connections_are_bounded(make_face: MakeFace) -> None:
-    face = make_face(limits=Limits(connections=8))
-    open_ones = [face.connect() for _ in range(8)]
-    face.until(lambda: len(face.server.connections) == 8)
-    with face.connect() as refused:
+def test_connections_are_bounded(make_api: MakeApi) -> None:
+    api = make_api(limits=Limits(connections=8))
+    open_ones = [api.connect() for _ in range(8)]
+    api.until(lambda: len(api.server.connections) == 8)
+    with api.connect() as refused:
         ((status, body),) = split_responses(receive_all(refused))
     assert status == 429
     assert b'"code":"OVERLOADED"' in body
     open_ones.pop().close()
-    face.until(lambda: len(face.server.connections) == 7)
-    assert face.request("GET", "/livez").status == 200
+    api.until(lambda: len(api.server.connections) == 7)
+    assert api.request("GET", "/livez").status == 200
     for connection in open_ones:
         connection.close()

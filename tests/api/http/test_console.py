@@ -14,7 +14,7 @@ import pytest
 from fastkv.api.http import console
 from fastkv.config import NodeConfig
 from fastkv.config.settings import ConsoleSettings
-from tests.api.http.harness import Face
+from tests.api.http.harness import HttpApi
 
 ROOT = Path(__file__).parents[3]
 LIMIT_BYTES = 100_000
@@ -78,8 +78,8 @@ print("\\n".join(command.get_outputs(include_bytecode=0)))
 
 
 @pytest.mark.parametrize("path", console.FILES)
-def test_a_file_has_its_content_type_and_security_headers(face: Face, path: bytes) -> None:
-    answer = face.request("GET", path.decode())
+def test_a_file_has_its_content_type_and_security_headers(api: HttpApi, path: bytes) -> None:
+    answer = api.request("GET", path.decode())
     assert (answer.status, answer.content) == (200, console.FILES[path].content)
     assert answer.headers["Content-Type"].encode() == console.FILES[path].content_type
     policy = answer.headers["Content-Security-Policy"]
@@ -93,35 +93,35 @@ def test_a_file_has_its_content_type_and_security_headers(face: Face, path: byte
     assert "Access-Control-Allow-Origin" not in answer.headers
 
 
-def test_gzip_is_served_if_accepted(face: Face) -> None:
-    plain = face.request("GET", "/console").content
-    answer = face.request("GET", "/console", headers={"Accept-Encoding": "br, gzip, deflate"})
+def test_gzip_is_served_if_accepted(api: HttpApi) -> None:
+    plain = api.request("GET", "/console").content
+    answer = api.request("GET", "/console", headers={"Accept-Encoding": "br, gzip, deflate"})
     assert answer.headers["Content-Encoding"] == "gzip"
     assert answer.headers["Vary"] == "Accept-Encoding"
     assert len(answer.content) < len(plain)
     assert gzip.decompress(answer.content) == plain
-    assert "Content-Encoding" not in face.request("GET", "/console", headers={"Accept-Encoding": "gzip;q=0"}).headers
+    assert "Content-Encoding" not in api.request("GET", "/console", headers={"Accept-Encoding": "gzip;q=0"}).headers
 
 
-def test_other_console_paths_are_not_found(face: Face) -> None:
+def test_other_console_paths_are_not_found(api: HttpApi) -> None:
     for path in ("/console/", "/console/..", "/console/%2e%2e/kv", "/console/nothing.js", "/console/index.html"):
-        assert face.request("GET", path).status == 404, path
-    assert face.request("POST", "/console").status == 405
-    assert face.request("HEAD", "/console").status == 200
-    assert face.request("GET", "/console?x=1").json["code"] == "INVALID_PARAMETER"
+        assert api.request("GET", path).status == 404, path
+    assert api.request("POST", "/console").status == 405
+    assert api.request("HEAD", "/console").status == 200
+    assert api.request("GET", "/console?x=1").json["code"] == "INVALID_PARAMETER"
 
 
-def test_the_console_can_be_disabled(face: Face) -> None:
-    face.service.config = switched(enabled=False)
+def test_the_console_can_be_disabled(api: HttpApi) -> None:
+    api.service.config = switched(enabled=False)
     for path in console.FILES:
-        answer = face.request("GET", path.decode())
+        answer = api.request("GET", path.decode())
         assert (answer.status, answer.json["code"]) == (404, "NOT_FOUND")
         assert "console.enabled" in answer.json["error"]
 
 
-def test_the_overview_comes_from_the_service_and_is_not_cached(face: Face) -> None:
-    answer = face.request("GET", "/cluster/overview")
-    assert answer.json == face.service.overview()
+def test_the_overview_comes_from_the_service_and_is_not_cached(api: HttpApi) -> None:
+    answer = api.request("GET", "/cluster/overview")
+    assert answer.json == api.service.overview()
     assert answer.headers["Cache-Control"] == "no-store"
 
 
@@ -131,7 +131,7 @@ FORM = {"Content-Type": "text/plain"}
 
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null", "http://127.0.0.1:1", "https://127.0.0.1"])
-def test_cross_origin_writes_change_nothing(face: Face, origin: str) -> None:
+def test_cross_origin_writes_change_nothing(api: HttpApi, origin: str) -> None:
     headers = {**FORM, "Origin": origin}
     for method, path, body in [
         ("POST", "/cluster/leader", '{"to": "node-2"}'),
@@ -140,23 +140,23 @@ def test_cross_origin_writes_change_nothing(face: Face, origin: str) -> None:
         ("PUT", "/kv/a", "x"),
         ("DELETE", "/kv/a", None),
     ]:
-        answer = face.request(method, path, body, headers)
+        answer = api.request(method, path, body, headers)
         assert (answer.status, answer.json["code"]) == (403, "CROSS_ORIGIN"), (method, path)
-    assert face.service.asked == []
+    assert api.service.requests == []
 
 
-def test_same_origin_and_non_browser_clients_may_write(face: Face) -> None:
-    own = {"Origin": f"http://127.0.0.1:{face.port}"}
-    assert face.request("PUT", "/kv/a", "x", own).status == 201
-    assert face.request("DELETE", "/kv/a", None, own).status == 200
-    assert face.request("POST", "/cluster/leader", '{"to": "node-2"}', own).status == 200
-    assert face.request("PUT", "/kv/a", "x").status == 201
+def test_same_origin_and_non_browser_clients_may_write(api: HttpApi) -> None:
+    own = {"Origin": f"http://127.0.0.1:{api.port}"}
+    assert api.request("PUT", "/kv/a", "x", own).status == 201
+    assert api.request("DELETE", "/kv/a", None, own).status == 200
+    assert api.request("POST", "/cluster/leader", '{"to": "node-2"}', own).status == 200
+    assert api.request("PUT", "/kv/a", "x").status == 201
 
 
-def test_no_response_allows_cross_origin_access(face: Face) -> None:
-    face.request("PUT", "/kv/a", "x")
+def test_no_response_allows_cross_origin_access(api: HttpApi) -> None:
+    api.request("PUT", "/kv/a", "x")
     other = {"Origin": "http://evil.example", "Access-Control-Request-Method": "PUT"}
     for method, path in [("GET", "/kv/a"), ("GET", "/cluster/overview"), ("OPTIONS", "/kv/a")]:
-        answer = face.request(method, path, headers=other)
+        answer = api.request(method, path, headers=other)
         assert not [name for name in answer.headers if name.lower().startswith("access-control-")]
-    assert face.request("OPTIONS", "/kv/a", headers=other).status in (403, 405), "what the browser asks before a PUT"
+    assert api.request("OPTIONS", "/kv/a", headers=other).status in (403, 405), "what the browser asks before a PUT"

@@ -9,7 +9,7 @@ import pytest
 
 from fastkv.api.http import server
 from fastkv.api.http.protocol import State
-from tests.api.http.harness import Face, MakeFace, get, put, read_response, receive_all, release, split_responses
+from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, release, split_responses
 
 SHORT_S = 0.25
 
@@ -17,22 +17,22 @@ SHORT_S = 0.25
 
 
 @pytest.fixture
-def face(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> Face:
+def api(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> HttpApi:
     """Start a server that checks its time limits often."""
     monkeypatch.setattr(server, "TICK_S", 0.01)
-    return make_face()
+    return make_api()
 
 
-def shorten_limits(face: Face, *states: State) -> None:
+def shorten_limits(api: HttpApi, *states: State) -> None:
     """Shorten time limits once a test is set up, so that they cannot expire while the client is still preparing."""
-    face.call(lambda: face.server._time_limits_s.update(dict.fromkeys(states, SHORT_S)))
+    api.call(lambda: api.server._time_limits_s.update(dict.fromkeys(states, SHORT_S)))
 
 
-def test_an_idle_connection_is_closed(face: Face) -> None:
-    with face.connect() as silent, face.connect() as used:
+def test_an_idle_connection_is_closed(api: HttpApi) -> None:
+    with api.connect() as silent, api.connect() as used:
         used.sendall(get("/livez"))
         read_response(used)
-        shorten_limits(face, State.IDLE)
+        shorten_limits(api, State.IDLE)
         assert silent.recv(1) == b""
         assert used.recv(1) == b""
 
@@ -41,12 +41,12 @@ def test_an_idle_connection_is_closed(face: Face) -> None:
     "start",
     [b"GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: 1", put("/kv/a", b"v" * 9000)[:-8950], get("/livez") + b"PUT /"],
 )
-def test_a_request_that_trickles_is_answered_408(face: Face, start: bytes) -> None:
-    with face.connect() as connection:
+def test_a_request_that_trickles_is_answered_408(api: HttpApi, start: bytes) -> None:
+    with api.connect() as connection:
         connection.sendall(start)
         if start.startswith(get("/livez")):
             read_response(connection)
-        shorten_limits(face, State.RECEIVING)
+        shorten_limits(api, State.RECEIVING)
         # One byte at a time does not keep it alive.
         top = b""
         while b"\r\n\r\n" not in top:
@@ -60,81 +60,81 @@ def test_a_request_that_trickles_is_answered_408(face: Face, start: bytes) -> No
     assert b"Connection: close" in top
 
 
-def test_a_request_waiting_for_the_node_is_not_disconnected(face: Face) -> None:
-    face.service.hold = True
-    with face.connect() as connection:
+def test_a_request_waiting_for_the_node_is_not_disconnected(api: HttpApi) -> None:
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a"))
-        face.until(lambda: len(face.service.held) == 1)
-        shorten_limits(face, State.IDLE, State.RECEIVING, State.STALLED, State.LINGERING)
-        began = face.server.now
-        face.until(lambda: face.server.now > began + 2 * SHORT_S)
-        release(face)
+        api.until(lambda: len(api.service.held) == 1)
+        shorten_limits(api, State.IDLE, State.RECEIVING, State.STALLED, State.LINGERING)
+        began = api.server.now
+        api.until(lambda: api.server.now > began + 2 * SHORT_S)
+        release(api)
         assert read_response(connection)[0].startswith(b"HTTP/1.1 404 ")
 
 
-def test_a_client_that_never_reads_is_disconnected(face: Face) -> None:
-    face.request("PUT", "/kv/a", b"v" * 1_000_000)
-    with face.connect() as connection:
+def test_a_client_that_never_reads_is_disconnected(api: HttpApi) -> None:
+    api.request("PUT", "/kv/a", b"v" * 1_000_000)
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") * 16)
-        face.until(lambda: [each.state for each in face.server.connections] == [State.STALLED])
-        shorten_limits(face, State.STALLED)
-        face.until(lambda: not face.server.connections)
+        api.until(lambda: [each.state for each in api.server.connections] == [State.STALLED])
+        shorten_limits(api, State.STALLED)
+        api.until(lambda: not api.server.connections)
 
 
-def test_a_refused_client_that_stays_connected_is_disconnected(face: Face) -> None:
-    with face.connect() as connection:
+def test_a_refused_client_that_stays_connected_is_disconnected(api: HttpApi) -> None:
+    with api.connect() as connection:
         connection.sendall(b"nonsense\r\n\r\n")
         read_response(connection)
         assert connection.recv(1) == b"", "our half is closed at once"
-        shorten_limits(face, State.LINGERING)
-        face.until(lambda: not face.server.connections)
+        shorten_limits(api, State.LINGERING)
+        api.until(lambda: not api.server.connections)
 
 
 # -- closing the server -----------------------------------------------------------------------------------------------
 
 
-def test_close_flushes_pending_responses(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as idle, face.connect() as busy:
+def test_close_flushes_pending_responses(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as idle, api.connect() as busy:
         busy.sendall(get("/kv/a") + get("/kv/b") + b"GET /kv/c HT")
-        face.until(lambda: len(face.service.held) == 2)
-        face.loop.call_soon_threadsafe(lambda: face.loop.create_task(face.server.close(grace_s=60)))
+        api.until(lambda: len(api.service.held) == 2)
+        api.loop.call_soon_threadsafe(lambda: api.loop.create_task(api.server.close(grace_s=60)))
         assert idle.recv(1) == b""
         with pytest.raises(ConnectionRefusedError):
-            face.connect()
-        release(face)
+            api.connect()
+        release(api)
         received = receive_all(busy)
     assert [status for status, _ in split_responses(received)] == [404, 404]
     assert received.count(b"Connection: close") == 1
-    face.until(lambda: not face.server.connections)
+    api.until(lambda: not api.server.connections)
 
 
-def test_close_does_not_wait_for_ever(make_face: MakeFace) -> None:
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+def test_close_does_not_wait_for_ever(make_api: MakeApi) -> None:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a"))
-        face.until(lambda: len(face.service.held) == 1)
-        face.wait(face.server.close(grace_s=0.05))
+        api.until(lambda: len(api.service.held) == 1)
+        api.wait(api.server.close(grace_s=0.05))
         with contextlib.suppress(ConnectionResetError):
             assert connection.recv(1) == b"", "an end without an answer"
-    release(face)
+    release(api)
 
 
-def test_pending_responses_are_sent_after_the_client_stops_sending(make_face: MakeFace) -> None:
+def test_pending_responses_are_sent_after_the_client_stops_sending(make_api: MakeApi) -> None:
     """Both come in one turn of the loop, and so does the end of what the client sends."""
-    face = make_face()
-    face.service.hold = True
-    with face.connect() as connection:
+    api = make_api()
+    api.service.hold = True
+    with api.connect() as connection:
         connection.sendall(get("/kv/a") + get("/kv/b"))
-        face.until(lambda: len(face.service.held) == 2)
+        api.until(lambda: len(api.service.held) == 2)
 
         def answer_and_end() -> None:
-            for deliver in face.service.held:
+            for deliver in api.service.held:
                 deliver()
-            (protocol,) = face.server.connections
+            (protocol,) = api.server.connections
             assert protocol.eof_received(), "the loop closes the connection, with what was not written yet"
 
-        face.call(answer_and_end)
+        api.call(answer_and_end)
         assert len(split_responses(receive_all(connection))) == 2

@@ -4,59 +4,59 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.http.harness import Face, Stored
+from tests.api.http.harness import HttpApi, Stored
 
 
 @pytest.mark.parametrize(
     ("stored", "by", "sum_"),
     [(None, "1", "1"), (b"41", "1", "42"), (b"-3", "-4", "-7"), (b"0", "9223372036854775807", "9223372036854775807")],
 )
-def test_incr_adds_to_the_stored_value(face: Face, stored: bytes | None, by: str, sum_: str) -> None:
+def test_incr_adds_to_the_stored_value(api: HttpApi, stored: bytes | None, by: str, sum_: str) -> None:
     if stored is not None:
-        face.service.revision = 4
-        face.service.data[b"a/n"] = Stored(4, 4, 1, stored)
-    answer = face.request("POST", f"/kv/a/n?incr={by}")
-    assert (answer.status, answer.json) == (200, {"key": "a/n", "value": sum_, "revision": face.service.revision})
-    assert face.service.data[b"a/n"].value == sum_.encode()
+        api.service.revision = 4
+        api.service.data[b"a/n"] = Stored(4, 4, 1, stored)
+    answer = api.request("POST", f"/kv/a/n?incr={by}")
+    assert (answer.status, answer.json) == (200, {"key": "a/n", "value": sum_, "revision": api.service.revision})
+    assert api.service.data[b"a/n"].value == sum_.encode()
 
 
 @pytest.mark.parametrize("stored", [b"", b"x", b"1.5", b"9223372036854775807"])
-def test_a_non_numeric_value_is_unchanged(face: Face, stored: bytes) -> None:
-    face.service.data[b"n"] = Stored(4, 4, 1, stored)
-    answer = face.request("POST", "/kv/n?incr=1")
+def test_a_non_numeric_value_is_unchanged(api: HttpApi, stored: bytes) -> None:
+    api.service.data[b"n"] = Stored(4, 4, 1, stored)
+    answer = api.request("POST", "/kv/n?incr=1")
     assert (answer.status, answer.json["code"]) == (409, "NOT_A_NUMBER")
-    assert face.service.data[b"n"].value == stored
+    assert api.service.data[b"n"].value == stored
 
 
 @pytest.mark.parametrize("query", ["incr=x", "incr=1.5", "incr=9223372036854775808", "incr", "incr=1&ttl=x"])
-def test_a_non_numeric_increment_is_refused(face: Face, query: str) -> None:
-    answer = face.request("POST", f"/kv/n?{query}")
+def test_a_non_numeric_increment_is_refused(api: HttpApi, query: str) -> None:
+    answer = api.request("POST", f"/kv/n?{query}")
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
-    assert not face.service.data
+    assert not api.service.data
 
 
-def test_incr_honours_a_condition_and_an_idempotency_key(face: Face) -> None:
-    face.service.data[b"n"] = Stored(4, 4, 1, b"5")
-    assert face.request("POST", "/kv/n?incr=1", headers={"If-Match": '"3"'}).status == 412
-    assert face.request("POST", "/kv/n?incr=1&if_revision=3").status == 412
+def test_incr_honours_a_condition_and_an_idempotency_key(api: HttpApi) -> None:
+    api.service.data[b"n"] = Stored(4, 4, 1, b"5")
+    assert api.request("POST", "/kv/n?incr=1", headers={"If-Match": '"3"'}).status == 412
+    assert api.request("POST", "/kv/n?incr=1&if_revision=3").status == 412
     headers = {"If-Match": '"4"', "Idempotency-Key": "a"}
-    assert face.request("POST", "/kv/n?incr=1", headers=headers).json["value"] == "6"
-    assert face.service.once[-1] is not None
+    assert api.request("POST", "/kv/n?incr=1", headers=headers).json["value"] == "6"
+    assert api.service.once[-1] is not None
 
 
-def test_the_body_is_appended(face: Face) -> None:
-    face.service.data[b"log"] = Stored(4, 4, 1, b"one, ")
-    face.service.revision = 4
-    answer = face.request("POST", "/kv/log?append=true", b"two")
+def test_the_body_is_appended(api: HttpApi) -> None:
+    api.service.data[b"log"] = Stored(4, 4, 1, b"one, ")
+    api.service.revision = 4
+    answer = api.request("POST", "/kv/log?append=true", b"two")
     assert (answer.status, answer.json) == (200, {"key": "log", "value_bytes": 8, "revision": 5})
-    assert face.service.data[b"log"].value == b"one, two"
+    assert api.service.data[b"log"].value == b"one, two"
 
 
-def test_an_append_over_the_limit_changes_nothing(face: Face) -> None:
-    face.service.data[b"log"] = Stored(4, 4, 1, bytes(face.service.config.limits.value_bytes))
-    assert face.request("POST", "/kv/log?append", b"x").status == 413
+def test_an_append_over_the_limit_changes_nothing(api: HttpApi) -> None:
+    api.service.data[b"log"] = Stored(4, 4, 1, bytes(api.service.config.limits.value_bytes))
+    assert api.request("POST", "/kv/log?append", b"x").status == 413
 
 
 @pytest.mark.parametrize("query", ["", "?append=no", "?append=yes&incr=1"])
-def test_a_post_must_specify_its_operation(face: Face, query: str) -> None:
-    assert face.request("POST", f"/kv/log{query}", b"x").status == 405
+def test_a_post_must_specify_its_operation(api: HttpApi, query: str) -> None:
+    assert api.request("POST", f"/kv/log{query}", b"x").status == 405

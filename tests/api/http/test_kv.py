@@ -13,21 +13,21 @@ from hypothesis import strategies as st
 
 from fastkv._core.codes import FrameFlag, Status
 from fastkv.config import Limits
-from tests.api.http.harness import AGE_MS, APPLIED_INDEX, Face
+from tests.api.http.harness import AGE_MS, APPLIED_INDEX, HttpApi
 from tests.api.http.test_body_parser import value_of
 
 JSON = {"Content-Type": "application/json"}
 
 
-def put_json(face: Face, path: str, document: Any, **headers: str) -> Any:
-    return face.request("PUT", path, json.dumps(document), {**JSON, **headers})
+def put_json(api: HttpApi, path: str, document: Any, **headers: str) -> Any:
+    return api.request("PUT", path, json.dumps(document), {**JSON, **headers})
 
 
 # -- what is stored ---------------------------------------------------------------------------------------------------
 
 
-def test_put_creates_then_replaces(face: Face) -> None:
-    first = put_json(face, "/kv/user:john", {"value": "John Doe"})
+def test_put_creates_then_replaces(api: HttpApi) -> None:
+    first = put_json(api, "/kv/user:john", {"value": "John Doe"})
     assert first.status == 201
     assert first.json == {
         "key": "user:john",
@@ -36,27 +36,27 @@ def test_put_creates_then_replaces(face: Face) -> None:
         "revision": 1,
     }
     assert first.headers["ETag"] == '"1"'
-    second = put_json(face, "/kv/user:john", {"value": "Jane"})
+    second = put_json(api, "/kv/user:john", {"value": "Jane"})
     assert second.status == 200
     assert second.json["revision"] == 2
 
 
-def test_get_returns_revision_and_version(face: Face) -> None:
-    put_json(face, "/kv/a", {"value": "1"})
-    put_json(face, "/kv/a", {"value": "2"})
-    answer = face.request("GET", "/kv/a")
+def test_get_returns_revision_and_version(api: HttpApi) -> None:
+    put_json(api, "/kv/a", {"value": "1"})
+    put_json(api, "/kv/a", {"value": "2"})
+    answer = api.request("GET", "/kv/a")
     assert answer.status == 200
     assert answer.json == {"key": "a", "value": "2", "revision": 2, "version": 2}
     assert answer.headers["ETag"] == '"2"'
 
 
-def test_delete(face: Face) -> None:
-    put_json(face, "/kv/a", {"value": "1"})
-    answer = face.request("DELETE", "/kv/a")
+def test_delete(api: HttpApi) -> None:
+    put_json(api, "/kv/a", {"value": "1"})
+    answer = api.request("DELETE", "/kv/a")
     assert answer.status == 200
     assert answer.json == {"key": "a", "message": "Key deleted successfully", "revision": 2}
     for method in ("GET", "DELETE"):
-        missing = face.request(method, "/kv/a")
+        missing = api.request(method, "/kv/a")
         assert missing.status == 404
         assert missing.json == {"error": "Key not found", "code": "KEY_NOT_FOUND", "key": "a"}
 
@@ -67,23 +67,23 @@ SHARED_FIXTURE = [*settings().suppress_health_check, HealthCheck.function_scoped
 
 @settings(max_examples=150, suppress_health_check=SHARED_FIXTURE)
 @given(key=st.binary(min_size=1, max_size=511), every_byte=st.booleans(), lower=st.booleans())
-def test_any_key_survives_percent_encoding(face: Face, key: bytes, every_byte: bool, lower: bool) -> None:
+def test_any_key_survives_percent_encoding(api: HttpApi, key: bytes, every_byte: bool, lower: bool) -> None:
     encoded = "".join(f"%{byte:02X}" for byte in key) if every_byte else quote(key, safe="/:")
     path = f"/kv/{encoded.lower() if lower and every_byte else encoded}"
-    answer = face.request("PUT", path, b"v")
+    answer = api.request("PUT", path, b"v")
     assert answer.status in (200, 201)
-    assert face.service.asked[-1] == ("put", (key, b"v", None))
-    named = face.request("GET", path).json
+    assert api.service.requests[-1] == ("put", (key, b"v", None))
+    named = api.request("GET", path).json
     assert (named["key"].encode() if "key" in named else base64.b64decode(named["key_base64"])) == key
 
 
 @settings(max_examples=100, suppress_health_check=SHARED_FIXTURE)
 @given(value=st.one_of(st.binary(min_size=1, max_size=200), st.text(min_size=1).map(str.encode)))
-def test_any_value_survives(face: Face, value: bytes) -> None:
-    stored = face.request("PUT", "/kv/k", value, {"Content-Type": "application/octet-stream"})
+def test_any_value_survives(api: HttpApi, value: bytes) -> None:
+    stored = api.request("PUT", "/kv/k", value, {"Content-Type": "application/octet-stream"})
     assert value_of(stored.json) == value
-    assert value_of(face.request("GET", "/kv/k").json) == value
-    raw = face.request("GET", "/kv/k", headers={"Accept": "application/octet-stream"})
+    assert value_of(api.request("GET", "/kv/k").json) == value
+    raw = api.request("GET", "/kv/k", headers={"Accept": "application/octet-stream"})
     assert raw.content == value
 
 
@@ -103,9 +103,9 @@ def test_any_value_survives(face: Face, value: bytes) -> None:
         ("HTTPS://example.org/kv/a?consistency=lease", b"a"),
     ],
 )
-def test_the_key_is_the_rest_of_the_path(face: Face, path: str, key: bytes) -> None:
-    face.request("GET", path)
-    assert face.service.asked[-1][1][0] == key
+def test_the_key_is_the_rest_of_the_path(api: HttpApi, path: str, key: bytes) -> None:
+    api.request("GET", path)
+    assert api.service.requests[-1][1][0] == key
 
 
 # -- what is refused --------------------------------------------------------------------------------------------------
@@ -175,29 +175,29 @@ def test_the_key_is_the_rest_of_the_path(face: Face, path: str, key: bytes) -> N
     ],
 )
 def test_a_bad_put_is_refused_before_the_node_sees_it(
-    make_face: Any, path: str, body: bytes, headers: dict[str, str], status: int, code: str
+    make_api: Any, path: str, body: bytes, headers: dict[str, str], status: int, code: str
 ) -> None:
-    face: Face = make_face(limits=Limits(value_bytes=100))
-    answer = face.request("PUT", path, body, headers)
+    api: HttpApi = make_api(limits=Limits(value_bytes=100))
+    answer = api.request("PUT", path, body, headers)
     assert (answer.status, answer.json["code"]) == (status, code)
     assert answer.json["error"]
-    assert face.service.asked == []
+    assert api.service.requests == []
 
 
 @pytest.mark.parametrize(
     "query", ["consistency=maybe", "consistency", "if_revision=1", "x=1", "consistency=stale&consistency=stale"]
 )
-def test_a_bad_parameter_of_a_read(face: Face, query: str) -> None:
-    answer = face.request("GET", f"/kv/a?{query}")
+def test_a_bad_parameter_of_a_read(api: HttpApi, query: str) -> None:
+    answer = api.request("GET", f"/kv/a?{query}")
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
-    assert face.service.asked == []
+    assert api.service.requests == []
 
 
-def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(face: Face) -> None:
-    message = face.request("PUT", f"/kv/a?{'x' * 5000}=1", b"v").json["error"]
+def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(api: HttpApi) -> None:
+    message = api.request("PUT", f"/kv/a?{'x' * 5000}=1", b"v").json["error"]
     assert "if_revision" in message
     assert len(message) < 200
-    assert "allowed: consistency" in face.request("GET", "/kv/a?limit=1").json["error"]
+    assert "allowed: consistency" in api.request("GET", "/kv/a?limit=1").json["error"]
 
 
 @pytest.mark.parametrize(
@@ -220,17 +220,17 @@ def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(face: Face) 
     ],
 )
 @pytest.mark.parametrize("method", ["PUT", "GET", "DELETE"])
-def test_errors_from_the_node(face: Face, method: str, status: int, expected: int, code: str, retry: bool) -> None:
-    face.service.forced.append((status, 0, 0, b"said by the node"))
-    answer = face.request(method, "/kv/a", b"v" if method == "PUT" else None)
+def test_errors_from_the_node(api: HttpApi, method: str, status: int, expected: int, code: str, retry: bool) -> None:
+    api.service.forced.append((status, 0, 0, b"said by the node"))
+    answer = api.request(method, "/kv/a", b"v" if method == "PUT" else None)
     assert (answer.status, answer.json["code"]) == (expected, code)
     assert answer.json["error"] == "said by the node"
     assert answer.headers.get("Retry-After") == ("1" if retry else None)
 
 
-def test_an_error_without_a_text_gets_one(face: Face) -> None:
-    face.service.forced.append((Status.OUTCOME_UNKNOWN, 0, 0, b""))
-    assert "may or may not" in face.request("PUT", "/kv/a", b"v").json["error"]
+def test_an_error_without_a_text_gets_one(api: HttpApi) -> None:
+    api.service.forced.append((Status.OUTCOME_UNKNOWN, 0, 0, b""))
+    assert "may or may not" in api.request("PUT", "/kv/a", b"v").json["error"]
 
 
 # -- conditions -------------------------------------------------------------------------------------------------------
@@ -251,16 +251,16 @@ def test_an_error_without_a_text_gets_one(face: Face) -> None:
 )
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
 def test_a_condition_reaches_the_node(
-    face: Face, method: str, query: str, headers: dict[str, str], compare: int | None
+    api: HttpApi, method: str, query: str, headers: dict[str, str], compare: int | None
 ) -> None:
-    face.request(method, f"/kv/a{query}", b"v" if method == "PUT" else None, headers)
-    assert face.service.asked[-1][1][2] == compare
+    api.request(method, f"/kv/a{query}", b"v" if method == "PUT" else None, headers)
+    assert api.service.requests[-1][1][2] == compare
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-def test_a_condition_that_fails(face: Face, method: str) -> None:
-    face.request("PUT", "/kv/a", b"1")
-    answer = face.request(method, "/kv/a?if_revision=9", b"2" if method == "PUT" else None)
+def test_a_condition_that_fails(api: HttpApi, method: str) -> None:
+    api.request("PUT", "/kv/a", b"1")
+    answer = api.request(method, "/kv/a?if_revision=9", b"2" if method == "PUT" else None)
     assert answer.status == 412
     assert answer.json == {
         "error": "the key is at revision 1; nothing was changed",
@@ -269,16 +269,16 @@ def test_a_condition_that_fails(face: Face, method: str) -> None:
         "revision": 1,
     }
     assert answer.headers["ETag"] == '"1"'
-    missing = face.request(method, "/kv/b?if_revision=9", b"2" if method == "PUT" else None)
+    missing = api.request(method, "/kv/b?if_revision=9", b"2" if method == "PUT" else None)
     assert (missing.status, missing.json["revision"]) == (412, 0)
     assert "ETag" not in missing.headers
 
 
-def test_compare_and_swap_by_etag(face: Face) -> None:
-    etag = face.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).headers["ETag"]
-    assert face.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).status == 412
-    assert face.request("PUT", "/kv/a", b"2", {"If-Match": etag}).status == 200
-    assert face.request("PUT", "/kv/a", b"3", {"If-Match": etag}).status == 412
+def test_compare_and_swap_by_etag(api: HttpApi) -> None:
+    etag = api.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).headers["ETag"]
+    assert api.request("PUT", "/kv/a", b"1", {"If-None-Match": "*"}).status == 412
+    assert api.request("PUT", "/kv/a", b"2", {"If-Match": etag}).status == 200
+    assert api.request("PUT", "/kv/a", b"3", {"If-Match": etag}).status == 412
 
 
 @pytest.mark.parametrize(
@@ -295,9 +295,9 @@ def test_compare_and_swap_by_etag(face: Face) -> None:
         ({"If-Match": '"9"'}, 412),
     ],
 )
-def test_a_conditional_get(face: Face, headers: dict[str, str], status: int) -> None:
-    face.request("PUT", "/kv/a", b"v")
-    answer = face.request("GET", "/kv/a", headers=headers)
+def test_a_conditional_get(api: HttpApi, headers: dict[str, str], status: int) -> None:
+    api.request("PUT", "/kv/a", b"v")
+    answer = api.request("GET", "/kv/a", headers=headers)
     assert answer.status == status
     assert answer.headers["ETag"] == '"1"'
     if status == 304:
@@ -318,20 +318,20 @@ def test_a_conditional_get(face: Face, headers: dict[str, str], status: int) -> 
         ("?consistency=stale", 2),
     ],
 )
-def test_consistency_reaches_the_node(face: Face, query: str, consistency: int) -> None:
-    face.request("GET", f"/kv/a{query}")
-    assert face.service.asked[-1] == ("get", (b"a", consistency))
+def test_consistency_reaches_the_node(api: HttpApi, query: str, consistency: int) -> None:
+    api.request("GET", f"/kv/a{query}")
+    assert api.service.requests[-1] == ("get", (b"a", consistency))
 
 
-def test_a_stale_read_reports_its_staleness(face: Face) -> None:
-    face.request("PUT", "/kv/a", b"v")
-    answer = face.request("GET", "/kv/a?consistency=stale")
+def test_a_stale_read_reports_its_staleness(api: HttpApi) -> None:
+    api.request("PUT", "/kv/a", b"v")
+    answer = api.request("GET", "/kv/a?consistency=stale")
     assert answer.json == {
         "key": "a", "value": "v", "revision": 1, "version": 1, "applied_index": APPLIED_INDEX, "age_ms": AGE_MS,
     }  # fmt: skip
-    raw = face.request("GET", "/kv/a?consistency=stale", headers={"Accept": "application/octet-stream"})
+    raw = api.request("GET", "/kv/a?consistency=stale", headers={"Accept": "application/octet-stream"})
     assert raw.content == b"v"
-    missing = face.request("GET", "/kv/b?consistency=stale")
+    missing = api.request("GET", "/kv/b?consistency=stale")
     assert missing.status == 404
     assert (missing.json["applied_index"], missing.json["age_ms"]) == (APPLIED_INDEX, AGE_MS)
     for one in (answer, raw, missing):
@@ -350,9 +350,9 @@ def test_a_stale_read_reports_its_staleness(face: Face) -> None:
         ("text/html", False),
     ],
 )
-def test_raw_bytes_on_request(face: Face, accept: str, raw: bool) -> None:
-    face.request("PUT", "/kv/a", b"<script>")
-    answer = face.request("GET", "/kv/a", headers={"Accept": accept})
+def test_raw_bytes_on_request(api: HttpApi, accept: str, raw: bool) -> None:
+    api.request("PUT", "/kv/a", b"<script>")
+    answer = api.request("GET", "/kv/a", headers={"Accept": accept})
     if raw:
         assert answer.content == b"<script>"
         assert answer.headers["Content-Type"] == "application/octet-stream"
@@ -376,61 +376,61 @@ def test_raw_bytes_on_request(face: Face, accept: str, raw: bool) -> None:
     ],
 )
 def test_caches_distinguish_content_types_and_revalidate(
-    face: Face, path: str, headers: dict[str, str], status: int
+    api: HttpApi, path: str, headers: dict[str, str], status: int
 ) -> None:
-    face.request("PUT", "/kv/a", b"v")
-    answer = face.request("GET", path, headers=headers)
+    api.request("PUT", "/kv/a", b"v")
+    answer = api.request("GET", path, headers=headers)
     assert (answer.status, answer.headers["Vary"], answer.headers["Cache-Control"]) == (status, "Accept", "no-cache")
 
 
-def test_head_is_get_without_the_body(face: Face) -> None:
-    face.request("PUT", "/kv/a", b"v")
-    whole, top = face.request("GET", "/kv/a"), face.request("HEAD", "/kv/a")
+def test_head_is_get_without_the_body(api: HttpApi) -> None:
+    api.request("PUT", "/kv/a", b"v")
+    whole, top = api.request("GET", "/kv/a"), api.request("HEAD", "/kv/a")
     assert top.status == 200
     assert top.content == b""
     for name in ("Content-Length", "Content-Type", "ETag"):
         assert top.headers[name] == whole.headers[name]
-    assert face.request("HEAD", "/kv/b").status == 404
+    assert api.request("HEAD", "/kv/b").status == 404
 
 
 # -- faults of our own ------------------------------------------------------------------------------------------------
 
 
-def test_an_exception_in_a_read_is_a_500_and_the_server_continues(face: Face, caplog: pytest.LogCaptureFixture) -> None:
-    face.service.fault = ZeroDivisionError("boom")
-    answer = face.request("GET", "/kv/a")
+def test_an_exception_in_a_read_is_a_500_and_the_server_continues(api: HttpApi, caplog: pytest.LogCaptureFixture) -> None:
+    api.service.fault = ZeroDivisionError("boom")
+    answer = api.request("GET", "/kv/a")
     assert (answer.status, answer.json["code"]) == (500, "INTERNAL_ERROR")
     assert "boom" not in answer.json["error"]
     assert "boom" in caplog.text
-    face.service.fault = None
-    assert face.request("GET", "/kv/a").status == 404
+    api.service.fault = None
+    assert api.request("GET", "/kv/a").status == 404
 
 
-def test_an_exception_in_a_write_is_never_reported_as_not_done(face: Face) -> None:
+def test_an_exception_in_a_write_is_never_reported_as_not_done(api: HttpApi) -> None:
     request = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv"
-    face.service.forced.append((Status.OK, FrameFlag.CREATED, 2**70, b""))  # JSON has no such number
-    assert face.raw(request, more=True) == b""
-    face.service.fault = ZeroDivisionError("boom")
-    assert face.raw(request, more=True) == b""
-    face.service.fault = None
-    assert face.request("PUT", "/kv/a", b"v").status == 200
+    api.service.forced.append((Status.OK, FrameFlag.CREATED, 2**70, b""))  # JSON has no such number
+    assert api.raw(request, more=True) == b""
+    api.service.fault = ZeroDivisionError("boom")
+    assert api.raw(request, more=True) == b""
+    api.service.fault = None
+    assert api.request("PUT", "/kv/a", b"v").status == 200
 
 
-def test_prev_returns_the_previous_value(face: Face) -> None:
-    assert face.request("PUT", "/kv/k?prev=true", b"1").json["prev"] is None
-    answer = face.request("PUT", "/kv/k?prev=true", b"2")
+def test_prev_returns_the_previous_value(api: HttpApi) -> None:
+    assert api.request("PUT", "/kv/k?prev=true", b"1").json["prev"] is None
+    answer = api.request("PUT", "/kv/k?prev=true", b"2")
     assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": 1, "version": 1})
-    assert "prev" not in face.request("PUT", "/kv/k", b"3").json
+    assert "prev" not in api.request("PUT", "/kv/k", b"3").json
 
 
-def test_a_previous_value_that_is_no_longer_available(face: Face) -> None:
-    face.service.forced.append((Status.OK, FrameFlag.RESULT_DROPPED, 7, b""))
-    answer = face.request("PUT", "/kv/k?prev=true", b"1", headers={"Idempotency-Key": "a"})
+def test_a_previous_value_that_is_no_longer_available(api: HttpApi) -> None:
+    api.service.forced.append((Status.OK, FrameFlag.RESULT_DROPPED, 7, b""))
+    answer = api.request("PUT", "/kv/k?prev=true", b"1", headers={"Idempotency-Key": "a"})
     assert (answer.status, answer.json["code"], answer.json["revision"]) == (410, "ANSWER_LOST", 7)
 
 
-def test_a_delete_returns_the_previous_value(face: Face) -> None:
-    face.request("PUT", "/kv/k", b"1")
-    answer = face.request("DELETE", "/kv/k?prev=true")
+def test_a_delete_returns_the_previous_value(api: HttpApi) -> None:
+    api.request("PUT", "/kv/k", b"1")
+    answer = api.request("DELETE", "/kv/k?prev=true")
     assert (answer.status, answer.json["prev"]) == (200, {"value": "1", "revision": 1, "version": 1})
-    assert face.request("DELETE", "/kv/k?prev=true").status == 404
+    assert api.request("DELETE", "/kv/k?prev=true").status == 404

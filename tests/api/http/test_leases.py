@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from fastkv.service import chunked
-from tests.api.http.over_node import NodeFace
+from tests.api.http.over_node import NodeApi
 
 
-def test_keys_expire_with_their_lease(node: NodeFace) -> None:
+def test_keys_expire_with_their_lease(node: NodeApi) -> None:
     granted = node.request("POST", "/lease", '{"ttl": 10}')
     lease = granted.json["lease"]
     assert (granted.status, granted.json) == (201, {"lease": lease, "ttl": 10.0})
@@ -30,7 +30,7 @@ def test_keys_expire_with_their_lease(node: NodeFace) -> None:
         assert node.request(method, f"/lease/{lease}").json["code"] == "LEASE_NOT_FOUND"
 
 
-def test_long_lists_are_sent_in_chunks(node: NodeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_lists_are_sent_in_chunks(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     granted = [node.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
     at_once = node.request("GET", "/lease").json
     monkeypatch.setattr(chunked, "CHUNK_ITEMS", 2)
@@ -38,7 +38,7 @@ def test_long_lists_are_sent_in_chunks(node: NodeFace, monkeypatch: pytest.Monke
     assert {one["lease"] for one in at_once["leases"]} >= set(granted)
 
 
-def test_revoking_a_lease_deletes_its_keys(node: NodeFace) -> None:
+def test_revoking_a_lease_deletes_its_keys(node: NodeApi) -> None:
     once = {"Idempotency-Key": "grant"}
     lease = node.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"]
     assert node.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"] == lease
@@ -64,6 +64,6 @@ def test_revoking_a_lease_deletes_its_keys(node: NodeFace) -> None:
         ("PUT", "/lease/1?ttl=5", None, "INVALID_PARAMETER"),
     ],
 )
-def test_invalid_requests_are_refused(node: NodeFace, method: str, path: str, body: str | None, code: str) -> None:
+def test_invalid_requests_are_refused(node: NodeApi, method: str, path: str, body: str | None, code: str) -> None:
     answer = node.request(method, path, body)
     assert (answer.status, answer.json["code"]) == (400, code)

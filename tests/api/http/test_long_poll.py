@@ -7,17 +7,17 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from tests.api.http.harness import Answer, get, read_response
-from tests.api.http.over_node import NodeFace
+from tests.api.http.over_node import NodeApi
 
 
-def asked(node: NodeFace, pool: ThreadPoolExecutor, path: str) -> Future[Answer]:
+def requests(node: NodeApi, pool: ThreadPoolExecutor, path: str) -> Future[Answer]:
     """A request that the node has begun to wait for."""
     future = pool.submit(node.request, "GET", path)
     node.until(lambda: len(node.bench.node.watches) == 1 or future.done())
     return future
 
 
-def test_it_answers_when_the_key_has_changed(node: NodeFace) -> None:
+def test_it_answers_when_the_key_has_changed(node: NodeApi) -> None:
     revision = node.request("PUT", "/kv/w/a", b"1").json["revision"]
     node.request("PUT", "/kv/w/other", b"1")
     with ThreadPoolExecutor(1) as pool:
@@ -39,7 +39,7 @@ def test_it_answers_when_the_key_has_changed(node: NodeFace) -> None:
     assert node.call(lambda: len(node.bench.node.watches)) == 0
 
 
-def test_a_key_changed_long_ago_needs_no_history(node: NodeFace) -> None:
+def test_a_key_changed_long_ago_needs_no_history(node: NodeApi) -> None:
     revision = node.request("PUT", "/kv/w/old", b"1").json["revision"]
     node.request("PUT", "/kv/w/other", b"2")
     node.call(lambda: node.bench.machine.table.history.trim(0, 0))
@@ -53,7 +53,7 @@ def test_a_key_changed_long_ago_needs_no_history(node: NodeFace) -> None:
     assert node.request("GET", "/kv/w/never?after=1&wait=60").status == 404     # nobody knows whether it was there
 
 
-def test_a_timeout_returns_the_current_state(node: NodeFace) -> None:
+def test_a_timeout_returns_the_current_state(node: NodeApi) -> None:
     revision = node.request("PUT", "/kv/w/b", b"1").json["revision"]
     assert node.request("GET", f"/kv/w/b?after={revision}&wait=0.01").json["value"] == "1"
     unchanged = {"If-None-Match": f'"{revision}"'}
@@ -61,7 +61,7 @@ def test_a_timeout_returns_the_current_state(node: NodeFace) -> None:
     assert node.request("GET", "/kv/w/none?after=0&wait=0").json["revision"] == revision
 
 
-def test_a_closed_or_half_closed_connection_ends_the_wait(node: NodeFace) -> None:
+def test_a_closed_or_half_closed_connection_ends_the_wait(node: NodeApi) -> None:
     revision = node.request("PUT", "/kv/w/c", b"1").json["revision"]
     request = get(f"/kv/w/c?after={revision}&wait=60")
     assert b'"value":"1"' in node.raw(request)
@@ -86,6 +86,6 @@ def test_a_closed_or_half_closed_connection_ends_the_wait(node: NodeFace) -> Non
         ("after=1&consistency=stale", "INVALID_PARAMETER"),
     ],
 )
-def test_invalid_requests_are_refused(node: NodeFace, query: str, code: str) -> None:
+def test_invalid_requests_are_refused(node: NodeApi, query: str, code: str) -> None:
     answer = node.request("GET", f"/kv/a?{query}")
     assert (answer.status, answer.json["code"]) == (400, code)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import Status
-from tests.api.http.harness import Face
+from tests.api.http.harness import HttpApi
 
 MEMBERS = {"members": [{"id": "node-1", "role": "voter"}]}
 ASKED: list[tuple[str, str, bytes, dict[str, Any]]] = [
@@ -25,11 +25,11 @@ ASKED: list[tuple[str, str, bytes, dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("method", "path", "body", "request_"), ASKED, ids=[f"{m} {p}" for m, p, _, _ in ASKED])
-def test_requests_reach_the_node(face: Face, method: str, path: str, body: bytes, request_: dict[str, Any]) -> None:
-    face.service.admin_answer = (Status.OK, MEMBERS)
-    answer = face.request(method, path, body)
+def test_requests_reach_the_node(api: HttpApi, method: str, path: str, body: bytes, request_: dict[str, Any]) -> None:
+    api.service.admin_answer = (Status.OK, MEMBERS)
+    answer = api.request(method, path, body)
     assert (answer.status, answer.json) == (200, MEMBERS)
-    assert face.service.asked == [("admin", request_)]
+    assert api.service.requests == [("admin", request_)]
 
 
 @pytest.mark.parametrize(
@@ -41,9 +41,9 @@ def test_requests_reach_the_node(face: Face, method: str, path: str, body: bytes
         (Status.INVALID_REQUEST, 400, "INVALID_REQUEST"),
     ],
 )
-def test_errors_from_the_node(face: Face, status: int, expected: int, code: str) -> None:
-    face.service.admin_answer = (status, {"error": "because"})
-    answer = face.request("DELETE", "/cluster/members/a")
+def test_errors_from_the_node(api: HttpApi, status: int, expected: int, code: str) -> None:
+    api.service.admin_answer = (status, {"error": "because"})
+    answer = api.request("DELETE", "/cluster/members/a")
     assert (answer.status, answer.json) == (expected, {"error": "because", "code": code})
 
 
@@ -65,11 +65,11 @@ def test_errors_from_the_node(face: Face, status: int, expected: int, code: str)
         ("GET", "/cluster/members/a", b"", "METHOD_NOT_ALLOWED"),
     ],
 )
-def test_invalid_requests_are_refused(face: Face, method: str, path: str, body: bytes, code: str) -> None:
-    assert face.request(method, path, body).json["code"] == code
-    assert face.service.asked == []
+def test_invalid_requests_are_refused(api: HttpApi, method: str, path: str, body: bytes, code: str) -> None:
+    assert api.request(method, path, body).json["code"] == code
+    assert api.service.requests == []
 
 
-def test_each_path_allows_its_own_methods(face: Face) -> None:
-    assert face.request("GET", "/cluster/members/promote").headers["Allow"] == "DELETE, PUT"
-    assert face.request("GET", "/cluster/members/a/promote").headers["Allow"] == "POST"
+def test_each_path_allows_its_own_methods(api: HttpApi) -> None:
+    assert api.request("GET", "/cluster/members/promote").headers["Allow"] == "DELETE, PUT"
+    assert api.request("GET", "/cluster/members/a/promote").headers["Allow"] == "POST"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.api.http.over_node import NodeFace
+from tests.api.http.over_node import NodeApi
 
 
-def test_a_key_is_read_at_a_past_revision(node: NodeFace) -> None:
+def test_a_key_is_read_at_a_past_revision(node: NodeApi) -> None:
     first = node.request("PUT", "/kv/past", b"one").json["revision"]
     second = node.request("PUT", "/kv/past", b"two").json["revision"]
     node.request("DELETE", "/kv/past")
@@ -15,7 +15,7 @@ def test_a_key_is_read_at_a_past_revision(node: NodeFace) -> None:
     assert node.request("GET", f"/kv/past?revision={second + 1}").json["code"] == "KEY_NOT_FOUND"
 
 
-def test_a_scan_stays_at_its_revision(node: NodeFace) -> None:
+def test_a_scan_stays_at_its_revision(node: NodeApi) -> None:
     for key in "abc":
         revision = node.request("PUT", f"/kv/list/{key}", key.encode()).json["revision"]
     node.request("DELETE", "/kv/list/a")
@@ -31,7 +31,7 @@ def test_a_scan_stays_at_its_revision(node: NodeFace) -> None:
     assert len(lines) == 3
 
 
-def test_future_and_compacted_revisions(node: NodeFace) -> None:
+def test_future_and_compacted_revisions(node: NodeApi) -> None:
     newest = node.request("PUT", "/kv/newest", b"v").json["revision"]
     for path in (f"/kv/newest?revision={newest + 5}", f"/kv?revision={newest + 5}"):
         ahead = node.request("GET", path)
@@ -42,5 +42,5 @@ def test_future_and_compacted_revisions(node: NodeFace) -> None:
         assert (gone.status, gone.json["code"], gone.json["revision"]) == (410, "COMPACTED", newest)
 
 
-def test_historical_reads_are_the_same_at_every_consistency(node: NodeFace) -> None:
+def test_historical_reads_are_the_same_at_every_consistency(node: NodeApi) -> None:
     assert node.request("GET", "/kv/a?revision=1&consistency=stale").json["code"] == "INVALID_PARAMETER"

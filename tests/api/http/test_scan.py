@@ -17,35 +17,35 @@ from fastkv._core.log.command import prefix_end
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.config import Limits
 from fastkv.service.principal import UNRESTRICTED, Caller
-from tests.api.http.harness import Face, receive_all
+from tests.api.http.harness import HttpApi, receive_all
 
 NDJSON = {"Accept": "application/x-ndjson"}
 
 
-def fill(face: Face, count: int, value: bytes = b"v") -> list[str]:
+def fill(api: HttpApi, count: int, value: bytes = b"v") -> list[str]:
     names = [f"k{number:05}" for number in range(count)]
 
     def put_all() -> None:
         for name in names:
-            face.service.write(UNRESTRICTED, Opcode.PUT, name.encode(), value, lambda *_: None)
-        face.service.asked.clear()
+            api.service.write(UNRESTRICTED, Opcode.PUT, name.encode(), value, lambda *_: None)
+        api.service.requests.clear()
 
-    face.call(put_all)
+    api.call(put_all)
     return names
 
 
-def asked(face: Face) -> tuple[bytes, bytes, bool, bool, int, int]:
-    operation, details = face.service.asked[-1]
+def requests(api: HttpApi) -> tuple[bytes, bytes, bool, bool, int, int]:
+    operation, details = api.service.requests[-1]
     assert operation == "scan"
     seen: tuple[bytes, bytes, bool, bool, int, int] = details
     return seen
 
 
-def test_a_page(face: Face) -> None:
-    face.request("PUT", "/kv/b", b"2")
-    face.request("PUT", "/kv/a", b"1")
-    face.request("PUT", "/kv/b", b"\xff")
-    answer = face.request("GET", "/kv")
+def test_a_page(api: HttpApi) -> None:
+    api.request("PUT", "/kv/b", b"2")
+    api.request("PUT", "/kv/a", b"1")
+    api.request("PUT", "/kv/b", b"\xff")
+    answer = api.request("GET", "/kv")
     assert answer.status == 200
     assert answer.json == {
         "items": [
@@ -58,13 +58,13 @@ def test_a_page(face: Face) -> None:
     }
 
 
-def test_an_empty_result(face: Face) -> None:
-    assert face.request("GET", "/kv").json == {"items": [], "count": 0, "cursor": None, "revision": 0}
+def test_an_empty_result(api: HttpApi) -> None:
+    assert api.request("GET", "/kv").json == {"items": [], "count": 0, "cursor": None, "revision": 0}
 
 
-def test_keys_only_leaves_the_values_out(face: Face) -> None:
-    face.request("PUT", "/kv/a", b"1")
-    assert face.request("GET", "/kv?keys_only=true").json["items"] == [{"key": "a", "revision": 1, "version": 1}]
+def test_keys_only_leaves_the_values_out(api: HttpApi) -> None:
+    api.request("PUT", "/kv/a", b"1")
+    assert api.request("GET", "/kv?keys_only=true").json["items"] == [{"key": "a", "revision": 1, "version": 1}]
 
 
 @pytest.mark.parametrize(
@@ -89,10 +89,10 @@ def test_keys_only_leaves_the_values_out(face: Face) -> None:
     ],
 )
 def test_parameters_reach_the_node(
-    face: Face, query: str, start: bytes, end: bytes, reverse: bool, keys_only: bool, consistency: int, limit: int
+    api: HttpApi, query: str, start: bytes, end: bytes, reverse: bool, keys_only: bool, consistency: int, limit: int
 ) -> None:
-    assert face.request("GET", f"/kv{query}").status == 200
-    assert asked(face) == (start, end, reverse, keys_only, consistency, limit)
+    assert api.request("GET", f"/kv{query}").status == 200
+    assert asked(api) == (start, end, reverse, keys_only, consistency, limit)
 
 
 @pytest.mark.parametrize(
@@ -118,17 +118,17 @@ def test_parameters_reach_the_node(
     ],
 )
 @pytest.mark.parametrize("headers", [{}, NDJSON])
-def test_a_bad_parameter(face: Face, query: str, headers: dict[str, str]) -> None:
-    answer = face.request("GET", f"/kv?{query}", headers=headers)
+def test_a_bad_parameter(api: HttpApi, query: str, headers: dict[str, str]) -> None:
+    answer = api.request("GET", f"/kv?{query}", headers=headers)
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
-    assert face.service.asked == []
+    assert api.service.requests == []
 
 
-def walk(face: Face, query: str, following: Callable[[str], str]) -> list[str]:
+def walk(api: HttpApi, query: str, following: Callable[[str], str]) -> list[str]:
     """Every key, page by page; `following` makes the query of a cursor."""
     keys: list[str] = []
     while True:
-        page = face.request("GET", f"/kv?{query}").json
+        page = api.request("GET", f"/kv?{query}").json
         assert page["count"] == len(page["items"])
         keys += [item["key"] for item in page["items"]]
         if page["cursor"] is None:
@@ -137,22 +137,22 @@ def walk(face: Face, query: str, following: Callable[[str], str]) -> list[str]:
 
 
 @pytest.mark.parametrize("direction", ["", "&reverse=true"])
-def test_pages_follow_each_other(face: Face, direction: str) -> None:
-    names = fill(face, 25)
+def test_pages_follow_each_other(api: HttpApi, direction: str) -> None:
+    names = fill(api, 25)
     expected = names[::-1] if direction else names
     # The cursor is enough by itself, and what was asked may be repeated beside it.
-    assert walk(face, f"prefix=k&limit=10{direction}", lambda cursor: f"limit=10&cursor={cursor}") == expected
+    assert walk(api, f"prefix=k&limit=10{direction}", lambda cursor: f"limit=10&cursor={cursor}") == expected
     repeat = f"prefix=k&limit=10{direction}"
-    assert walk(face, repeat, lambda cursor: f"{repeat}&cursor={cursor}") == expected
-    assert asked(face)[:3] == (b"k", b"l", bool(direction))
+    assert walk(api, repeat, lambda cursor: f"{repeat}&cursor={cursor}") == expected
+    assert asked(api)[:3] == (b"k", b"l", bool(direction))
 
 
-def test_pages_show_one_view(face: Face) -> None:
-    fill(face, 4)
-    first = face.request("GET", "/kv?limit=2").json
-    face.request("DELETE", "/kv/k00003")
-    face.request("PUT", "/kv/k00002x", b"late")
-    second = face.request("GET", f"/kv?cursor={first['cursor']}").json
+def test_pages_show_one_view(api: HttpApi) -> None:
+    fill(api, 4)
+    first = api.request("GET", "/kv?limit=2").json
+    api.request("DELETE", "/kv/k00003")
+    api.request("PUT", "/kv/k00002x", b"late")
+    second = api.request("GET", f"/kv?cursor={first['cursor']}").json
     assert [item["key"] for item in second["items"]] == ["k00002", "k00003"]
 
 
@@ -168,20 +168,20 @@ def test_pages_show_one_view(face: Face) -> None:
         "consistency=stale",
     ],
 )
-def test_a_cursor_cannot_be_used_for_another_query(face: Face, changed: str) -> None:
-    fill(face, 4)
-    cursor = face.request("GET", "/kv?prefix=k&limit=2").json["cursor"]
-    answer = face.request("GET", f"/kv?{changed}&cursor={cursor}")
+def test_a_cursor_cannot_be_used_for_another_query(api: HttpApi, changed: str) -> None:
+    fill(api, 4)
+    cursor = api.request("GET", "/kv?prefix=k&limit=2").json["cursor"]
+    answer = api.request("GET", f"/kv?{changed}&cursor={cursor}")
     assert (answer.status, answer.json["code"]) == (400, "INVALID_PARAMETER")
 
 
-def test_a_cursor_whose_view_is_gone(face: Face) -> None:
-    fill(face, 4)
-    cursor = face.request("GET", "/kv?limit=2").json["cursor"]
+def test_a_cursor_whose_view_is_gone(api: HttpApi) -> None:
+    fill(api, 4)
+    cursor = api.request("GET", "/kv?limit=2").json["cursor"]
     assert quote(cursor, safe="") == cursor, "it goes into a URL as it is"
-    face.service.views.clear()
+    api.service.views.clear()
     for headers in ({}, NDJSON):
-        answer = face.request("GET", f"/kv?cursor={cursor}", headers=headers)
+        answer = api.request("GET", f"/kv?cursor={cursor}", headers=headers)
         assert (answer.status, answer.json["code"]) == (410, "CURSOR_EXPIRED")
 
 
@@ -217,9 +217,9 @@ def test_prefix_end(prefix: bytes, key: bytes) -> None:
 
 @pytest.mark.parametrize("status", [Status.NO_LEADER, Status.TIMEOUT, Status.OVERLOADED])
 @pytest.mark.parametrize("headers", [{}, NDJSON])
-def test_errors_from_the_node(face: Face, status: int, headers: dict[str, str]) -> None:
-    face.service.forced.append((status, 0, 0, b"said by the node"))
-    answer = face.request("GET", "/kv", headers=headers)
+def test_errors_from_the_node(api: HttpApi, status: int, headers: dict[str, str]) -> None:
+    api.service.forced.append((status, 0, 0, b"said by the node"))
+    answer = api.request("GET", "/kv", headers=headers)
     assert answer.status in (429, 503)
     assert answer.headers["Retry-After"] == "1"
     assert answer.json["code"] == Status(status).name
@@ -234,29 +234,29 @@ def lines(content: bytes) -> list[Any]:
 
 
 @pytest.mark.parametrize("count", [0, 1, 256, 257, 1500])
-def test_a_stream_returns_every_key(face: Face, count: int) -> None:
-    names = fill(face, count)
-    answer = face.request("GET", "/kv", headers=NDJSON)
+def test_a_stream_returns_every_key(api: HttpApi, count: int) -> None:
+    names = fill(api, count)
+    answer = api.request("GET", "/kv", headers=NDJSON)
     assert answer.status == 200
     assert answer.headers["Content-Type"] == "application/x-ndjson"
     assert [line["key"] for line in lines(answer.content)] == names
-    assert len(face.service.asked) == max(1, -(-count // 256))
+    assert len(api.service.requests) == max(1, -(-count // 256))
 
 
-def test_a_stream_takes_the_same_parameters(face: Face) -> None:
-    names = fill(face, 600)
-    answer = face.request("GET", "/kv?limit=300&reverse=1&keys_only=1&start=k00100", headers=NDJSON)
+def test_a_stream_takes_the_same_parameters(api: HttpApi) -> None:
+    names = fill(api, 600)
+    answer = api.request("GET", "/kv?limit=300&reverse=1&keys_only=1&start=k00100", headers=NDJSON)
     assert [line["key"] for line in lines(answer.content)] == names[:299:-1]
     assert set(lines(answer.content)[0]) == {"key", "revision", "version"}
-    cursor = face.request("GET", "/kv?limit=590").json["cursor"]
-    rest = face.request("GET", f"/kv?cursor={cursor}", headers=NDJSON)
+    cursor = api.request("GET", "/kv?limit=590").json["cursor"]
+    rest = api.request("GET", f"/kv?cursor={cursor}", headers=NDJSON)
     assert [line["key"] for line in lines(rest.content)] == names[590:]
 
 
-def test_a_stream_keeps_its_place_in_a_pipeline(face: Face) -> None:
-    names = fill(face, 600)
+def test_a_stream_keeps_its_place_in_a_pipeline(api: HttpApi) -> None:
+    names = fill(api, 600)
     one = b"GET /kv HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n"
-    received = face.raw(
+    received = api.raw(
         b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n" + one + one + b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"
     )
     heads = [part for part in received.split(b"HTTP/1.1 ") if part]
@@ -266,9 +266,9 @@ def test_a_stream_keeps_its_place_in_a_pipeline(face: Face) -> None:
         assert part.count(b'"key"') == len(names)
 
 
-def test_a_stream_for_http_1_0_ends_with_the_connection(face: Face) -> None:
-    fill(face, 300)
-    received = face.raw(
+def test_a_stream_for_http_1_0_ends_with_the_connection(api: HttpApi) -> None:
+    fill(api, 300)
+    received = api.raw(
         b"GET /kv HTTP/1.0\r\nConnection: keep-alive\r\nAccept: application/x-ndjson\r\n\r\n", more=True
     )
     top, _, body = received.partition(b"\r\n\r\n")
@@ -277,20 +277,20 @@ def test_a_stream_for_http_1_0_ends_with_the_connection(face: Face) -> None:
     assert len(lines(body)) == 300
 
 
-def test_a_stream_that_breaks_has_no_proper_end(make_face: Any) -> None:
-    face: Face = make_face(limits=Limits(scan_page_items=10))
-    fill(face, 25)
+def test_a_stream_that_breaks_has_no_proper_end(make_api: Any) -> None:
+    api: HttpApi = make_api(limits=Limits(scan_page_items=10))
+    fill(api, 25)
     # After the first page, the view is gone.
-    original = face.service.scan
+    original = api.service.scan
 
     def lose_the_view(caller: Caller, body: bytes, deliver: Any) -> None:
-        if len(face.service.asked) == 1:
-            face.service.views.clear()
+        if len(api.service.requests) == 1:
+            api.service.views.clear()
         original(caller, body, deliver)
 
-    face.service.scan = lose_the_view  # type: ignore[method-assign]
+    api.service.scan = lose_the_view  # type: ignore[method-assign]
     request = b"GET /kv HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n"
-    received = face.raw(request + b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n", more=True)
+    received = api.raw(request + b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n", more=True)
     assert received.startswith(b"HTTP/1.1 200 OK\r\n")
     assert received.count(b"HTTP/1.1") == 1, "nothing follows on a connection that broke"
     assert not received.endswith(b"0\r\n\r\n")
@@ -298,28 +298,28 @@ def test_a_stream_that_breaks_has_no_proper_end(make_face: Any) -> None:
     assert received.count(b'"key"') == 10
 
 
-def test_a_stream_waits_for_a_client_that_does_not_read(make_face: Any) -> None:
-    face: Face = make_face()
-    fill(face, 4000, b"v" * 4000)
-    with face.connect() as connection:
+def test_a_stream_waits_for_a_client_that_does_not_read(make_api: Any) -> None:
+    api: HttpApi = make_api()
+    fill(api, 4000, b"v" * 4000)
+    with api.connect() as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
         connection.sendall(b"GET /kv HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAccept: application/x-ndjson\r\n\r\n")
-        face.until(lambda: any(one.state.name == "STALLED" for one in face.server.connections))
-        pages = len(face.service.asked)
+        api.until(lambda: any(one.state.name == "STALLED" for one in api.server.connections))
+        pages = len(api.service.requests)
         assert pages < 16, "the whole is 16 pages"
         # Other requests are served meanwhile, and the stalled stream asks for nothing more.
-        assert face.request("GET", "/livez").status == 200
-        assert len(face.service.asked) == pages
+        assert api.request("GET", "/livez").status == 200
+        assert len(api.service.requests) == pages
         received = receive_all(connection)
     assert received.endswith(b"0\r\n\r\n")
     assert received.count(b'"key"') == 4000
 
 
-def test_a_client_that_leaves_ends_its_stream(make_face: Any) -> None:
-    face: Face = make_face()
-    fill(face, 4000, b"v" * 4000)
-    with face.connect() as connection:
+def test_a_client_that_leaves_ends_its_stream(make_api: Any) -> None:
+    api: HttpApi = make_api()
+    fill(api, 4000, b"v" * 4000)
+    with api.connect() as connection:
         connection.sendall(b"GET /kv HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n")
-        face.until(lambda: any(one.state.name == "STALLED" for one in face.server.connections))
-    face.until(lambda: not face.server.connections)
-    assert len(face.service.asked) < 16
+        api.until(lambda: any(one.state.name == "STALLED" for one in api.server.connections))
+    api.until(lambda: not api.server.connections)
+    assert len(api.service.requests) < 16

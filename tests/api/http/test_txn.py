@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from tests.api.http.harness import Answer
-from tests.api.http.over_node import NodeFace
+from tests.api.http.over_node import NodeApi
 
 
-def ask(node: NodeFace, document: Any, **headers: str) -> Answer:
+def ask(node: NodeApi, document: Any, **headers: str) -> Answer:
     return node.request("POST", "/txn", json.dumps(document), headers)
 
 
-def test_every_step_reports_its_result(node: NodeFace) -> None:
+def test_every_step_reports_its_result(node: NodeApi) -> None:
     before = node.request("PUT", "/kv/steps/a", b"5").json["revision"]
     steps = [
         {"put": {"key": "steps/b", "value": "two", "ttl": 9}},
@@ -64,7 +64,7 @@ def test_every_step_reports_its_result(node: NodeFace) -> None:
         ({"prefix": "", "version": 1000, "op": "<"}, True),
     ],
 )
-def test_conditions(node: NodeFace, required: dict[str, Any], holds: bool) -> None:
+def test_conditions(node: NodeApi, required: dict[str, Any], holds: bool) -> None:
     node.request("PUT", "/kv/if/a", b"m")
     node.request("DELETE", "/kv/if/b")
     answer = ask(node, {"if": [required], "then": [{"get": "if/a"}]})
@@ -108,7 +108,7 @@ def test_conditions(node: NodeFace, required: dict[str, Any], holds: bool) -> No
         ({"then": [{"put": {"key": "a", "value": "", "lease": 9999}}]}, "LEASE_NOT_FOUND", "lease not found"),
     ],
 )
-def test_an_error_reports_its_location(node: NodeFace, document: Any, code: str, said: str) -> None:
+def test_an_error_reports_its_location(node: NodeApi, document: Any, code: str, said: str) -> None:
     revision = node.revision()
     answer = ask(node, document)
     assert answer.json["code"] == code
@@ -116,12 +116,12 @@ def test_an_error_reports_its_location(node: NodeFace, document: Any, code: str,
     assert node.revision() == revision
 
 
-def test_opposite_branches_may_write_the_same_key(node: NodeFace) -> None:
+def test_opposite_branches_may_write_the_same_key(node: NodeApi) -> None:
     put = {"put": {"key": "opposite", "value": "v"}}
     assert ask(node, {"then": [put], "else": [put]}).status == 200
 
 
-def test_transaction_size_is_limited(node: NodeFace) -> None:
+def test_transaction_size_is_limited(node: NodeApi) -> None:
     document: Any = {}
     for _ in range(5):
         document = {"then": [{"txn": document}]}
@@ -129,7 +129,7 @@ def test_transaction_size_is_limited(node: NodeFace) -> None:
     assert node.request("POST", "/txn", '{"then":[{"txn":' * 100_000).json["code"] == "INVALID_JSON"
 
 
-def test_a_transaction_is_applied_once(node: NodeFace) -> None:
+def test_a_transaction_is_applied_once(node: NodeApi) -> None:
     document = {"then": [{"incr": "txn/once"}, {"get": "txn/once"}]}
     first, second = (ask(node, document, **{"Idempotency-Key": "txn"}) for _ in range(2))
     assert first.json == second.json
@@ -141,5 +141,5 @@ def test_a_transaction_is_applied_once(node: NodeFace) -> None:
     assert (lost.status, lost.json["code"], lost.json["revision"]) == (410, "ANSWER_LOST", revision)
 
 
-def test_a_condition_of_the_header_is_refused(node: NodeFace) -> None:
+def test_a_condition_of_the_header_is_refused(node: NodeApi) -> None:
     assert ask(node, {}, **{"If-Match": '"1"'}).status == 400

@@ -12,7 +12,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from tests.api.http.harness import get
-from tests.api.http.over_node import NodeFace
+from tests.api.http.over_node import NodeApi
 
 NDJSON = {"Accept": "application/x-ndjson"}
 EVENT_SOURCE = {"Accept": "text/event-stream"}
@@ -39,7 +39,7 @@ class Listener:
 
 
 @contextmanager
-def watching(node: NodeFace, query: str = "", headers: dict[str, str] = {}) -> Iterator[Listener]:  # noqa: B006
+def watching(node: NodeApi, query: str = "", headers: dict[str, str] = {}) -> Iterator[Listener]:  # noqa: B006
     others = len(node.bench.node.watches)
     connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=60)
     connection.request("GET", f"/watch?{query}", headers=headers)
@@ -51,7 +51,7 @@ def watching(node: NodeFace, query: str = "", headers: dict[str, str] = {}) -> I
     node.until(lambda: len(node.bench.node.watches) <= others)        # a client that has gone ends its watch at once
 
 
-def test_events_have_the_revision_as_their_id(node: NodeFace) -> None:
+def test_events_have_the_revision_as_their_id(node: NodeApi) -> None:
     before = node.revision()
     with watching(node, "prefix=sse/") as listener:
         assert listener.response.headers["Content-Type"] == "text/event-stream"
@@ -67,7 +67,7 @@ def test_events_have_the_revision_as_their_id(node: NodeFace) -> None:
         assert json.loads(listener.event()["data"]) == {"kind": "expire", "key": "sse/a", "revision": before + 3}
 
 
-def test_a_part_of_a_range_without_values(node: NodeFace) -> None:
+def test_a_part_of_a_range_without_values(node: NodeApi) -> None:
     with (
         watching(node, "prefix=part/&start=part/b&end=part/d&keys_only=true&former=true", NDJSON) as keys,
         watching(node, "prefix=part/&start=part/b&end=part/d&former=true", NDJSON) as values,
@@ -84,7 +84,7 @@ def test_a_part_of_a_range_without_values(node: NodeFace) -> None:
         assert [values.line()["value"] for _ in "bcb"] == ["b", "c", "again"]
 
 
-def test_a_browser_resumes_from_its_last_event(node: NodeFace) -> None:
+def test_a_browser_resumes_from_its_last_event(node: NodeApi) -> None:
     """It repeats the address that it was given, and names the last event that it had."""
     first = node.request("PUT", "/kv/again/a", b"1").json["revision"]
     node.request("PUT", "/kv/again/a", b"2")
@@ -96,7 +96,7 @@ def test_a_browser_resumes_from_its_last_event(node: NodeFace) -> None:
         assert json.loads(listener.event()["data"])["value"] == "2"
 
 
-def test_all_changes_of_a_revision_belong_together(node: NodeFace) -> None:
+def test_all_changes_of_a_revision_belong_together(node: NodeApi) -> None:
     """Only the last one has the id: whoever loses the connection before it gets all of them again."""
     put = [{"put": {"key": f"tx/{key}", "value": key}} for key in "abc"]
     with watching(node, "prefix=tx/") as events, watching(node, "prefix=tx/", NDJSON) as lines:
@@ -108,7 +108,7 @@ def test_all_changes_of_a_revision_belong_together(node: NodeFace) -> None:
 
 
 @pytest.mark.parametrize("parameter", ["prev", "former"])
-def test_previous_values_and_one_key(node: NodeFace, parameter: str) -> None:
+def test_previous_values_and_one_key(node: NodeApi, parameter: str) -> None:
     key = f"one-{parameter}"
     node.request("PUT", f"/kv/{key}", b"a")
     with watching(node, f"key={key}&{parameter}=true", NDJSON) as listener:
@@ -121,7 +121,7 @@ def test_previous_values_and_one_key(node: NodeFace, parameter: str) -> None:
         assert listener.line()["prev"] is None
 
 
-def test_an_idle_watch_gets_progress_notifications(node: NodeFace) -> None:
+def test_an_idle_watch_gets_progress_notifications(node: NodeApi) -> None:
     with watching(node, "prefix=quiet/") as events, watching(node, "prefix=quiet/", NDJSON) as lines:
         events.event()
         lines.line()
@@ -131,7 +131,7 @@ def test_an_idle_watch_gets_progress_notifications(node: NodeFace) -> None:
         assert lines.line() == {"revision": revision}
 
 
-def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeFace) -> None:
+def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeApi) -> None:
     def progress(revision: int) -> dict[str, str]:
         return {"event": "progress", "id": str(revision), "data": f'{{"revision":{revision}}}'}
 
@@ -146,7 +146,7 @@ def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeF
 @pytest.mark.interpreted
 @pytest.mark.parametrize(("refusal", "status"), [(Status.NO_LEADER, 503), (Status.TOO_MANY_WATCHES, 429)])
 def test_a_temporary_error_makes_an_event_source_reconnect(
-    node: NodeFace, monkeypatch: pytest.MonkeyPatch, refusal: Status, status: int
+    node: NodeApi, monkeypatch: pytest.MonkeyPatch, refusal: Status, status: int
 ) -> None:
     monkeypatch.setattr(node.bench.node.watches, "begin", lambda wanted, after, tell, unread: tell(refusal, 0, b""))
     assert node.request("GET", "/watch").status == status
@@ -158,7 +158,7 @@ def test_a_temporary_error_makes_an_event_source_reconnect(
         assert events.response.read() == b""
 
 
-def test_a_node_that_cannot_continue_reports_where_to_resume(node: NodeFace) -> None:
+def test_a_node_that_cannot_continue_reports_where_to_resume(node: NodeApi) -> None:
     with watching(node, "prefix=end/") as events, watching(node, "prefix=end/", NDJSON) as lines:
         heard = int(events.event()["id"])
         lines.line()
@@ -171,7 +171,7 @@ def test_a_node_that_cannot_continue_reports_where_to_resume(node: NodeFace) -> 
         assert (events.response.read(), lines.response.read()) == (b"", b"")    # the body is complete
 
 
-def test_a_client_that_does_not_read_is_disconnected(node: NodeFace) -> None:
+def test_a_client_that_does_not_read_is_disconnected(node: NodeApi) -> None:
     """With what was sent before that, and with where to go on."""
     with watching(node, "prefix=slow/", NDJSON) as listener:
         listener.line()
@@ -186,7 +186,7 @@ def test_a_client_that_does_not_read_is_disconnected(node: NodeFace) -> None:
         assert (end["code"], end["revision"]) == ("WATCH_ENDED", heard)
 
 
-def test_a_watch_that_cannot_start(node: NodeFace) -> None:
+def test_a_watch_that_cannot_start(node: NodeApi) -> None:
     newest = node.request("PUT", "/kv/newest", b"v").json["revision"]
     ahead = node.request("GET", f"/watch?from={newest + 2}")
     assert (ahead.status, ahead.json["code"], ahead.json["revision"]) == (400, "FUTURE_REVISION", newest)
@@ -208,11 +208,11 @@ def test_a_watch_that_cannot_start(node: NodeFace) -> None:
         ("", {"Last-Event-ID": "-1"}),
     ],
 )
-def test_invalid_requests_are_refused(node: NodeFace, query: str, headers: dict[str, str]) -> None:
+def test_invalid_requests_are_refused(node: NodeApi, query: str, headers: dict[str, str]) -> None:
     assert node.request("GET", f"/watch?{query}", headers=headers).json["code"] == "INVALID_PARAMETER"
 
 
-def test_a_half_closed_connection_ends_the_stream(node: NodeFace) -> None:
+def test_a_half_closed_connection_ends_the_stream(node: NodeApi) -> None:
     answer = node.raw(get("/watch", "Accept: application/x-ndjson") + get("/kv/never"))
     assert b"WATCH_ENDED" in answer
     assert answer.count(b"HTTP/1.1 ") == 2
@@ -220,7 +220,7 @@ def test_a_half_closed_connection_ends_the_stream(node: NodeFace) -> None:
 
 
 def test_a_server_that_closes_does_not_wait_for_watches() -> None:
-    node = NodeFace()
+    node = NodeApi()
     with watching(node, "", NDJSON) as listener:
         listener.line()
         node.close()

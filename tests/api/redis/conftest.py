@@ -12,10 +12,10 @@ from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import NodeConfig
 from fastkv.service.node_service import NodeService
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.http.over_node import Driven
+from tests.api.http.over_node import DrivenNode
 
 
-class Heard:
+class FakeConnection:
     """A client's end of a connection within this process: what was sent without being asked for."""
 
     def __init__(self) -> None:
@@ -38,18 +38,18 @@ class Heard:
 class Client:
     """Says commands to a node, each as a text with spaces or as its arguments."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, bench: Driven, clients: ClientRegistry) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, bench: DrivenNode, clients: ClientRegistry) -> None:
         self.bench = bench
         self.service = clients.service
-        self.line = Heard()
-        self.session = clients.add_session(self.line)
+        self.connection = FakeConnection()
+        self.session = clients.add_session(self.connection)
         self._loop = loop
 
     def __call__(self, *arguments: str | bytes | int) -> Any:
         if len(arguments) == 1 and isinstance(arguments[0], str):
             arguments = tuple(arguments[0].split())
-        said = [each if isinstance(each, bytes) else str(each).encode() for each in arguments]
-        return self._loop.run_until_complete(asyncio.wait_for(dispatch(self.session, said), 30))
+        command = [each if isinstance(each, bytes) else str(each).encode() for each in arguments]
+        return self._loop.run_until_complete(asyncio.wait_for(dispatch(self.session, command), 30))
 
     def another(self) -> Client:
         """A second connection to the same node."""
@@ -66,9 +66,9 @@ class Client:
 
 
 @pytest.fixture
-def say():
+def conn():
     loop = asyncio.new_event_loop()
-    bench = Driven(loop, protocol_version=PROTOCOL_VERSION)
+    bench = DrivenNode(loop, protocol_version=PROTOCOL_VERSION)
     bench.begin()
     service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
     yield Client(loop, bench, ClientRegistry(service))

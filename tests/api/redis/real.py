@@ -68,16 +68,16 @@ def end_of(answer: bytes, at: int) -> int | None:
     line = answer.find(b"\r\n", at)
     if line < 0:
         return None
-    kind, behind = answer[at : at + 1], line + 2
+    kind, after = answer[at : at + 1], line + 2
     if kind in b"+-:":
-        return behind
+        return after
     count = int(answer[at + 1 : line])
     if kind == b"$":
-        end = behind + count + 2 if count >= 0 else behind
+        end = after + count + 2 if count >= 0 else after
         return end if end <= len(answer) else None
     for _ in range(count):
-        next_one = end_of(answer, behind)
+        next_one = end_of(answer, after)
         if next_one is None:
             return None
-        behind = next_one
-    return behind
+        after = next_one
+    return after

@@ -37,69 +37,69 @@ def redis(tmp_path_factory):
 
 
 @installed
-def test_replies_match_redis(say: Client, redis: RealRedis) -> None:
+def test_replies_match_redis(conn: Client, redis: RealRedis) -> None:
     redis(b"flushall")
     others = []
     for command in SAME:
         arguments = command.encode().split()
-        ours, real = encode(say(command), 2), redis(*arguments)
+        ours, real = encode(conn(command), 2), redis(*arguments)
         if ours != real:
             others.append((command, ours, real))
     assert not others, "\n".join(map(str, others))
 
 
-def test_names_may_not_break_the_list_of_clients(say: Client) -> None:
+def test_names_may_not_break_the_list_of_clients(conn: Client) -> None:
     for what in ("client setname", "hello 2 setname"):
-        answer = say(*what.split(), "a b")
+        answer = conn(*what.split(), "a b")
         assert str(answer) == "ERR Client names cannot contain spaces, newlines or special characters."
 
 
-def test_hello_changes_the_protocol_and_identifies_the_server(say: Client) -> None:
-    said = say("hello 3 setname me")
-    assert say("client getname") == b"me"
-    assert say.session.protocol == 3
+def test_hello_changes_the_protocol_and_identifies_the_server(conn: Client) -> None:
+    said = conn("hello 3 setname me")
+    assert conn("client getname") == b"me"
+    assert conn.session.protocol == 3
     assert said == {
         b"server": b"redis",
         b"version": REDIS_VERSION.encode(),
         b"proto": 3,
-        b"id": say.session.id,
+        b"id": conn.session.id,
         b"mode": b"standalone",
         b"role": b"master",
         b"modules": (),
     }
-    assert say("reset") == SimpleString("RESET")
-    assert say.session.protocol == 2
-    assert say("client getname") is None
+    assert conn("reset") == SimpleString("RESET")
+    assert conn.session.protocol == 2
+    assert conn("client getname") is None
 
 
-def test_a_connection_that_quits_is_answered_first(say: Client) -> None:
-    assert say("quit") == SimpleString("OK")
-    assert say.session.close_after_reply
+def test_a_connection_that_quits_is_answered_first(conn: Client) -> None:
+    assert conn("quit") == SimpleString("OK")
+    assert conn.session.close_after_reply
 
 
-def test_clients_are_listed_and_killed(say: Client) -> None:
-    other = say.another()
+def test_clients_are_listed_and_killed(conn: Client) -> None:
+    other = conn.another()
     other("client setname other")
     other("client setinfo lib-name redis-py")
-    lines = [dict(field.split("=") for field in line.split()) for line in say("client list").decode().splitlines()]
+    lines = [dict(field.split("=") for field in line.split()) for line in conn("client list").decode().splitlines()]
     assert [line["name"] for line in lines] == ["", "other"]
     assert lines[1]["lib-name"] == "redis-py"
-    assert say("client list id 2") == other("client info")
-    assert say("client kill type normal") == 1
-    assert other.line.closed
-    assert not say.session.close_after_reply
-    assert say("client kill 127.0.0.1:50000") == SimpleString("OK")
-    assert say.session.close_after_reply
+    assert conn("client list id 2") == other("client info")
+    assert conn("client kill type normal") == 1
+    assert other.connection.closed
+    assert not conn.session.close_after_reply
+    assert conn("client kill 127.0.0.1:50000") == SimpleString("OK")
+    assert conn.session.close_after_reply
 
 
-def test_a_client_can_turn_replies_off(say: Client) -> None:
-    said = [say(what) for what in ("client reply skip", "ping", "ping", "client reply off", "ping", "client reply on")]
+def test_a_client_can_turn_replies_off(conn: Client) -> None:
+    said = [conn(what) for what in ("client reply skip", "ping", "ping", "client reply off", "ping", "client reply on")]
     assert [encode(answer, 2) for answer in said] == [b"", b"", b"+PONG\r\n", b"", b"", b"+OK\r\n"]
 
 
-def test_info_has_what_clients_look_for(say: Client) -> None:
-    say("set k v")
-    text = say("info").decode()
+def test_info_has_what_clients_look_for(conn: Client) -> None:
+    conn("set k v")
+    text = conn("info").decode()
     fields = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
     assert fields["redis_version"] == REDIS_VERSION
     assert fields["loading"] == fields["cluster_enabled"] == "0"
@@ -107,29 +107,29 @@ def test_info_has_what_clients_look_for(say: Client) -> None:
     assert int(fields["used_memory"]) > 1 << 20
     assert fields["tcp_port"] == "9001"
     shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n# Cluster\r\ncluster_enabled:0\r\n"
-    assert say("info CLUSTER replication") == shown
+    assert conn("info CLUSTER replication") == shown
 
 
-def test_every_command_is_described(say: Client) -> None:
-    described = say("command")
-    assert len(described) == say("command count")
+def test_every_command_is_described(conn: Client) -> None:
+    described = conn("command")
+    assert len(described) == conn("command count")
     get = next(each for each in described if each[0] == b"get")
     assert get == [b"get", 2, [SimpleString("readonly")], 1, 1, 1, [], [], [], []]
     client = next(each for each in described if each[0] == b"client")
     assert b"client|id" in [part[0] for part in client[9]]
-    documented = say("command docs")
+    documented = conn("command docs")
     assert len(documented) == len(described)
     assert documented[b"echo"][b"summary"] == b"ECHO message"
     assert documented[b"client"][b"subcommands"][b"client|id"][b"summary"] == b"CLIENT ID"
 
 
-def test_time_returns_the_cluster_time(say: Client) -> None:
-    seconds, microseconds = map(int, say("time"))
-    assert seconds * 1000 + microseconds // 1000 == say.service.time_ms
-    say.pass_time(5)
-    assert int(say("time")[0]) in (seconds + 5, seconds + 6)
+def test_time_returns_the_cluster_time(conn: Client) -> None:
+    seconds, microseconds = map(int, conn("time"))
+    assert seconds * 1000 + microseconds // 1000 == conn.service.time_ms
+    conn.pass_time(5)
+    assert int(conn("time")[0]) in (seconds + 5, seconds + 6)
 
 
-def test_an_unknown_database(say: Client) -> None:
-    assert isinstance(say("select 1"), CommandError)
-    assert str(say("select 1")) == "ERR DB index is out of range"
+def test_an_unknown_database(conn: Client) -> None:
+    assert isinstance(conn("select 1"), CommandError)
+    assert str(conn("select 1")) == "ERR DB index is out of range"

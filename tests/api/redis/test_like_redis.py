@@ -141,33 +141,33 @@ def redis(tmp_path_factory):
     server.close()
 
 
-def set_out(say: Client, redis: RealRedis, seed: int) -> Commands:
+def set_out(conn: Client, redis: RealRedis, seed: int) -> Commands:
     """Both servers empty, and of one time."""
-    say.pass_time(time.time() - say.service.time_ms / 1000)
+    conn.pass_time(time.time() - conn.service.time_ms / 1000)
     redis(b"flushall")
     return Commands(seed, round(time.time()))
 
 
 @installed
 @pytest.mark.parametrize("seed", seeds(40, quick=20))
-def test_random_commands_are_answered_as_by_redis(say: Client, redis: RealRedis, seed: int) -> None:
-    commands = set_out(say, redis, seed)
+def test_random_commands_are_answered_as_by_redis(conn: Client, redis: RealRedis, seed: int) -> None:
+    commands = set_out(conn, redis, seed)
     said = []
     for _ in range(200):
         command = commands.next()
         said.append(command)
-        ours, real = encode(say(*command), 2), redis(*command)
+        ours, real = encode(conn(*command), 2), redis(*command)
         assert same(command[0], ours, real), (said[-12:], ours, real)
 
 
 @installed
 @pytest.mark.parametrize("seed", seeds(30, quick=10))
-def test_random_transactions_are_answered_as_by_redis(say: Client, redis: RealRedis, seed: int) -> None:
+def test_random_transactions_are_answered_as_by_redis(conn: Client, redis: RealRedis, seed: int) -> None:
     """Of two clients in turn. Only keys that are there are watched: see `docs/redis.md`."""
-    clients = [say, say.another()]
+    clients = [conn, conn.another()]
     for number in (0, 1):
         redis(b"reset", connection=number)
-    commands = set_out(say, redis, seed)
+    commands = set_out(conn, redis, seed)
     rng = random.Random(seed)
     said = []
     for _ in range(300):

@@ -34,64 +34,64 @@ def is_error(answer: object, text: str) -> bool:
     ],
     ids=["mget", "get", "getrange", "setrange", "copy", "lua", "lua status", "lua mget", "lua mset", "cjson"],
 )
-def test_a_short_request_cannot_allocate_gigabytes(say: Client, commands: list[tuple[str, ...]], error: str) -> None:
-    assert say("SET", "big", b"x" * MIB) == OK
+def test_a_short_request_cannot_allocate_gigabytes(conn: Client, commands: list[tuple[str, ...]], error: str) -> None:
+    assert conn("SET", "big", b"x" * MIB) == OK
     tracemalloc.start()
     try:
-        *_, answer = [say(*command) for command in commands]
+        *_, answer = [conn(*command) for command in commands]
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert is_error(answer, error), str(answer)[:200]
     assert peak_bytes < 100 * MIB
-    assert say("DBSIZE") == 1, "nothing was written"
+    assert conn("DBSIZE") == 1, "nothing was written"
 
 
-def test_a_long_reply_within_the_limit_is_complete(say: Client) -> None:
-    say("SET", "big", b"x" * MIB)
-    assert say("MGET", *["big"] * 63) == [b"x" * MIB] * 63
+def test_a_long_reply_within_the_limit_is_complete(conn: Client) -> None:
+    conn("SET", "big", b"x" * MIB)
+    assert conn("MGET", *["big"] * 63) == [b"x" * MIB] * 63
 
 
 @pytest.mark.parametrize("write", [("SET", "k" * 512, "v"), ("SET", "k", bytes(MIB + 1))], ids=["key", "value"])
-def test_a_write_that_cannot_be_stored_aborts_its_transaction(say: Client, write: tuple[str, ...]) -> None:
-    say("MULTI"), say("INCR n"), say(*write)
-    assert is_error(say("EXEC"), "EXECABORT")
-    assert say("GET n") is None
+def test_a_write_that_cannot_be_stored_aborts_its_transaction(conn: Client, write: tuple[str, ...]) -> None:
+    conn("MULTI"), conn("INCR n"), conn(*write)
+    assert is_error(conn("EXEC"), "EXECABORT")
+    assert conn("GET n") is None
 
 
 @pytest.mark.parametrize(
     ("name", "limit"), [("MAX_QUEUED_COMMANDS", 10), ("MAX_QUEUED_ARGUMENTS", 20), ("MAX_TRANSACTION_S", 0)]
 )
-def test_a_transaction_is_bounded(say: Client, monkeypatch: pytest.MonkeyPatch, name: str, limit: int) -> None:
+def test_a_transaction_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch, name: str, limit: int) -> None:
     monkeypatch.setattr(limits, name, limit)
-    say("MULTI")
+    conn("MULTI")
     for _ in range(11):
-        say("INCR n")
-    assert is_error(say("EXEC"), "EXECABORT")
-    assert say("GET n") is None
+        conn("INCR n")
+    assert is_error(conn("EXEC"), "EXECABORT")
+    assert conn("GET n") is None
 
 
-def test_watched_keys_are_bounded(say: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watched_keys_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_WATCHED_KEYS", 2)
-    assert say("WATCH a b") == say("WATCH a") == OK
-    assert is_error(say("WATCH c"), "at most 2 keys")
-    say("MULTI")
-    assert is_error(say("EXEC"), "EXECABORT")
+    assert conn("WATCH a b") == conn("WATCH a") == OK
+    assert is_error(conn("WATCH c"), "at most 2 keys")
+    conn("MULTI")
+    assert is_error(conn("EXEC"), "EXECABORT")
 
 
 @pytest.mark.parametrize(("command", "length", "fitting"), [("SUBSCRIBE", MIB, 7), ("PSUBSCRIBE", 1984, 128)])
-def test_subscriptions_are_bounded(say: Client, command: str, length: int, fitting: int) -> None:
+def test_subscriptions_are_bounded(conn: Client, command: str, length: int, fitting: int) -> None:
     *names, extra = [(b"%d" % number).ljust(length, b"x") for number in range(fitting + 1)]
-    assert len(say(command, *names)) == fitting
-    assert is_error(say(command, extra), "unsubscribe first")
-    say(command.replace("SUB", "UNSUB"), names[0])
-    assert say(command, extra)[0][2] == fitting
+    assert len(conn(command, *names)) == fitting
+    assert is_error(conn(command, extra), "unsubscribe first")
+    conn(command.replace("SUB", "UNSUB"), names[0])
+    assert conn(command, extra)[0][2] == fitting
 
 
-def test_keys_is_bounded(say: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scans, "ReplyBudget", lambda: limits.ReplyBudget(100))
-    say("MSET", "a" * 50, 1, "b" * 50, 2)
-    assert is_error(say("KEYS *"), "reply would exceed")
+    conn("MSET", "a" * 50, 1, "b" * 50, 2)
+    assert is_error(conn("KEYS *"), "reply would exceed")
 
 
 @pytest.mark.parametrize(
@@ -106,11 +106,11 @@ def test_keys_is_bounded(say: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
     ids=["keys", "psubscribe", "setname", "info", "docs", "config"],
 )
-def test_expensive_arguments_are_bounded(say: Client, command: tuple[str, ...], error: str) -> None:
-    assert is_error(say(*command), error)
-    assert not say.session.subscription_count
+def test_expensive_arguments_are_bounded(conn: Client, command: tuple[str, ...], error: str) -> None:
+    assert is_error(conn(*command), error)
+    assert not conn.session.subscription_count
 
 
-def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(say: Client) -> None:
-    say("MULTI")
-    assert is_error(say("CLIENT REPLY SKIP"), "not allowed inside a transaction")
+def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(conn: Client) -> None:
+    conn("MULTI")
+    assert is_error(conn("CLIENT REPLY SKIP"), "not allowed inside a transaction")

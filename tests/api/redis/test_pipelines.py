@@ -14,7 +14,7 @@ from fastkv._core.frontend import base_connection
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.config import Limits
-from tests.api.redis.test_readonly import said
+from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import Conversation, Served, run, serving
 
 SMALL = Limits(output_bytes=64 << 10, pipeline_bytes=64 << 10)
@@ -42,12 +42,12 @@ def test_a_transfer_is_atomic_whichever_command_exceeds_a_limit(monkeypatch: pyt
             for place, command in enumerate(["WATCH a", "MULTI", "DECRBY a 1", "INCRBY b 1", "EXEC"]):
                 if place == refused:
                     assert allowance.acquire()
-                answers += await said(client, command)
+                answers += await replies_to(client, command)
                 if place == refused:
                     allowance.release()
             assert "LOADING" not in answers[1:], "a retry would run outside the transaction"
             expected = ([-1, 1], [b"-1", b"1"]) if refused == 1 else ("EXECABORT", [None, None])
-            assert (answers[-1], *await said(client, "MGET a b")) == expected
+            assert (answers[-1], *await replies_to(client, "MGET a b")) == expected
 
     run(scenario)
 
@@ -57,9 +57,9 @@ def test_a_refused_watch_may_be_retried(monkeypatch: pytest.MonkeyPatch) -> None
         async with serving() as served:
             client, allowance = await limited_client(served, monkeypatch)
             allowance.acquire()
-            assert await said(client, "WATCH a") == ["LOADING"]
+            assert await replies_to(client, "WATCH a") == ["LOADING"]
             allowance.release()
-            assert await said(client, "WATCH a", "MULTI", "INCR a", "EXEC") == [b"OK", b"OK", b"QUEUED", [1]]
+            assert await replies_to(client, "WATCH a", "MULTI", "INCR a", "EXEC") == [b"OK", b"OK", b"QUEUED", [1]]
 
     run(scenario)
 
@@ -69,11 +69,11 @@ def test_an_oversized_request_fails_alone_or_with_its_transaction() -> None:
         async with serving(Limits(client_frame_bytes=64 << 10)) as served:
             client = await served.connect()
             long = hiredis.pack_command(("MSET", "a", bytes(300_000), "b", "c"))
-            assert await said(client, "INCR n", long, "INCR n") == [1, "ERR", 2]
-            assert await said(client, "MULTI", "INCR n", long, "EXEC") == [b"OK", b"QUEUED", "ERR", "EXECABORT"]
+            assert await replies_to(client, "INCR n", long, "INCR n") == [1, "ERR", 2]
+            assert await replies_to(client, "MULTI", "INCR n", long, "EXEC") == [b"OK", b"QUEUED", "ERR", "EXECABORT"]
             watch = hiredis.pack_command(("WATCH", *[LONG_KEY] * 200))
-            assert await said(client, watch, "MULTI", "INCR n", "EXEC") == ["ERR", b"OK", b"QUEUED", "EXECABORT"]
-            assert await said(client, "MGET n a b") == [[b"2", None, None]]
+            assert await replies_to(client, watch, "MULTI", "INCR n", "EXEC") == ["ERR", b"OK", b"QUEUED", "EXECABORT"]
+            assert await replies_to(client, "MGET n a b") == [[b"2", None, None]]
 
     run(scenario)
 
@@ -82,9 +82,9 @@ def test_nothing_after_quit_is_executed() -> None:
     async def scenario() -> None:
         async with serving() as served:
             leaving = await served.connect()
-            assert await said(leaving, b"QUIT\r\nSET a 1\r\nAPPEND b 1\r\n") == [b"OK"]
+            assert await replies_to(leaving, b"QUIT\r\nSET a 1\r\nAPPEND b 1\r\n") == [b"OK"]
             assert await leaving.ended()
-            assert await said(await served.connect(), "MGET a b") == [[None, None]]
+            assert await replies_to(await served.connect(), "MGET a b") == [[None, None]]
 
     run(scenario)
 
@@ -93,7 +93,7 @@ def test_a_script_cannot_add_a_reply() -> None:
     async def scenario() -> None:
         async with serving() as served:
             script = hiredis.pack_command(("EVAL", r"return {ok='a\r\n:1\255'}", "0"))
-            assert await said(await served.connect(), script, "ECHO next") == [b"a  :1\xff", b"next"]
+            assert await replies_to(await served.connect(), script, "ECHO next") == [b"a  :1\xff", b"next"]
 
     run(scenario)
 
@@ -137,7 +137,7 @@ def test_a_transaction_that_was_rejected_in_part_fails(monkeypatch: pytest.Monke
     async def scenario() -> None:
         async with serving(SMALL) as served:
             client = await served.connect()
-            await said(client, hiredis.pack_command(("SET", LONG_KEY, bytes(100_000))))
+            await replies_to(client, hiredis.pack_command(("SET", LONG_KEY, bytes(100_000))))
             gets = hiredis.pack_command(("GET", LONG_KEY)) * 1000
             client.send(gets, *rejected)
             (connection,) = served.server.connections
@@ -148,7 +148,7 @@ def test_a_transaction_that_was_rejected_in_part_fails(monkeypatch: pytest.Monke
             answers = await client.answers(1048 + len(rejected))
             assert all(str(answer).startswith("NOTDONE") for answer in answers[1000:1000 + len(rejected)])
             rest = ["INCR b", "EXEC"] if "MULTI" in rejected else ["MULTI", "INCR b", "EXEC"]
-            assert (await said(client, *rest, "MGET a b"))[-3:] == [b"QUEUED", "EXECABORT", [None, None]]
+            assert (await replies_to(client, *rest, "MGET a b"))[-3:] == [b"QUEUED", "EXECABORT", [None, None]]
 
     run(scenario)
 
@@ -161,7 +161,7 @@ def test_a_client_that_never_reads_is_disconnected(monkeypatch: pytest.MonkeyPat
     async def scenario() -> None:
         async with serving(SMALL) as served:
             client = await served.connect()
-            await said(client, hiredis.pack_command(("SET", "k", bytes(500_000))))
+            await replies_to(client, hiredis.pack_command(("SET", "k", bytes(500_000))))
             client.send(*["GET k"] * count)
             await until(lambda: not served.server.connections)
 

@@ -148,7 +148,7 @@ def test_a_long_pipeline_runs_in_consecutive_batches():
     run(scenario)
 
 
-async def turns() -> None:
+async def run_loop() -> None:
     """Turns of the loop, in which what was sent is received."""
     for _ in range(100):
         await asyncio.sleep(0)
@@ -164,11 +164,11 @@ def test_answers_wait_for_those_before_them(monkeypatch):
             await client.answer()
             served.bench._runs = False          # nothing is answered meanwhile
             client.send("GET a", "PING", "GET a")
-            await turns()
+            await run_loop()
             assert served.bench.node.ingress.reads_waiting == 2
             served.bench.node.ingress.refuse_reads = Status.SHUTTING_DOWN
             client.send("GET b", "PING")
-            await turns()
+            await run_loop()
             served.bench._runs = True
             served.bench.node.ingress.refuse_reads = Status.OK
             served.bench._woken()
@@ -237,7 +237,7 @@ def test_an_unknown_outcome_is_an_error_on_an_open_connection():
             await client.answer()
             served.bench._runs = False
             client.send("SET a 1", "INCR b", "GET a")
-            await turns()
+            await run_loop()
             _, waiters = node.ingress.take_writes()
             waiters.fail(Status.OUTCOME_UNKNOWN)
             served.bench._runs = True

@@ -17,11 +17,11 @@ get x|exec|unsubscribe b|subscribe c|multi|reset
 
 
 @installed
-def test_replies_match_redis(say: Client, tmp_path) -> None:
+def test_replies_match_redis(conn: Client, tmp_path) -> None:
     redis = RealRedis(tmp_path)
     try:
         for command in SAME:
-            assert encode(say(command), 2) == redis(*command.encode().split()), command
+            assert encode(conn(command), 2) == redis(*command.encode().split()), command
     finally:
         redis.close()
 
@@ -29,70 +29,70 @@ def test_replies_match_redis(say: Client, tmp_path) -> None:
 def heard(client: Client) -> bytes:
     client.bench.pass_time(0)
     client.settle()
-    pushed, client.line.pushed = client.line.pushed, b""
+    pushed, client.connection.pushed = client.connection.pushed, b""
     return pushed
 
 
-def test_messages_reach_all_subscribers(say: Client) -> None:
-    named, alike, modern = say.another(), say.another(), say.another()
+def test_messages_reach_all_subscribers(conn: Client) -> None:
+    named, alike, modern = conn.another(), conn.another(), conn.another()
     named("subscribe news other")
     alike("psubscribe n?ws")
     modern("hello 3")
     modern("subscribe news")
-    assert say("publish news hello") == 3
+    assert conn("publish news hello") == 3
     assert heard(named) == b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
     assert heard(alike) == b"*4\r\n$8\r\npmessage\r\n$4\r\nn?ws\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
     assert heard(modern) == b">3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
-    assert say("pubsub channels") == [b"news", b"other"]
-    assert say("pubsub numsub news nobody") == [b"news", 2, b"nobody", 0]
-    assert say("pubsub numpat") == 1
+    assert conn("pubsub channels") == [b"news", b"other"]
+    assert conn("pubsub numsub news nobody") == [b"news", 2, b"nobody", 0]
+    assert conn("pubsub numpat") == 1
     named("unsubscribe news")
-    say.session.clients.remove_session(modern.session)
-    assert say("publish news again") == 1
+    conn.session.clients.remove_session(modern.session)
+    assert conn("publish news again") == 1
     assert heard(named) == heard(modern) == b""
 
 
-def test_a_client_may_do_everything_else_in_resp3(say: Client) -> None:
-    say("hello 3")
-    assert encode(say("subscribe a b"), 3) == (
+def test_a_client_may_do_everything_else_in_resp3(conn: Client) -> None:
+    conn("hello 3")
+    assert encode(conn("subscribe a b"), 3) == (
         b">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n>3\r\n$9\r\nsubscribe\r\n$1\r\nb\r\n:2\r\n"
     )
-    assert say("get x") is None
-    assert say("publish a hi") == 1
+    assert conn("get x") is None
+    assert conn("publish a hi") == 1
 
 
-def test_a_subscriber_that_does_not_read_is_disconnected(say: Client) -> None:
-    slow = say.another()
+def test_a_subscriber_that_does_not_read_is_disconnected(conn: Client) -> None:
+    slow = conn.another()
     slow("subscribe a")
-    slow.line.unread = say.service.config.limits.watch_bytes + 1
-    say("publish a hi")
-    assert slow.line.closed
+    slow.connection.unread = conn.service.config.limits.watch_bytes + 1
+    conn("publish a hi")
+    assert slow.connection.closed
 
 
-def test_messages_published_on_other_nodes_are_delivered(say: Client) -> None:
-    say("subscribe a")
-    say.service.on_published(b"a", b"from afar")
-    assert say.line.pushed.endswith(b"$9\r\nfrom afar\r\n")
+def test_messages_published_on_other_nodes_are_delivered(conn: Client) -> None:
+    conn("subscribe a")
+    conn.service.on_published(b"a", b"from afar")
+    assert conn.connection.pushed.endswith(b"$9\r\nfrom afar\r\n")
 
 
-def test_keyspace_notifications_report_changes(say: Client) -> None:
-    of_key, of_event, of_prefix = say.another(), say.another(), say.another()
+def test_keyspace_notifications_report_changes(conn: Client) -> None:
+    of_key, of_event, of_prefix = conn.another(), conn.another(), conn.another()
     of_key("subscribe __keyspace@0__:k")
     of_event("subscribe __keyevent@0__:expired __keyevent@0__:del __keyevent@0__:lpush")
     of_prefix("psubscribe __keyspace@0__:us*")
-    everything = say.another()
+    everything = conn.another()
     everything("psubscribe *")
-    say("set k v px 100")
-    say("set user 1")
-    say("del user")
-    say.pass_time(0.2)
-    assert say("get k") is None
+    conn("set k v px 100")
+    conn("set user 1")
+    conn("del user")
+    conn.pass_time(0.2)
+    assert conn("get k") is None
     assert words(heard(of_key)) == [b"set", b"expired"]
     assert words(heard(of_event)) == [b"user", b"k"]
     assert words(heard(of_prefix)) == [b"set", b"del"]
     assert heard(everything) == b"", "that means what clients publish"
     of_key("unsubscribe")
-    say("set k v")
+    conn("set k v")
     assert heard(of_key) == b""
 
 
@@ -102,5 +102,5 @@ def words(messages: bytes) -> list[bytes]:
 
 
 @pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@1__:a"])
-def test_unused_channels_can_be_subscribed_to(say: Client, name: str) -> None:
-    assert encode(say("subscribe", name), 2).startswith(b"*3\r\n$9\r\nsubscribe\r\n")
+def test_unused_channels_can_be_subscribed_to(conn: Client, name: str) -> None:
+    assert encode(conn("subscribe", name), 2).startswith(b"*3\r\n$9\r\nsubscribe\r\n")

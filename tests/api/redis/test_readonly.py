@@ -26,7 +26,7 @@ def lose_the_majority(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served.bench, "_run", fail_reads)
 
 
-async def said(client: Conversation, *commands: str | bytes) -> list[object]:
+async def replies_to(client: Conversation, *commands: str | bytes) -> list[object]:
     """The answers; of an error only its code."""
     client.send(*commands)
     answers = await client.answers(len(commands))
@@ -39,9 +39,9 @@ def test_the_setting_and_the_connection_select_the_consistency(monkeypatch: pyte
     async def scenario() -> None:
         async with serving() as served:
             served.service.config = replace(served.config, server=replace(served.config.server, redis_reads=setting))
-            await said(await served.connect(), "SET k v")
+            await replies_to(await served.connect(), "SET k v")
             lose_the_majority(served, monkeypatch)
-            answers = await said(await served.connect(), read, "READWRITE", read, "READONLY", read, "RESET", read)
+            answers = await replies_to(await served.connect(), read, "READWRITE", read, "READONLY", read, "RESET", read)
             at_first = READS[read] if setting == "stale" else "NOTDONE"
             assert answers == [at_first, b"OK", "NOTDONE", b"OK", READS[read], b"RESET", at_first]
 
@@ -58,11 +58,11 @@ def test_the_first_read_after_a_write_is_confirmed(
     async def scenario() -> None:
         async with serving() as served:
             has_read, has_not = await served.connect(), await served.connect()
-            await said(has_not, "READONLY", *write)
-            *_, found = await said(has_read, "READONLY", *write, read)
+            await replies_to(has_not, "READONLY", *write)
+            *_, found = await replies_to(has_read, "READONLY", *write, read)
             lose_the_majority(served, monkeypatch)
-            assert await said(has_read, read) == [found]
-            assert await said(has_not, read, read) == ["NOTDONE"] * 2
+            assert await replies_to(has_read, read) == [found]
+            assert await replies_to(has_not, read, read) == ["NOTDONE"] * 2
 
     run(scenario)
 

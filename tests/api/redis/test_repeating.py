@@ -15,8 +15,8 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend import redis_connection
 from fastkv.api.redis.errors import CODES
 from fastkv.config import Limits
-from tests.api.redis.test_plain import turns
-from tests.api.redis.test_readonly import said
+from tests.api.redis.test_plain import run_loop
+from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import run, serving
 
 
@@ -34,8 +34,8 @@ def test_a_pipeline_that_was_done_in_part_is_not_sent_again(commands: tuple[str,
             with pytest.raises(redis.RedisError) as raised:
                 await asyncio.to_thread(ask, served.port)
             client = await served.connect()
-            assert await said(client, "INCRBY n 0", "GET n") == [1, "NOTDONE"]
-            assert await said(client, "GET n") == ["LOADING"], "a command that came alone may be repeated"
+            assert await replies_to(client, "INCRBY n 0", "GET n") == [1, "NOTDONE"]
+            assert await replies_to(client, "GET n") == ["LOADING"], "a command that came alone may be repeated"
             assert "NOTDONE" in str(raised.value)
 
     run(scenario)
@@ -55,10 +55,10 @@ def test_a_client_does_not_wait_until_the_node_gives_up(commands: list[str], ans
         async with serving(Limits(request_timeout_ms=100)) as served:
             client = await served.connect()
             served.bench._runs = False      # and its time stands still
-            assert await said(client, *commands) == answers
+            assert await replies_to(client, *commands) == answers
             served.bench._runs = True
             served.bench._run()
-            assert await said(client, "ECHO next") == [b"next"], "the late answers are dropped"
+            assert await replies_to(client, "ECHO next") == [b"next"], "the late answers are dropped"
 
     run(scenario)
 
@@ -73,10 +73,10 @@ def test_no_error_in_a_pipeline_or_a_transaction_has_a_code_that_clients_retry(s
         async with serving() as served:
             served.bench.node.ingress.refuse_reads = status
             client = await served.connect()
-            plain, slow, count = await said(client, "GET k", "STRLEN k", "INCR n")
+            plain, slow, count = await replies_to(client, "GET k", "STRLEN k", "INCR n")
             assert count == 1
-            assert await said(client, "MULTI", "GET k") == [b"OK", b"QUEUED"]
-            (executed,) = await said(client, "EXEC")
+            assert await replies_to(client, "MULTI", "GET k") == [b"OK", b"QUEUED"]
+            (executed,) = await replies_to(client, "EXEC")
             assert all(isinstance(code, str) and code not in RETRIED for code in (plain, slow, executed))
 
     run(scenario)
@@ -89,11 +89,11 @@ def test_a_pipeline_split_by_a_long_value_is_not_treated_as_single_commands() ->
         async with serving() as served:
             ingress, client = served.bench.node.ingress, await served.connect()
             long = hiredis.pack_command(("SET", "k", bytes(7000)))
-            assert await said(client, "INCR n") == [1]
+            assert await replies_to(client, "INCR n") == [1]
             ingress.refuse_writes = Status.NO_LEADER
-            assert await said(client, long) == ["NOTDONE"]
-            assert await said(client, "INCR n") == ["NOTDONE"]
-            assert await said(client, "INCR n") == ["LOADING"]
+            assert await replies_to(client, long) == ["NOTDONE"]
+            assert await replies_to(client, "INCR n") == ["NOTDONE"]
+            assert await replies_to(client, "INCR n") == ["LOADING"]
 
     run(scenario)
 
@@ -102,16 +102,16 @@ def test_loading_waits_for_the_rest_of_a_pipeline(monkeypatch: pytest.MonkeyPatc
     async def scenario() -> None:
         async with serving() as served:
             client, loop = await served.connect(), asyncio.get_running_loop()
-            await said(client, "PING")
+            await replies_to(client, "PING")
             served.bench.node.ingress.refuse_reads = Status.NO_LEADER
             held: list[Callable[[], None]] = []
             stopped = SimpleNamespace(call_later=lambda _, *call: held.append(partial(*call)), call_soon=loop.call_soon)
             monkeypatch.setattr(redis_connection, "get_running_loop", lambda: stopped)
             client.send("GET k")
             while not held:
-                await turns()
+                await run_loop()
             client.send("INCR n")
-            await turns()
+            await run_loop()
             held.pop()()
             assert [str(answer).split()[0] for answer in await client.answers(2)] == ["NOTDONE", "1"]
 

@@ -29,16 +29,16 @@ def redis(tmp_path_factory):
     server.close()
 
 
-def store(say: Client, keys) -> None:
+def store(conn: Client, keys) -> None:
     keys = list(keys)
     for at in range(0, len(keys), 500):
-        say("mset", *(word for key in keys[at : at + 500] for word in (key, "v")))
+        conn("mset", *(word for key in keys[at : at + 500] for word in (key, "v")))
 
 
-def scanned(say: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
+def scanned(conn: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
     cursor, found = b"0", []
     while True:
-        cursor, keys = say("scan", cursor, *options)
+        cursor, keys = conn("scan", cursor, *options)
         found += keys
         if cursor == b"0":
             return found
@@ -46,9 +46,9 @@ def scanned(say: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
 
 
 @installed
-def test_replies_match_redis(say: Client, redis: RealRedis) -> None:
+def test_replies_match_redis(conn: Client, redis: RealRedis) -> None:
     redis(b"flushall")
-    assert [encode(say(what), 2) for what in WRONG] == [redis(*what.encode().split()) for what in WRONG]
+    assert [encode(conn(what), 2) for what in WRONG] == [redis(*what.encode().split()) for what in WRONG]
 
 
 @installed
@@ -74,67 +74,67 @@ def test_a_pattern_takes_no_longer_than_its_length_and_the_keys() -> None:
     assert not glob(b"a*" * 200 + b"b").fullmatch(b"a" * 511)
 
 
-def test_a_scan_shows_every_key_once(say: Client) -> None:
+def test_a_scan_shows_every_key_once(conn: Client) -> None:
     keys = [b"%04d" % number for number in range(1234)]
-    store(say, keys)
-    assert scanned(say) == keys
-    assert scanned(say, "count", "100") == keys
-    assert scanned(say, "match", "012?", "count", "3") == [b"%04d" % number for number in range(120, 130)]
-    assert scanned(say, "type", "list") == []
+    store(conn, keys)
+    assert scanned(conn) == keys
+    assert scanned(conn, "count", "100") == keys
+    assert scanned(conn, "match", "012?", "count", "3") == [b"%04d" % number for number in range(120, 130)]
+    assert scanned(conn, "type", "list") == []
 
 
-def test_keys_present_throughout_a_scan_are_returned(say: Client) -> None:
+def test_keys_present_throughout_a_scan_are_returned(conn: Client) -> None:
     keys = [b"k" * 500 + b"%010d" % number for number in range(200)]        # as long as keys can be, nearly
-    store(say, keys)
+    store(conn, keys)
     some = random.Random(1)
 
     def meanwhile() -> None:
-        say("del", some.choice(keys[1::2]), some.choice(keys[1::2]))
-        say("set", some.choice(keys[::2]) + b"!", "")
+        conn("del", some.choice(keys[1::2]), some.choice(keys[1::2]))
+        conn("set", some.choice(keys[::2]) + b"!", "")
 
-    found = scanned(say, meanwhile=meanwhile)
+    found = scanned(conn, meanwhile=meanwhile)
     assert set(keys[::2]) <= set(found)
     assert len(set(found)) == len(found)
 
 
-def test_any_node_can_resume_a_cursor(say: Client) -> None:
-    store(say, [b"%04d" % number for number in range(3000)])
-    cursor, _ = say("scan 0 count 900")
-    say.session.clients.scan_cursors = sessions.ScanCursors()      # as on another node, or behind a restart
-    _, keys = say("scan", cursor, "count", "2")
+def test_any_node_can_resume_a_cursor(conn: Client) -> None:
+    store(conn, [b"%04d" % number for number in range(3000)])
+    cursor, _ = conn("scan 0 count 900")
+    conn.session.clients.scan_cursors = sessions.ScanCursors()      # as on another node, or behind a restart
+    _, keys = conn("scan", cursor, "count", "2")
     assert keys == [b"0900", b"0901"]
-    say("del 0901")
-    assert say("scan", cursor_for(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
+    conn("del 0901")
+    assert conn("scan", cursor_for(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
 
 
-def test_keys_returns_one_consistent_view(say: Client) -> None:
-    store(say, [b"a%04d" % number for number in range(2500)] + [b"b", b"\xff"])
-    assert encode(say("keys *"), 2).startswith(b"*2502\r\n$5\r\na0000\r\n$5\r\na0001\r\n")
-    assert encode(say("keys a000?"), 3).count(b"\r\n") == 21
-    assert encode(say("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
+def test_keys_returns_one_consistent_view(conn: Client) -> None:
+    store(conn, [b"a%04d" % number for number in range(2500)] + [b"b", b"\xff"])
+    assert encode(conn("keys *"), 2).startswith(b"*2502\r\n$5\r\na0000\r\n$5\r\na0001\r\n")
+    assert encode(conn("keys a000?"), 3).count(b"\r\n") == 21
+    assert encode(conn("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
 
 
-def test_reading_all_keys_does_not_block_other_clients(say: Client) -> None:
-    store(say, [b"%05d" % number for number in range(20_000)])
+def test_reading_all_keys_does_not_block_other_clients(conn: Client) -> None:
+    store(conn, [b"%05d" % number for number in range(20_000)])
     turns = 0
 
     async def count_turns() -> None:
         nonlocal turns
-        reading = asyncio.ensure_future(dispatch(say.session, [b"keys", b"*9*"]))
+        reading = asyncio.ensure_future(dispatch(conn.session, [b"keys", b"*9*"]))
         while not reading.done():
             turns += 1
             await asyncio.sleep(0)
 
-    say._loop.run_until_complete(count_turns())
+    conn._loop.run_until_complete(count_turns())
     assert turns > 10
 
 
-def test_any_key_may_be_the_random_one(say: Client) -> None:
-    assert say("randomkey") is None
-    store(say, "abc")
-    assert {say("randomkey") for _ in range(100)} == {b"a", b"b", b"c"}
-    say("flushall")
-    store(say, [b"%05d" % number for number in range(5000)])
-    found = {say("randomkey") for _ in range(100)}
+def test_any_key_may_be_the_random_one(conn: Client) -> None:
+    assert conn("randomkey") is None
+    store(conn, "abc")
+    assert {conn("randomkey") for _ in range(100)} == {b"a", b"b", b"c"}
+    conn("flushall")
+    store(conn, [b"%05d" % number for number in range(5000)])
+    found = {conn("randomkey") for _ in range(100)}
     assert min(found) < b"01000"
     assert max(found) > b"04000"

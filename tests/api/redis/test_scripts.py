@@ -126,17 +126,17 @@ def redis(tmp_path_factory):
     server.close()
 
 
-def both(say: Client, redis: RealRedis, *command: bytes) -> tuple[bytes, bytes]:
-    return encode(say(*command), 2), redis(*command)
+def both(conn: Client, redis: RealRedis, *command: bytes) -> tuple[bytes, bytes]:
+    return encode(conn(*command), 2), redis(*command)
 
 
 @installed
-def test_scripts_answer_as_in_redis(say: Client, redis: RealRedis) -> None:
+def test_scripts_answer_as_in_redis(conn: Client, redis: RealRedis) -> None:
     redis(b"flushall")
-    both(say, redis, b"set", b"s", b"text")
+    both(conn, redis, b"set", b"s", b"text")
     different = {}
     for script in [*SCRIPTS, "\n\nredis.call('incr', 's')", "#!lua\nreturn 1", "#!py\nreturn 1", "\x1bLua"]:
-        ours, real = both(say, redis, b"eval", script.encode(), b"1", b"k", b"v", b"w")
+        ours, real = both(conn, redis, b"eval", script.encode(), b"1", b"k", b"v", b"w")
         if ours != real:
             different[script] = ours, real
     assert not different
@@ -168,8 +168,8 @@ def test_scripts_answer_as_in_redis(say: Client, redis: RealRedis) -> None:
         "EVAL_RO redis.call('get','a') 0",
     ],
 )
-def test_commands_about_scripts_answer_as_in_redis(say: Client, redis: RealRedis, command: str) -> None:
-    ours, real = both(say, redis, *command.encode().split())
+def test_commands_about_scripts_answer_as_in_redis(conn: Client, redis: RealRedis, command: str) -> None:
+    ours, real = both(conn, redis, *command.encode().split())
     assert ours == real
 
 
@@ -182,43 +182,43 @@ def test_commands_about_scripts_answer_as_in_redis(say: Client, redis: RealRedis
         "return setmetatable({}, {__index = function() while true do end end})[1]",
     ],
 )
-def test_a_script_has_a_run_time_limit(say: Client, script: str) -> None:
-    assert "the script ran for more than 50 ms" in str(say("EVAL", script, 0))
-    assert say("EVAL", "return 5", 0) == 5
+def test_a_script_has_a_run_time_limit(conn: Client, script: str) -> None:
+    assert "the script ran for more than 50 ms" in str(conn("EVAL", script, 0))
+    assert conn("EVAL", "return 5", 0) == 5
 
 
-def test_converting_a_script_s_reply_always_terminates(say: Client) -> None:
+def test_converting_a_script_s_reply_always_terminates(conn: Client) -> None:
     endless = "{__index = function() while true do end end, __len = function() while true do end end}"
-    assert say("EVAL", f"return setmetatable({{1}}, {endless})", 0) == [1]
-    assert "stack limit" in str(say("EVAL", "local t = {} t[1] = t return t", 0))
+    assert conn("EVAL", f"return setmetatable({{1}}, {endless})", 0) == [1]
+    assert "stack limit" in str(conn("EVAL", "local t = {} t[1] = t return t", 0))
 
 
-def test_a_script_has_a_memory_limit(say: Client) -> None:
+def test_a_script_has_a_memory_limit(conn: Client) -> None:
     for script in ("return ('x'):rep(1e9)", "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1e6) .. i end"):
-        assert "not enough memory" in str(say("EVAL", script, 0))
-        assert say("EVAL", "return 5", 0) == 5
+        assert "not enough memory" in str(conn("EVAL", script, 0))
+        assert conn("EVAL", "return 5", 0) == 5
 
 
 @pytest.mark.parametrize("name", LEADS_OUT)
-def test_sandbox_escapes_are_unavailable(say: Client, name: str) -> None:
-    answer = say("EVAL", f"return type({name})", 0)
+def test_sandbox_escapes_are_unavailable(conn: Client, name: str) -> None:
+    answer = conn("EVAL", f"return type({name})", 0)
     assert answer == b"nil" or "nonexistent global" in str(answer)
 
 
-def test_scripts_are_isolated_from_each_other(say: Client) -> None:
-    say("EVAL", "getmetatable('').__index = {}", 0)
+def test_scripts_are_isolated_from_each_other(conn: Client) -> None:
+    conn("EVAL", "getmetatable('').__index = {}", 0)
     for script in ("getmetatable(string).__index = {}", "setmetatable(string, {})", "string.rep = nil"):
-        assert isinstance(say("EVAL", script, 0), CommandError)
-    assert say("EVAL", "return ('x'):rep(2)", 0) == b"xx"
+        assert isinstance(conn("EVAL", script, 0), CommandError)
+    assert conn("EVAL", "return ('x'):rep(2)", 0) == b"xx"
 
 
-def test_a_script_is_one_transaction(say: Client) -> None:
+def test_a_script_is_one_transaction(conn: Client) -> None:
     script = "redis.call('set', KEYS[1], 1) redis.call('set', 'other', redis.call('get', 'third') or 'none') return 1"
-    before = say.bench.machine.revision
-    assert say("EVAL", script, 1, "k") == 1
-    assert say.bench.machine.revision == before + 1
-    assert say("MGET k other") == [b"1", b"none"]
-    say("MULTI")
-    say("EVAL", "return redis.call('incr', KEYS[1])", 1, "k")
-    say("INCR k")
-    assert say("EXEC") == [2, 3]
+    before = conn.bench.machine.revision
+    assert conn("EVAL", script, 1, "k") == 1
+    assert conn.bench.machine.revision == before + 1
+    assert conn("MGET k other") == [b"1", b"none"]
+    conn("MULTI")
+    conn("EVAL", "return redis.call('incr', KEYS[1])", 1, "k")
+    conn("INCR k")
+    assert conn("EXEC") == [2, 3]

@@ -17,7 +17,7 @@ from fastkv.api.redis.server import RedisServer
 from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics
-from tests.api.http.over_node import Driven
+from tests.api.http.over_node import DrivenNode
 
 PATIENCE_S = 60
 
@@ -61,7 +61,7 @@ class Served:
 
     def __init__(self, limits: Limits) -> None:
         loop = asyncio.get_running_loop()
-        self.bench = Driven(loop, protocol_version=4)
+        self.bench = DrivenNode(loop, protocol_version=4)
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits)
         self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)

@@ -15,89 +15,89 @@ YEAR_10000_S = 253_402_300_800
 
 
 @pytest.mark.parametrize("command", ["GET", "SETNX {} 1", "SET {} 1", "MSET a 1 {} 1", "INCR", "DEL a {}", "TTL"])
-def test_an_oversized_key_is_reported(say, command):
+def test_an_oversized_key_is_reported(conn, command):
     text = command if "{}" in command else f"{command} {{}}"
-    assert str(say(text.format("k" * 512))) == "ERR key length must be 1 to 511 bytes, got 512"
-    assert not isinstance(say(text.format("k" * 511)), CommandError)
-    assert say("GET a") in (None, b"1")
+    assert str(conn(text.format("k" * 512))) == "ERR key length must be 1 to 511 bytes, got 512"
+    assert not isinstance(conn(text.format("k" * 511)), CommandError)
+    assert conn("GET a") in (None, b"1")
 
 
-def test_a_command_that_is_refused_does_nothing(say):
-    assert str(say("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((1 << 20) + 1))).startswith("ERR string exceeds")
-    assert say("EXISTS a b c") == 0
+def test_a_command_that_is_refused_does_nothing(conn):
+    assert str(conn("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((1 << 20) + 1))).startswith("ERR string exceeds")
+    assert conn("EXISTS a b c") == 0
 
 
-def test_a_value_grows_to_its_limit_and_no_further(say):
-    limit = say.service.config.limits.value_bytes
-    assert say("SETRANGE", "k", limit - 1, "x") == limit
+def test_a_value_grows_to_its_limit_and_no_further(conn):
+    limit = conn.service.config.limits.value_bytes
+    assert conn("SETRANGE", "k", limit - 1, "x") == limit
     for command in ("APPEND k x", f"SETRANGE k {limit} x", "SETRANGE k 536870911 x", f"SETRANGE k {2**63 - 1} x"):
-        assert str(say(command)) == "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-    assert say("STRLEN k") == limit
+        assert str(conn(command)) == "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+    assert conn("STRLEN k") == limit
 
 
-def test_a_deadline_beyond_the_year_9999_is_clamped(say):
+def test_a_deadline_beyond_the_year_9999_is_clamped(conn):
     for command in ("SET k v EXAT {}", "EXPIREAT k {}", "EXPIRE k {}", "GETEX k EX {}"):
-        assert not isinstance(say(command.format(YEAR_10000_S * 3)), CommandError)
-        assert say("PEXPIRETIME k") == YEAR_10000_S * 1000 - 1
+        assert not isinstance(conn(command.format(YEAR_10000_S * 3)), CommandError)
+        assert conn("PEXPIRETIME k") == YEAR_10000_S * 1000 - 1
 
 
-def test_more_than_a_hundred_years_from_now_is_possible(say):
-    assert say("SET", "k", "v", "EX", 200 * 366 * 86400) == OK
-    assert say("TTL k") == 200 * 366 * 86400
+def test_more_than_a_hundred_years_from_now_is_possible(conn):
+    assert conn("SET", "k", "v", "EX", 200 * 366 * 86400) == OK
+    assert conn("TTL k") == 200 * 366 * 86400
 
 
-def test_ttls_count_down(say):
-    say("PSETEX a 100 x")
-    say("SET b x EX 5")
-    say.pass_time(0.099)
-    assert (say("GET a"), say("PTTL a"), say("PTTL b")) == (b"x", 1, 4901)
-    say.pass_time(0.001)
-    assert (say("GET a"), say("PTTL a"), say("EXISTS a b")) == (None, -2, 1)
-    say("PERSIST b")
-    say.pass_time(10)
-    assert (say("GET b"), say("TTL b")) == (b"x", -1)
+def test_ttls_count_down(conn):
+    conn("PSETEX a 100 x")
+    conn("SET b x EX 5")
+    conn.pass_time(0.099)
+    assert (conn("GET a"), conn("PTTL a"), conn("PTTL b")) == (b"x", 1, 4901)
+    conn.pass_time(0.001)
+    assert (conn("GET a"), conn("PTTL a"), conn("EXISTS a b")) == (None, -2, 1)
+    conn("PERSIST b")
+    conn.pass_time(10)
+    assert (conn("GET b"), conn("TTL b")) == (b"x", -1)
 
 
-def ask(say, *arguments, **options) -> bytes:
+def ask(conn, *arguments, **options) -> bytes:
     """Have an operation done as other faces, and the quick commands, do it."""
     told: asyncio.Queue[tuple[int, int, int, bytes]] = asyncio.Queue()
-    say.service.write(UNRESTRICTED, *arguments, lambda *answer: told.put_nowait(answer), **options)
-    status, _, _, payload = say._loop.run_until_complete(asyncio.wait_for(told.get(), 30))
+    conn.service.write(UNRESTRICTED, *arguments, lambda *answer: told.put_nowait(answer), **options)
+    status, _, _, payload = conn._loop.run_until_complete(asyncio.wait_for(told.get(), 30))
     assert status == Status.OK
     return payload
 
 
-def test_a_leased_key_keeps_its_lease_until_it_is_overwritten(say):
+def test_a_leased_key_keeps_its_lease_until_it_is_overwritten(conn):
     """Redis has none; those who use one and the same key through both find what they expect."""
-    lease = int.from_bytes(ask(say, Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=60_000)), "little")
+    lease = int.from_bytes(ask(conn, Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=60_000)), "little")
     for key in (b"a", b"b"):
-        ask(say, Opcode.PUT, key, b"1", lease=lease)
-    assert (say("INCR a"), say("TTL a"), say("SET b 2")) == (2, -1, OK)
-    say.pass_time(61)
-    assert say("MGET a b") == [None, b"2"]
+        ask(conn, Opcode.PUT, key, b"1", lease=lease)
+    assert (conn("INCR a"), conn("TTL a"), conn("SET b 2")) == (2, -1, OK)
+    conn.pass_time(61)
+    assert conn("MGET a b") == [None, b"2"]
 
 
-def test_an_expired_key_is_invisible_before_the_log_deletes_it(say):
-    say("PSETEX a 100 x")
-    say("PSETEX b 100 5")
-    say.bench.clock_ns += 100_000_000       # and no tick, so the leader has not noticed
-    assert say.bench.machine.key_count == 2
-    assert (say("GET a"), say("SET b 1 NX"), say("INCR b")) == (None, OK, 2)
-    assert say.bench.machine.key_count == 1
+def test_an_expired_key_is_invisible_before_the_log_deletes_it(conn):
+    conn("PSETEX a 100 x")
+    conn("PSETEX b 100 5")
+    conn.bench.clock_ns += 100_000_000       # and no tick, so the leader has not noticed
+    assert conn.bench.machine.key_count == 2
+    assert (conn("GET a"), conn("SET b 1 NX"), conn("INCR b")) == (None, OK, 2)
+    assert conn.bench.machine.key_count == 1
 
 
-def test_an_expired_counter_restarts(say):
-    say("PSETEX n 100 57")
-    say.bench.clock_ns += 100_000_000
-    assert int.from_bytes(ask(say, Opcode.INCR, b"n", (1).to_bytes(8, "little")), "little") == 1
-    assert say("TTL n") == -1
+def test_an_expired_counter_restarts(conn):
+    conn("PSETEX n 100 57")
+    conn.bench.clock_ns += 100_000_000
+    assert int.from_bytes(ask(conn, Opcode.INCR, b"n", (1).to_bytes(8, "little")), "little") == 1
+    assert conn("TTL n") == -1
 
 
-def test_a_read_waits_until_an_expired_key_is_deleted(say):
+def test_a_read_waits_until_an_expired_key_is_deleted(conn):
     """Also by the other faces, and by the quick GET."""
     for key in ("a", "b", "c"):
-        say("SET", key, "x", *(("PX", "100") if key != "b" else ()))
-    say.bench.clock_ns += 100_000_000
+        conn("SET", key, "x", *(("PX", "100") if key != "b" else ()))
+    conn.bench.clock_ns += 100_000_000
     told: list[tuple[int, int]] = []
 
     async def read() -> None:
@@ -109,8 +109,8 @@ def test_a_read_waits_until_an_expired_key_is_deleted(say):
                 ended.set()
 
         for place, key in enumerate((b"a", b"b", b"c", b"b")):
-            say.service.read(UNRESTRICTED, key, 0, lambda status, *_, place=place: deliver(place, status))
+            conn.service.read(UNRESTRICTED, key, 0, lambda status, *_, place=place: deliver(place, status))
         await asyncio.wait_for(ended.wait(), 30)
 
-    say._loop.run_until_complete(read())
+    conn._loop.run_until_complete(read())
     assert told == [(1, Status.OK), (3, Status.OK), (0, Status.KEY_NOT_FOUND), (2, Status.KEY_NOT_FOUND)]

@@ -19,64 +19,64 @@ TOKEN = {"set": "token", "name": "t1", "user": "bob", "sha256": hashlib.sha256(b
 
 
 @pytest.fixture
-def stranger(say: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
+def anonymous(conn: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
     """A client of a node whose users are alice, who may do everything, and bob, who has a few keys and a token."""
     monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
-    say.service.authenticator = made(known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"]}, TOKEN))
-    return say.another()
+    conn.service.authenticator = made(known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"]}, TOKEN))
+    return conn.another()
 
 
-def test_an_anonymous_client_may_only_authenticate(stranger: Client) -> None:
+def test_an_anonymous_client_may_only_authenticate(anonymous: Client) -> None:
     for command in ("get a", "ping", "client list", "subscribe a", "multi"):
-        assert str(stranger(command)) == "NOAUTH Authentication required."
-    assert str(stranger("hello 3")).startswith("NOAUTH HELLO must be called with the client already authenticated")
-    assert not stranger.session.fast_path_allowed
-    assert str(stranger("auth", "alice", "guess")) == WRONG
-    assert stranger("auth", "alice", PASSWORD) == "OK"
-    assert stranger("acl whoami") == b"alice"
-    assert stranger.session.fast_path_allowed
-    assert stranger("reset") == "RESET"
-    assert str(stranger("ping")) == "NOAUTH Authentication required."
+        assert str(anonymous(command)) == "NOAUTH Authentication required."
+    assert str(anonymous("hello 3")).startswith("NOAUTH HELLO must be called with the client already authenticated")
+    assert not anonymous.session.fast_path_allowed
+    assert str(anonymous("auth", "alice", "guess")) == WRONG
+    assert anonymous("auth", "alice", PASSWORD) == "OK"
+    assert anonymous("acl whoami") == b"alice"
+    assert anonymous.session.fast_path_allowed
+    assert anonymous("reset") == "RESET"
+    assert str(anonymous("ping")) == "NOAUTH Authentication required."
 
 
-def test_hello_authenticates_too(stranger: Client) -> None:
-    assert str(stranger("hello", 3, "auth", "alice", "guess")) == WRONG
-    assert stranger.session.protocol == 2
-    assert stranger("hello", 3, "auth", "alice", PASSWORD)[b"proto"] == 3
+def test_hello_authenticates_too(anonymous: Client) -> None:
+    assert str(anonymous("hello", 3, "auth", "alice", "guess")) == WRONG
+    assert anonymous.session.protocol == 2
+    assert anonymous("hello", 3, "auth", "alice", PASSWORD)[b"proto"] == 3
 
 
 @pytest.mark.parametrize("command", ["auth t1.s3cret", "auth default t1.s3cret", "hello 3 auth default t1.s3cret"])
-def test_a_token_is_a_password_without_a_user(stranger: Client, command: str) -> None:
-    stranger(command)
-    assert stranger("acl whoami") == b"bob"
+def test_a_token_is_a_password_without_a_user(anonymous: Client, command: str) -> None:
+    anonymous(command)
+    assert anonymous("acl whoami") == b"bob"
 
 
-def test_permissions_cover_keys_and_channels_of_the_same_names(stranger: Client) -> None:
-    stranger("auth t1.s3cret")
-    assert stranger("set web:a 1") == "OK"
-    assert stranger("scan 0 match web:*") == [b"0", [b"web:a"]]
-    assert stranger("publish web:news hi") == 0
+def test_permissions_cover_keys_and_channels_of_the_same_names(anonymous: Client) -> None:
+    anonymous("auth t1.s3cret")
+    assert anonymous("set web:a 1") == "OK"
+    assert anonymous("scan 0 match web:*") == [b"0", [b"web:a"]]
+    assert anonymous("publish web:news hi") == 0
     refused = [
         "set a 1", "get a", "flushall", "keys *", "scan 0", "scan 0 match w*", "publish news hi", "subscribe news",
         "psubscribe *", "subscribe __keyspace@0__:a", "subscribe __keyevent@0__:set", "psubscribe __keyspace@0__:w*",
     ]  # fmt: skip
-    assert [command for command in refused if not str(stranger(command)).startswith("NOPERM")] == []
-    assert str(stranger("subscribe web:news")).startswith("((b'subscribe', b'web:news', 1)")
+    assert [command for command in refused if not str(anonymous(command)).startswith("NOPERM")] == []
+    assert str(anonymous("subscribe web:news")).startswith("((b'subscribe', b'web:news', 1)")
 
 
-def test_a_failed_subscription_leaves_no_watch(stranger: Client) -> None:
-    stranger("auth t1.s3cret")
-    assert str(stranger("subscribe __keyspace@0__:web:a news")).startswith("NOPERM")
-    stranger.session.clients.remove_session(stranger.session)
-    stranger("subscribe __keyspace@0__:web:a")
-    assert len(stranger.bench.node.watches) == 0
+def test_a_failed_subscription_leaves_no_watch(anonymous: Client) -> None:
+    anonymous("auth t1.s3cret")
+    assert str(anonymous("subscribe __keyspace@0__:web:a news")).startswith("NOPERM")
+    anonymous.session.clients.remove_session(anonymous.session)
+    anonymous("subscribe __keyspace@0__:web:a")
+    assert len(anonymous.bench.node.watches) == 0
 
 
-def test_stale_reads_need_the_same_permissions(stranger: Client) -> None:
-    stranger("auth t1.s3cret")
-    stranger("readonly")
-    assert stranger("mget web:a") == [None]
-    assert str(stranger("mget web:a a")).startswith("NOPERM")
+def test_stale_reads_need_the_same_permissions(anonymous: Client) -> None:
+    anonymous("auth t1.s3cret")
+    anonymous("readonly")
+    assert anonymous("mget web:a") == [None]
+    assert str(anonymous("mget web:a a")).startswith("NOPERM")
 
 
 def test_a_long_command_may_directly_follow_auth() -> None:
@@ -90,42 +90,42 @@ def test_a_long_command_may_directly_follow_auth() -> None:
     run(scenario)
 
 
-def test_users_list_and_kill_their_own_connections(stranger: Client) -> None:
-    other = stranger.another()
+def test_users_list_and_kill_their_own_connections(anonymous: Client) -> None:
+    other = anonymous.another()
     other("auth", "alice", PASSWORD)
-    stranger("auth t1.s3cret")
-    assert stranger("client list").count(b"\n") == 1
+    anonymous("auth t1.s3cret")
+    assert anonymous("client list").count(b"\n") == 1
     assert other("client list").count(b"\n") == 3       # and the one of before there were users
-    assert stranger("client", "kill", "id", other.session.id) == 0
-    assert other("client", "kill", "id", stranger.session.id) == 1
+    assert anonymous("client", "kill", "id", other.session.id) == 0
+    assert other("client", "kill", "id", anonymous.session.id) == 1
 
 
 @pytest.mark.parametrize("command", ["hello 3 auth alice my s3cret", "migrate host 1 k 0 1 auth s3cret"])
-def test_an_error_does_not_repeat_a_password(stranger: Client, command: str) -> None:
-    assert stranger("auth", "alice", PASSWORD) == "OK"
-    answer = str(stranger(command))
+def test_an_error_does_not_repeat_a_password(anonymous: Client, command: str) -> None:
+    assert anonymous("auth", "alice", PASSWORD) == "OK"
+    answer = str(anonymous(command))
     assert answer.startswith("ERR ")
     assert "s3cret" not in answer
 
 
-def test_pubsub_reports_only_what_the_user_may_subscribe_to(stranger: Client) -> None:
-    other = stranger.another()
+def test_pubsub_reports_only_what_the_user_may_subscribe_to(anonymous: Client) -> None:
+    other = anonymous.another()
     other("auth", "alice", PASSWORD)
     other("subscribe web:news news __keyspace@0__:web:a __keyspace@0__:a __keyevent@0__:set")
     other("psubscribe web:* w* __keyspace@0__:web:* __keyspace@0__:*")
-    stranger("auth t1.s3cret")
-    assert stranger("pubsub channels") == [b"web:news", b"__keyspace@0__:web:a"]
-    assert stranger("pubsub numsub web:news news") == [b"web:news", 1, b"news", 0]
-    assert stranger("pubsub numpat") == 2
+    anonymous("auth t1.s3cret")
+    assert anonymous("pubsub channels") == [b"web:news", b"__keyspace@0__:web:a"]
+    assert anonymous("pubsub numsub web:news news") == [b"web:news", 1, b"news", 0]
+    assert anonymous("pubsub numpat") == 2
 
 
 def test_exec_confirms_the_permissions_once_for_all_its_messages(
-    stranger: Client, monkeypatch: pytest.MonkeyPatch
+    anonymous: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A read round for each message could outlast the client's timeout, and the client would repeat the transaction."""
-    confirm = Mock(wraps=stranger.service.confirm_permissions)
-    monkeypatch.setattr(stranger.service, "confirm_permissions", confirm)
+    confirm = Mock(wraps=anonymous.service.confirm_permissions)
+    monkeypatch.setattr(anonymous.service, "confirm_permissions", confirm)
     for command in ("auth t1.s3cret", "multi", "publish web:news 1", "publish web:news 2"):
-        stranger(command)
-    assert (stranger("exec"), confirm.call_count) == ([0, 0], 1)
-    assert (stranger("publish web:news 3"), confirm.call_count) == (0, 2)
+        anonymous(command)
+    assert (anonymous("exec"), confirm.call_count) == ([0, 0], 1)
+    assert (anonymous("publish web:news 3"), confirm.call_count) == (0, 2)
