@@ -22,7 +22,7 @@ from fastkv.client.settings import Settings
 from fastkv.net.resolver import Resolver
 from tests.client.clock import Clock, fast_forwarding_loop
 from tests.client.fake_node import FakeNode, Request
-from tests.net.silence import silent
+from tests.net.blackhole import silent
 
 NAME = "kv.test"
 MUTE = "no DNS response for kv\\.test"

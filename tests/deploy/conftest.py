@@ -14,7 +14,7 @@ from typing import NoReturn
 import pytest
 
 from tests.deploy.base_image import NAME, base_image
-from tests.deploy.composed import ROOT
+from tests.deploy.compose import ROOT
 from tests.deploy.engine import Engine, EngineUnavailable, compose_command, running_engine
 
 

@@ -12,7 +12,7 @@ import redis
 
 import fastkv
 from fastkv.version import __version__
-from tests.deploy.composed import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
+from tests.deploy.compose import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
 from tests.deploy.engine import Engine
 from tests.e2e.cluster import eventually
 from tests.e2e.test_readme import walk_through

@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from fastkv.chaos.ports import free_ports
-from tests.deploy.composed import PASSWORD, ROOT, WITHIN_S, composed
+from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S, composed
 from tests.deploy.engine import Engine
 from tests.deploy.three_machines import blocks
 from tests.e2e.cluster import eventually

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.composed import ROOT, WITHIN_S, composed
+from tests.deploy.compose import ROOT, WITHIN_S, composed
 from tests.deploy.conftest import skip_loudly
 from tests.deploy.engine import Engine, EngineUnavailable
 from tests.deploy.postgres_image import postgres_image

@@ -21,7 +21,7 @@ from fastkv.config.settings import ServerSettings
 from fastkv.net.certificates import WILDCARD_NODE, node_uri
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from fastkv.version import __version__
-from tests.deploy.composed import CERTS, ROOT, SERVICES
+from tests.deploy.compose import CERTS, ROOT, SERVICES
 
 IMAGE = f"fastkv:{__version__}"
 MANIFESTS = sorted((ROOT / "kubernetes").glob("*.yaml"))

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.composed import ROOT
+from tests.deploy.compose import ROOT
 from tests.deploy.test_manifests import CONTAINER, resource, run_in_pod
 from tests.e2e.cluster import Cluster, Node, eventually
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.test_namespaces import WHY_NOT
-from tests.deploy.composed import ROOT
+from tests.deploy.compose import ROOT
 
 LIMIT_S = 240
 

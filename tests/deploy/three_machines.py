@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 from fastkv.chaos.namespaces import NamespaceNetwork, enter
-from tests.deploy.composed import ROOT
+from tests.deploy.compose import ROOT
 from tests.e2e.cluster import eventually
 
 NODES = ("node-1", "node-2", "node-3")

@@ -16,8 +16,8 @@ from fastkv.chaos.ports import free_ports
 from fastkv.cli import cli
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
+from tests.e2e.backup_helpers import SMALL_SEGMENTS, new_cluster
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
-from tests.e2e.restoring import SMALL_SEGMENTS, new_cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -24,8 +24,8 @@ from fastkv.service.authentication import hash_token
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, paused
-from tests.e2e.test_encryption import context, settings
 from tests.e2e.test_permissions import PASSWORD, authorization
+from tests.e2e.test_tls import context, settings
 
 pytestmark = pytest.mark.e2e
 

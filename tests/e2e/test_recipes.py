@@ -23,7 +23,7 @@ import pytest
 
 import fastkv
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
-from tests.e2e.holder import LOCK, PLACES, SEMAPHORE
+from tests.e2e.lock_holder import LOCK, PLACES, SEMAPHORE
 
 pytestmark = pytest.mark.e2e
 
@@ -48,7 +48,7 @@ def connect(cluster: Cluster) -> fastkv.Client:
 @contextmanager
 def holders(cluster: Cluster, directory: Path) -> Iterator[dict[int, subprocess.Popen[bytes]]]:
     """Processes that take the lock again and again, by process id; what they print is in a file for each."""
-    command = [sys.executable, "-m", "tests.e2e.holder", cluster.endpoints]
+    command = [sys.executable, "-m", "tests.e2e.lock_holder", cluster.endpoints]
     processes = {}
     try:
         for number in range(HOLDERS):

@@ -14,8 +14,8 @@ import pytest
 from fastkv.client import Client, connect
 from fastkv.storage.time_lag import read_lag, write_lag
 from tests.e2e.background import LIMIT_S
+from tests.e2e.backup_helpers import restored_cluster, save
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
-from tests.e2e.restoring import restored_cluster, save
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

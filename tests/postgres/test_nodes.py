@@ -18,8 +18,8 @@ import fastkv
 from fastkv.cli import cli
 from fastkv.errors import OutcomeUnknown, Overloaded
 from tests.cli.conftest import free_range
+from tests.e2e.backup_helpers import restore, save
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
-from tests.e2e.restoring import restore, save
 from tests.e2e.scrape import Scrape
 from tests.postgres.server import PASSWORD, Server
 

@@ -14,8 +14,8 @@ from click.testing import CliRunner
 import fastkv
 from fastkv.cli import cli
 from fastkv.errors import FastKVError
+from tests.e2e.backup_helpers import restore, save, snapshot
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
-from tests.e2e.restoring import restore, save, snapshot
 from tests.postgres.server import PASSWORD, Server
 from tests.postgres.test_mirror import until_released
 from tests.postgres.test_nodes import refusal_of, shown, storage, until_shown

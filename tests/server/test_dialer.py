@@ -10,7 +10,7 @@ from fastkv.net.happy_eyeballs import race
 from fastkv.net.resolver import Resolver
 from fastkv.server import dialer
 from fastkv.wire.client import HelloReply, encode_hello_reply
-from tests.net.silence import silent
+from tests.net.blackhole import silent
 from tests.net.test_resolver import Server
 from tests.server.test_peer_link import DISK, Events, Peer, run
 

@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from tests.api.http.harness import HttpApi
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 @pytest.fixture(params=["uvloop", "asyncio"])

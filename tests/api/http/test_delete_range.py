@@ -6,7 +6,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from tests.api.http.harness import HttpApi, Stored
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 def fill(api: HttpApi, *keys: bytes) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.service import chunked
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 def test_keys_expire_with_their_lease(node: NodeApi) -> None:

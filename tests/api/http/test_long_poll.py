@@ -7,7 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from tests.api.http.harness import Answer, get, read_response
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 def requests(node: NodeApi, pool: ThreadPoolExecutor, path: str) -> Future[Answer]:

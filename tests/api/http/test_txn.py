@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.api.http.harness import Answer
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 def ask(node: NodeApi, document: Any, **headers: str) -> Answer:

@@ -12,7 +12,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from tests.api.http.harness import get
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 NDJSON = {"Accept": "application/x-ndjson"}
 EVENT_SOURCE = {"Accept": "text/event-stream"}

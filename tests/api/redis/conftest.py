@@ -12,7 +12,7 @@ from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import NodeConfig
 from fastkv.service.node_service import NodeService
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.http.over_node import DrivenNode
+from tests.api.http.node_harness import DrivenNode
 
 
 class FakeConnection:

@@ -7,7 +7,7 @@ import pytest
 from fastkv.api.redis.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import CommandError, SimpleString, encode
 from tests.api.redis.conftest import Client
-from tests.api.redis.real import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed
 
 SAME = """
 hello 4|hello x|hello 3 foo|hello 2 auth a|hello 2 setname|hello 2 auth foo bar|auth x|auth foo x|auth a b c

@@ -6,7 +6,7 @@ import pytest
 
 from fastkv.api.redis.replies import encode
 from tests.api.redis.conftest import Client
-from tests.api.redis.real import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed
 
 SAME = """
 publish a|publish a hi|subscribe|pubsub foo|pubsub channels a b|pubsub numsub|pubsub numpat|pubsub channels

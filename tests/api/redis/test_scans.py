@@ -13,7 +13,7 @@ from fastkv.api.redis.globs import glob
 from fastkv.api.redis.replies import encode
 from fastkv.api.redis.scans import cursor_for
 from tests.api.redis.conftest import Client
-from tests.api.redis.real import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed
 from tests.seeds import seeds
 
 WRONG = """

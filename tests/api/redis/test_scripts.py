@@ -6,7 +6,7 @@ import pytest
 
 from fastkv.api.redis.replies import CommandError, encode
 from tests.api.redis.conftest import Client
-from tests.api.redis.real import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed
 
 SCRIPTS = r"""
 return redis.call('get', 'none')

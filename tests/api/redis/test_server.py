@@ -17,7 +17,7 @@ from fastkv.api.redis.server import RedisServer
 from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics
-from tests.api.http.over_node import DrivenNode
+from tests.api.http.node_harness import DrivenNode
 
 PATIENCE_S = 60
 

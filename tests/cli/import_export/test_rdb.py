@@ -13,7 +13,7 @@ import pytest
 
 from fastkv.cli.import_export.rdb import read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
-from tests.api.redis.real import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed
 
 pytestmark = installed
 

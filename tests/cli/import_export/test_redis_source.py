@@ -9,8 +9,8 @@ import pytest
 
 from fastkv.chaos.ports import free_ports
 from fastkv.client import connect
-from tests.api.redis.real import RealRedis, installed
-from tests.cli.import_export.test_transfer import fastkv
+from tests.api.redis.real_redis import RealRedis, installed
+from tests.cli.import_export.test_round_trip import fastkv
 from tests.cli.test_commands import run
 from tests.e2e.cluster import eventually, running_cluster
 

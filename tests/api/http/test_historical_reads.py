@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 def test_a_key_is_read_at_a_past_revision(node: NodeApi) -> None:

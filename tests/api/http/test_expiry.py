@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.http.over_node import NodeApi
+from tests.api.http.node_harness import NodeApi
 
 
 def test_a_key_lives_for_its_ttl(node: NodeApi) -> None:

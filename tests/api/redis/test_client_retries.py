@@ -15,7 +15,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend import redis_connection
 from fastkv.api.redis.errors import CODES
 from fastkv.config import Limits
-from tests.api.redis.test_plain import run_loop
+from tests.api.redis.test_fast_path import run_loop
 from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import run, serving
 

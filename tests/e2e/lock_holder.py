@@ -1,6 +1,6 @@
 """A process that takes a lock and a place of a semaphore again and again, for tests that pause and kill it.
 
-`python -m tests.e2e.holder ENDPOINTS`. Each time, it adds one to a number that belongs to the place, by reading and
+`python -m tests.e2e.lock_holder ENDPOINTS`. Each time, it adds one to a number that belongs to the place, by reading and
 writing it, and prints a line of JSON:
 
 * `place`: the key that only one may hold; `token`: the fencing token;

@@ -10,7 +10,7 @@ import pytest
 
 from fastkv.api.redis.replies import encode
 from tests.api.redis.conftest import Client
-from tests.api.redis.real import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed
 from tests.seeds import seeds
 
 TIMES = {b"ttl": 40, b"pttl": 40_000, b"expiretime": 40, b"pexpiretime": 40_000}
