@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.frontend.replies import status_message
+from fastkv._core.frontend.denials import admin_denied
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token
 from fastkv.node import Node
@@ -201,7 +201,7 @@ class Authenticator:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "the node is shutting down; nothing was done"})
             elif not caller.has_permission("users"):       # permissions changed during the hashing
-                deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
+                deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, "users").decode()})
             else:
                 self._node.admin({**request, "password": done.result()}, deliver)
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
+from fastkv._core.frontend.denials import action_denied, admin_denied, key_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.store_lookup import WouldBlock
@@ -147,7 +148,7 @@ class NodeService:
         ended = False
         keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
         if not _may_read(caller, *keys):
-            notify(Status.PERMISSION_DENIED, 0, b"")
+            notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys))
             return lambda: None
 
         def begin() -> None:
@@ -157,7 +158,7 @@ class NodeService:
             if _may_read(caller, *keys):        # the caller's token may have expired meanwhile
                 watch = self._node.watches.open(watch_filter, after, notify, unread)
             else:
-                notify(Status.PERMISSION_DENIED, 0, b"")
+                notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys))
 
         def end() -> None:
             nonlocal ended
@@ -195,12 +196,13 @@ class NodeService:
                 readable = [key for key in keys if _may_read(caller, key, key + b"\0")]
                 deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
             else:
-                deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
+                text = action_denied(caller, f"inspect lease {lease_id}", "owning it, or read permission on '*'")
+                deliver(Status.PERMISSION_DENIED, 0, 0, text)
 
         if lease_id or _may_read(caller, b"", b""):
             self._after_read_index(serve, deliver)
         else:
-            deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
+            deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", "read permission on '*'"))
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once all acknowledged writes are applied on this node; see `Service.confirm`."""
@@ -235,9 +237,11 @@ class NodeService:
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
         """Read keys from this node's local state; see `Service.read_stale`."""
+        for key in keys:
+            if not _may_read(caller, key, key + b"\0"):
+                deliver(Status.PERMISSION_DENIED, 0, 0, key_denied(caller, KeyAccess.READS, key))
+                return
         status = self._node.ingress.refuse_reads
-        if not all(_may_read(caller, key, key + b"\0") for key in keys):
-            status = Status.PERMISSION_DENIED
         if status == Status.OK:
             self._node.machine.read_txn(encode_reads(keys), lambda status, response: deliver(status, 0, 0, response))
         else:
@@ -261,7 +265,7 @@ class NodeService:
             return
 
         if not _may_read(caller, request.start, request.end):
-            deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
+            deliver(Status.PERMISSION_DENIED, 0, 0, range_denied(caller, KeyAccess.READS, request.start, request.end))
             return
         if request.cursor:
             try:
@@ -328,8 +332,8 @@ class NodeService:
             if status != Status.OK:
                 status = Status.NO_LEADER if status == Status.TIMEOUT else status       # nothing was done
                 deliver(status, {"error": status_message(status).decode()})
-            elif not caller.has_permission("users" if action in ("rules", "access") else "members"):
-                deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
+            elif not caller.has_permission(needed := "users" if action in ("rules", "access") else "members"):
+                deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, needed).decode()})
             elif action == "rules":
                 self.authenticator.admin(caller, request, deliver)
             elif action == "access":

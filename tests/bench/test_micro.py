@@ -25,6 +25,7 @@ NOT_MEASURED = {
     "auth_state": "changes only when an operator changes users or roles",
     "base_connection": "covered by bench_binary_connection and bench_redis_connection",
     "codes": "constants",
+    "denials": "only builds the message of a denied request",
     "generator": "the load generator: `python -m bench` runs it, and it reports its own CPU time",
     "keyspace": "covered by bench_apply",
     "lease_access": "only checks commands that name a lease, which are rare",

@@ -227,7 +227,8 @@ def test_commands_of_redis_clients(node: Node, user: str) -> None:
 @pytest.mark.parametrize("user", ["nothing", "everywhere", "operator", "admin"])
 def test_backups(node: Node, user: str) -> None:
     settings = Settings(credentials=authorization(user).encode(), connect_timeout_s=10)
-    refusal: Any = contextlib.nullcontext() if allowed(user, Needs(right="backup")) else pytest.raises(PermissionDenied)
+    denial = pytest.raises(PermissionDenied, match=f"user '{user}' lacks the 'backup' permission")
+    refusal: Any = contextlib.nullcontext() if allowed(user, Needs(right="backup")) else denial
     with refusal:
         asyncio.run(Download.open(Address.parse(node.endpoint), settings, stale=False, timeout_s=30)).close()
 

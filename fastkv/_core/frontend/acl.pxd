@@ -13,6 +13,13 @@ cdef struct KeyRange:
     Py_ssize_t end_len
 
 
+# The key or range that a check rejected. The bytes are borrowed from the command.
+cdef struct Denial:
+    KeyRange keys               # a single key is in `start`
+    bint is_range
+    int missing                 # the KeyAccess flags that the user lacks
+
+
 cdef enum:
     MAX_RANGES = 64
 
@@ -28,10 +35,11 @@ cdef class Grants:
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Check every key and range that a command touches, in both branches of a transaction. The command must have passed
-    # `check_command`.
-    cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil
-    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil
+    # `check_command`. `denial` is written only if a key or range is rejected.
+    cdef bint allow(self, const Operation* operation, const Command* command, Denial* denial) noexcept nogil
+    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes, Denial* denial) noexcept nogil
     cdef bint allow_range(
         self, int access, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+        Denial* denial,
     ) noexcept nogil
-    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
+    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil

@@ -96,37 +96,49 @@ cdef class Grants:
 
     def covers(self, int access, bytes start not None, bytes end not None):
         """Return whether `access` (`KeyAccess` flags) is allowed for every key in [start, end)."""
+        cdef Denial denial
         return self.allow_range(
             access, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
-            <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
+            <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end), &denial)
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         return contains_key(self.reads, self.read_count, key, key_len)
 
-    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil:
+        cdef int missing = 0
         if access & KeyAccess.READS and not contains_key(self.reads, self.read_count, key, key_len):
-            return False
-        return not access & KeyAccess.WRITES or contains_key(self.writes, self.write_count, key, key_len)
+            missing |= <int>KeyAccess.READS
+        if access & KeyAccess.WRITES and not contains_key(self.writes, self.write_count, key, key_len):
+            missing |= <int>KeyAccess.WRITES
+        if missing:
+            denial[0] = Denial(KeyRange(key, NULL, key_len, 0), False, missing)
+        return not missing
 
     cdef bint allow_range(
         self, int access, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+        Denial* denial,
     ) noexcept nogil:
+        cdef int missing = 0
         if access & KeyAccess.READS and not contains_range(self.reads, self.read_count, start, start_len, end, end_len):
-            return False
-        return not access & KeyAccess.WRITES or contains_range(
-            self.writes, self.write_count, start, start_len, end, end_len)
+            missing |= <int>KeyAccess.READS
+        if access & KeyAccess.WRITES and not contains_range(
+                self.writes, self.write_count, start, start_len, end, end_len):
+            missing |= <int>KeyAccess.WRITES
+        if missing:
+            denial[0] = Denial(KeyRange(start, end, start_len, end_len), True, missing)
+        return not missing
 
-    cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil:
+    cdef bint allow(self, const Operation* operation, const Command* command, Denial* denial) noexcept nogil:
         if operation.argument == Argument.STEPS:
-            return self.allow_steps(command.value, command.value_len)
+            return self.allow_steps(command.value, command.value_len, denial)
         if operation.argument == Argument.RANGE_END:
             return self.allow_range(
-                operation.access, command.key, command.key_len, command.value, command.value_len)
+                operation.access, command.key, command.key_len, command.value, command.value_len, denial)
         if operation.argument == Argument.LEASE_REQUEST:
             return self.write_count > 0
-        return self.allow_key(operation.access, command.key, command.key_len)
+        return self.allow_key(operation.access, command.key, command.key_len, denial)
 
-    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil:
+    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes, Denial* denial) noexcept nogil:
         cdef const Operation* operation
         cdef const uint8_t* key = NULL
         cdef uint16_t key_len = 0
@@ -143,9 +155,10 @@ cdef class Grants:
         for _ in range(txn_header.compares):
             read_compare(&cursor, &compare)
             if compare.is_range:
-                allowed = self.allow_range(KeyAccess.READS, compare.key, compare.key_len, compare.end, compare.end_len)
+                allowed = self.allow_range(
+                    KeyAccess.READS, compare.key, compare.key_len, compare.end, compare.end_len, denial)
             else:
-                allowed = self.allow_key(KeyAccess.READS, compare.key, compare.key_len)
+                allowed = self.allow_key(KeyAccess.READS, compare.key, compare.key_len, denial)
             if not allowed:
                 return False
         for _ in range(txn_header.then + <int>txn_header.otherwise):
@@ -153,19 +166,19 @@ cdef class Grants:
             operation = operation_by_opcode(step.opcode)
             if step.opcode == Opcode.GET:
                 read_get_step(&step, &key, &key_len)
-                allowed = self.allow_key(KeyAccess.READS, key, key_len)
+                allowed = self.allow_key(KeyAccess.READS, key, key_len, denial)
             elif operation == NULL:
                 read_scan_step(&step, &scan)
-                allowed = self.allow_range(KeyAccess.READS, scan.start, scan.start_len, scan.end, scan.end_len)
+                allowed = self.allow_range(KeyAccess.READS, scan.start, scan.start_len, scan.end, scan.end_len, denial)
             else:
                 parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
                 if operation.argument == Argument.STEPS:
-                    allowed = self.allow_steps(command.value, command.value_len)
+                    allowed = self.allow_steps(command.value, command.value_len, denial)
                 elif operation.argument == Argument.RANGE_END:
                     allowed = self.allow_range(
-                        operation.access, command.key, command.key_len, command.value, command.value_len)
+                        operation.access, command.key, command.key_len, command.value, command.value_len, denial)
                 else:
-                    allowed = self.allow_key(operation.access, command.key, command.key_len)
+                    allowed = self.allow_key(operation.access, command.key, command.key_len, denial)
             if not allowed:
                 return False
         return True

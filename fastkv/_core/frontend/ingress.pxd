@@ -15,6 +15,9 @@ cdef class WriteBatch:
     cdef Waiters waiters
     cdef uint8_t since                  # for deferred writes: the protocol version that they need
 
+    # Close the batch and return its entries. The waiters keep them, to describe a command that is denied when applied.
+    cdef object take_entries(self)
+
 
 cdef class Ingress:
     cdef readonly Table table
@@ -43,6 +46,8 @@ cdef class Ingress:
     cdef int wake_for(self, WriteBatch batch) except -1
     cdef int64_t age_now(self) except -1
     cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1
+    cdef int reject_with(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status, bytes text) except -1
+    cdef int deny_read(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1
     # Accept a GET, SESSION or write operation; return False for any other opcode. An invalid request is rejected
     # immediately. The body is copied.
     cdef bint try_submit(

@@ -23,11 +23,14 @@ from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport command_bytes, init_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport Requirements, check_command, complete_command
-from fastkv._core.operations cimport Command, Operation, operation_by_opcode, max_argument_bytes
+from fastkv._core.operations cimport Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
+from fastkv._core.frontend.acl cimport Denial
+from fastkv._core.frontend.denials cimport command_denied, lease_denied
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
 
+from fastkv._core.frontend.denials import key_denied
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.state.store_lookup import WouldBlock
 
@@ -53,6 +56,10 @@ cdef class WriteBatch:
     def __cinit__(self):
         self.entries = BatchBuilder()
         self.waiters = Waiters()
+
+    cdef object take_entries(self):
+        self.waiters.entries = self.entries.take()
+        return self.waiters.entries
 
 
 cdef class Ingress:
@@ -94,10 +101,16 @@ cdef class Ingress:
         return self.wake()
 
     cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1:
-        cdef bytes text = status_message(status)
+        return self.reject_with(sink, request_id, opcode, status, status_message(status))
+
+    cdef int reject_with(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status, bytes text) except -1:
         sink.write_reply(
             request_id, opcode, status, 0, sink.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         return self.wake()      # so that the node flushes the reply at the end of this iteration
+
+    cdef int deny_read(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1:
+        text = key_denied(sink.caller, <int>KeyAccess.READS, (<const char*>key)[:key_bytes])
+        return self.reject_with(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED, text)
 
     cdef int write(
         self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
@@ -111,14 +124,16 @@ cdef class Ingress:
         cdef WriteBatch batch
         cdef uint8_t* entry
         cdef User user
+        cdef Denial denial
         if status == Status.OK and needs.deletions:
             since = COMPARE_DELETION_MIN_VERSION
         if status == Status.OK and since > self.newest_version:
             status = Status.UNSUPPORTED
-        if status == Status.OK and sink.grants is not None and not sink.grants.allow(operation, &command):
-            status = Status.PERMISSION_DENIED
         if status != Status.OK:
             return self.reject(sink, request_id, operation.opcode, status)
+        if sink.grants is not None and not sink.grants.allow(operation, &command, &denial):
+            text = command_denied(sink.caller, operation, &command, &denial)
+            return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
         if not needs.log:
             return self.read_unbatched(
                 sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
@@ -128,7 +143,8 @@ cdef class Ingress:
             if not confirmed and not may_write_everything(&user):
                 return write_when_confirmed(self, sink, request_id, operation.opcode, (<char*>body)[:nbytes])
             if not self.table.lease_access.allows(&user, operation, &command):
-                return self.reject(sink, request_id, operation.opcode, Status.PERMISSION_DENIED)
+                text = lease_denied(sink.caller, operation, &command)
+                return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
         batch = self.batch_for_version(since)
         if needs.lease and sink.grants is not None and self.protocol_version >= LEASE_OWNER_MIN_VERSION:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
@@ -186,7 +202,7 @@ cdef class Ingress:
     def get_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision):
         """Read one key at a past revision for a caller inside the process."""
         if sink.grants is not None and not sink.grants.may_read(<const uint8_t*><char*>key, len(key)):
-            self.reject(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
+            self.deny_read(sink, request_id, <const uint8_t*><char*>key, len(key))
         elif 0 < len(key) <= MAX_KEY_BYTES:
             self.read_unbatched(sink, request_id, Opcode.GET, key, revision)
         else:
@@ -253,7 +269,7 @@ cdef class Ingress:
                 0 < key_bytes <= MAX_KEY_BYTES):
             body += GET_HEADER_BYTES
             if sink.grants is not None and not sink.grants.may_read(body, key_bytes):
-                return self.reject(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
+                return self.deny_read(sink, request_id, body, key_bytes)
             return self.read_unbatched(
                 sink, request_id, Opcode.GET, (<char*>body)[:key_bytes], load_u64(body + key_bytes))
         if nbytes < GET_HEADER_BYTES or body[1] != 0 or nbytes != GET_HEADER_BYTES + key_bytes:
@@ -272,7 +288,7 @@ cdef class Ingress:
         elif key_bytes > MAX_KEY_BYTES:
             status = Status.KEY_TOO_LARGE
         elif sink.grants is not None and not sink.grants.may_read(key, key_bytes):
-            status = Status.PERMISSION_DENIED
+            return self.deny_read(sink, request_id, key, key_bytes)
         if status == Status.OK and consistency == Consistency.STALE_READ:
             return read_stale(self, sink, request_id, key, key_bytes)
         if status != Status.OK:
@@ -353,7 +369,7 @@ cdef class Ingress:
         if not batch.entries.count:
             return None
         self.writes = WriteBatch()
-        return batch.entries.take(), batch.waiters
+        return batch.take_entries(), batch.waiters
 
     def refuse_open_writes(self, uint16_t status):
         """Fail the writes that the node has not taken yet."""
@@ -368,7 +384,7 @@ cdef class Ingress:
         if not batch.entries.count:
             return None
         self.deferred = WriteBatch()
-        return batch.entries.take(), batch.waiters, batch.since
+        return batch.take_entries(), batch.waiters, batch.since
 
     @property
     def reads_waiting(self):

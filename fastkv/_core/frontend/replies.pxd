@@ -52,7 +52,10 @@ cdef class Waiters:
     cdef Waiter* items
     cdef Py_ssize_t count
     cdef Py_ssize_t capacity
+    cdef object entries             # the EntryBatch of these writes once it is closed, otherwise None
 
     cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t received_us) except -1
+    # Return the message for the error that waiter `index` got when its command was applied.
+    cdef bytes error_message(self, Py_ssize_t index, uint16_t status)
     # Read the clock before a batch of replies is written.
     cdef void update_clock(self) noexcept

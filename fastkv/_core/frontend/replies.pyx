@@ -11,10 +11,11 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
-    MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_STEPS, MAX_TXN_RESULT_BYTES, RESULT_BYTES,
-    Status,
+    Kind, MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_STEPS, MAX_TXN_RESULT_BYTES,
+    RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
+from fastkv._core.frontend.denials cimport entry_denied
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 
 
@@ -182,6 +183,14 @@ cdef class Waiters:
         """Add a waiter from Python."""
         self.add(sink, request_id, opcode, sink.stats.counts.now_us)
 
+    cdef bytes error_message(self, Py_ssize_t index, uint16_t status):
+        caller = (<Sink>self.items[index].sink).caller
+        if status == Status.PERMISSION_DENIED and caller is not None and self.entries is not None:
+            entry = self.entries.slice(index, index + 1).entries()[0]       # the result has no details
+            if entry.kind == Kind.ENTRY_AS_USER:
+                return entry_denied(caller, entry.body)
+        return KEY_REUSED_MESSAGE if status == Status.INVALID_REQUEST else MESSAGES.get(status, b"")
+
     cdef void update_clock(self) noexcept:
         if self.count:
             read_clock(&(<Sink>self.items[0].sink).stats.counts)
@@ -204,7 +213,7 @@ cdef class Waiters:
             waiter = &self.items[start + i]
             status = load_u16(result)
             if status > Status.PRECONDITION_FAILED:
-                text = KEY_REUSED_MESSAGE if status == Status.INVALID_REQUEST else MESSAGES.get(status, b"")
+                text = self.error_message(start + i, status)
                 (<Sink>waiter.sink).write_reply(
                     waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                     NULL, 0, <const uint8_t*><char*>text, len(text))

@@ -15,6 +15,7 @@ import orjson
 
 from fastkv._core.codes import HELLO_RANGE_MIN_VERSION, FrameFlag, Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role, is_resp
+from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
@@ -295,7 +296,7 @@ class BinaryServer:
         """Handle a client request that bypasses the ingress."""
         received_us = self._node.outbox.stats.now_us
         if opcode in REQUIRED_PERMISSIONS and not connection.caller.has_permission(REQUIRED_PERMISSIONS[opcode]):
-            text = status_message(Status.PERMISSION_DENIED)
+            text = admin_denied(connection.caller, REQUIRED_PERMISSIONS[opcode])
             self._reply(connection, request_id, opcode, Status.PERMISSION_DENIED, text)
         elif opcode == Opcode.SCAN:
 

@@ -47,7 +47,10 @@ class BinaryWatches:
             if status != Status.OK:
                 ended = True
                 watches.pop(request_id, None)
-            payload = revision.to_bytes(8, "little") + events if status in _HAVE_REVISIONS else status_message(status)
+            if status in _HAVE_REVISIONS:
+                payload = revision.to_bytes(8, "little") + events
+            else:
+                payload = events or status_message(status)
             connection.reply(request_id, Opcode.WATCH, status, 0, payload)
             self._flush()
 

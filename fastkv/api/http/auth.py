@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from fastkv._core.frontend.denials import admin_denied
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.service.principal import Caller
@@ -24,8 +25,7 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
                 raise HttpError(401, "UNAUTHENTICATED", reason, headers=AUTH_CHALLENGE)
             request.apply_rate_limit(caller.rate_limiter)
             if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):
-                message = f"permission denied: user {caller.name} has no role with the {needed} permission"
-                raise HttpError(403, "PERMISSION_DENIED", message)
+                raise HttpError(403, "PERMISSION_DENIED", admin_denied(caller, needed).decode())
             request.caller = caller
             handler(context, request)
         except HttpError as error:

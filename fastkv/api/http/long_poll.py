@@ -89,7 +89,7 @@ class LongPoll:
             self.finish_now()        # the key may have changed
         else:
             self._stop()
-            self._request.fail(read_error(status, revision, b""))
+            self._request.fail(read_error(status, revision, events))
 
     def _read(self, done: Deliver) -> None:
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:

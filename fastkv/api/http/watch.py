@@ -94,7 +94,7 @@ class WatchStream:
     def _send(self, status: int, revision: int, events: bytes) -> None:
         request, event_format = self._request, self._format
         if status != Status.OK:
-            self._end_with_error(status, revision)
+            self._end_with_error(status, revision, events)
             return
         self._sent_revision = revision
         if not request.streaming:
@@ -105,8 +105,8 @@ class WatchStream:
         else:
             request.send(event_format.progress(revision))
 
-    def _end_with_error(self, status: int, revision: int) -> None:
-        error = read_error(status, revision, b"")
+    def _end_with_error(self, status: int, revision: int, message: bytes = b"") -> None:
+        error = read_error(status, revision, message)
         if status in (Status.WATCH_ENDED, Status.COMPACTED):
             error.fields["from"] = revision + 1
         if self._request.streaming:

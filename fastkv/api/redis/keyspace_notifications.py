@@ -58,11 +58,11 @@ class KeyspaceSubscription:
         wanted = watch_filter_for(self._name, by_pattern=self._by_pattern)
         if wanted is None:
             return
-        started: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        started: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
 
         def on_events(status: int, revision: int, events: bytes) -> None:
             if not started.done():
-                started.set_result(status)
+                started.set_result((status, events))
             elif status != Status.OK:
                 self._session.connection.abort()
             elif self._active:
@@ -70,9 +70,9 @@ class KeyspaceSubscription:
 
         session = self._session
         self.end = session.service.watch(session.caller, wanted, None, on_events, lambda: session.connection.unread)
-        status = await started
+        status, message = await started
         if status != Status.OK:
-            raise error_for_status(status)
+            raise error_for_status(status, message)
 
     def activate(self) -> Callable[[], None]:
         """Start sending notifications. Return a function that cancels the watch."""

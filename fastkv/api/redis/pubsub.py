@@ -9,21 +9,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 
+from fastkv._core.codes import Status
+from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watch_filter_for
 from fastkv.api.redis.replies import CommandError, Push, Reply, ReplySequence
 from fastkv.api.redis.session import Session
 
-NO_PERMISSION = "NOPERM this user has no permissions to access one of the channels used as arguments"
-
 
 def _check_permission(session: Session, access: int, start: bytes, end: bytes) -> None:
     grants = session.caller.grants
     if grants is not None and not grants.covers(access, start, end):
-        raise CommandError(NO_PERMISSION)
+        raise error_for_status(Status.PERMISSION_DENIED, range_denied(session.caller, access, start, end, "channel"))
 
 
 def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:

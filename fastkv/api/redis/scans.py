@@ -15,10 +15,13 @@ import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 
-from fastkv._core.codes import Consistency
+from fastkv._core.codes import Consistency, Status
+from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
+from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, EncodedReply, Reply, encode
@@ -75,7 +78,15 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
         request = replace(request, start=max(request.start, after + b"\0"))
     if request.end and request.start >= request.end:
         return [b"0", []]
-    page = await read_page(session, request)
+    try:
+        page = await read_page(session, request)
+    except CommandError as error:
+        if error.code != Status.PERMISSION_DENIED.name:
+            raise
+        # Name the pattern's range instead: the request starts at the cursor's key, which may be another user's.
+        whole = _range_of(pattern)
+        text = range_denied(session.caller, KeyAccess.READS, whole.start, whole.end)
+        raise error_for_status(Status.PERMISSION_DENIED, text) from None
     matches = glob(pattern).fullmatch
     found = [key for key, _ in page.items if is_of_type and matches(key)]
     if not page.cursor:
