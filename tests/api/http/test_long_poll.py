@@ -10,7 +10,7 @@ from tests.api.http.harness import Answer, get, read_response
 from tests.api.http.node_harness import NodeApi
 
 
-def requests(node: NodeApi, pool: ThreadPoolExecutor, path: str) -> Future[Answer]:
+def start_poll(node: NodeApi, pool: ThreadPoolExecutor, path: str) -> Future[Answer]:
     """A request that the node has begun to wait for."""
     future = pool.submit(node.request, "GET", path)
     node.until(lambda: len(node.bench.node.watches) == 1 or future.done())
@@ -21,19 +21,19 @@ def test_it_answers_when_the_key_has_changed(node: NodeApi) -> None:
     revision = node.request("PUT", "/kv/w/a", b"1").json["revision"]
     node.request("PUT", "/kv/w/other", b"1")
     with ThreadPoolExecutor(1) as pool:
-        waiting = asked(node, pool, f"/kv/w/a?after={revision}&wait=60")
+        waiting = start_poll(node, pool, f"/kv/w/a?after={revision}&wait=60")
         node.request("PUT", "/kv/w/other", b"2")
         assert not waiting.done()
         node.request("PUT", "/kv/w/a", b"2")
         assert waiting.result().json["value"] == "2"
         assert node.request("GET", f"/kv/w/a?after={revision}&wait=60").json["value"] == "2"    # at once
 
-        waiting = asked(node, pool, f"/kv/w/a?after={revision + 3}&wait=60")
+        waiting = start_poll(node, pool, f"/kv/w/a?after={revision + 3}&wait=60")
         node.request("DELETE", "/kv/w/a")
         gone = waiting.result()
         assert (gone.status, gone.json["revision"]) == (404, revision + 4)
         assert node.request("GET", f"/kv/w/a?after={revision + 3}&wait=60").status == 404       # at once
-        waiting = asked(node, pool, f"/kv/w/a?after={gone.json['revision']}&wait=60")
+        waiting = start_poll(node, pool, f"/kv/w/a?after={gone.json['revision']}&wait=60")
         node.request("PUT", "/kv/w/a", b"3")
         assert waiting.result().json["value"] == "3"
     assert node.call(lambda: len(node.bench.node.watches)) == 0
@@ -44,10 +44,10 @@ def test_a_key_changed_long_ago_needs_no_history(node: NodeApi) -> None:
     node.request("PUT", "/kv/w/other", b"2")
     node.call(lambda: node.bench.machine.table.history.trim(0, 0))
     with ThreadPoolExecutor(1) as pool:
-        waiting = asked(node, pool, f"/kv/w/old?after={revision}&wait=60")
+        waiting = start_poll(node, pool, f"/kv/w/old?after={revision}&wait=60")
         node.request("PUT", "/kv/w/old", b"2")
         assert waiting.result().json["value"] == "2"
-        waiting = asked(node, pool, "/kv/w/new?after=0&wait=60")
+        waiting = start_poll(node, pool, "/kv/w/new?after=0&wait=60")
         node.request("PUT", "/kv/w/new", b"1")
         assert waiting.result().json["value"] == "1"
     assert node.request("GET", "/kv/w/never?after=1&wait=60").status == 404     # nobody knows whether it was there

@@ -34,7 +34,7 @@ def fill(api: HttpApi, count: int, value: bytes = b"v") -> list[str]:
     return names
 
 
-def requests(api: HttpApi) -> tuple[bytes, bytes, bool, bool, int, int]:
+def last_scan(api: HttpApi) -> tuple[bytes, bytes, bool, bool, int, int]:
     operation, details = api.service.requests[-1]
     assert operation == "scan"
     seen: tuple[bytes, bytes, bool, bool, int, int] = details
@@ -92,7 +92,7 @@ def test_parameters_reach_the_node(
     api: HttpApi, query: str, start: bytes, end: bytes, reverse: bool, keys_only: bool, consistency: int, limit: int
 ) -> None:
     assert api.request("GET", f"/kv{query}").status == 200
-    assert asked(api) == (start, end, reverse, keys_only, consistency, limit)
+    assert last_scan(api) == (start, end, reverse, keys_only, consistency, limit)
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_pages_follow_each_other(api: HttpApi, direction: str) -> None:
     assert walk(api, f"prefix=k&limit=10{direction}", lambda cursor: f"limit=10&cursor={cursor}") == expected
     repeat = f"prefix=k&limit=10{direction}"
     assert walk(api, repeat, lambda cursor: f"{repeat}&cursor={cursor}") == expected
-    assert asked(api)[:3] == (b"k", b"l", bool(direction))
+    assert last_scan(api)[:3] == (b"k", b"l", bool(direction))
 
 
 def test_pages_show_one_view(api: HttpApi) -> None:

@@ -148,7 +148,7 @@ def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeA
 def test_a_temporary_error_makes_an_event_source_reconnect(
     node: NodeApi, monkeypatch: pytest.MonkeyPatch, refusal: Status, status: int
 ) -> None:
-    monkeypatch.setattr(node.bench.node.watches, "begin", lambda wanted, after, tell, unread: tell(refusal, 0, b""))
+    monkeypatch.setattr(node.bench.node.watches, "open", lambda wanted, after, notify, unread: notify(refusal, 0, b""))
     assert node.request("GET", "/watch").status == status
     with watching(node, "", {**EVENT_SOURCE, "Last-Event-ID": "0"}) as events:
         assert events.response.headers["Content-Type"] == "text/event-stream"
