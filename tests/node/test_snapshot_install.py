@@ -9,7 +9,7 @@ import pytest
 from fastkv.kv.store import SnapshotInfo
 from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.raft.messages import APPEND_REPLY, Message
-from tests.raft.single_node import Alone
+from tests.raft.single_node import SingleNode
 from tests.sim.memory_store import MemoryStore, StoredState
 
 
@@ -39,7 +39,7 @@ class Machine:
 @pytest.mark.parametrize(("index", "begins"), [(2, False), (3, False), (4, True)])
 def test_what_is_committed_here_needs_no_snapshot(index: int, begins: bool) -> None:
     """Though it is not applied yet: the next turn may do that, while the log is being replaced."""
-    member = Alone(1, 1, 1, commit=3)
+    member = SingleNode(1, 1, 1, commit=3)
     assert member.raft.applied_index < 2
     log: Any = Log()
     machine: Any = Machine()
