@@ -39,7 +39,7 @@ def test_a_range_is_covered_if_each_of_its_keys_is(seed: int) -> None:
         assert grants.covers(KeyAccess.READS | KeyAccess.WRITES, start, end) is all(allowed)
 
 
-def test_nothing_is_granted_at_first_and_there_is_a_limit() -> None:
+def test_nothing_is_granted_by_default_and_ranges_are_limited() -> None:
     grants = Grants()
     assert not grants.covers(KeyAccess.READS, b"k", b"k\0")
     apart = [(bytes([number]), bytes([number, 1])) for number in range(0, 130, 2)]

@@ -32,7 +32,7 @@ def as_reference(parsed: tuple[int, int, int, int, int, int, list[tuple[int, Ent
 
 
 @given(appends())
-def test_body_is_written_and_read_as_by_the_twin(append: reference.Append) -> None:
+def test_body_encoding_matches_the_reference(append: reference.Append) -> None:
     term, prev_index, prev_term, commit, low_water, context, payloads = append
     batches = [(batch_term, EntryBatch(data, count)) for batch_term, count, data in payloads]
     body = encode_append(term, prev_index, prev_term, commit, low_water, context, batches)
@@ -42,7 +42,7 @@ def test_body_is_written_and_read_as_by_the_twin(append: reference.Append) -> No
 
 @settings(max_examples=500)
 @given(damaged(appends().map(reference.encode_append)) | st.binary(max_size=100))
-def test_damaged_body_is_judged_as_by_the_twin(body: bytes) -> None:
+def test_corrupt_body_handling_matches_the_reference(body: bytes) -> None:
     try:
         expected = reference.parse_append(body)
     except ValueError:
@@ -63,7 +63,7 @@ def test_every_truncation_is_refused(append: reference.Append) -> None:
 
 @settings(max_examples=20)
 @given(appends(), st.integers(0, 7))
-def test_every_flipped_bit_of_a_payload_is_noticed(append: reference.Append, bit: int) -> None:
+def test_every_flipped_payload_bit_is_detected(append: reference.Append, bit: int) -> None:
     assume(append[-1])
     body = bytearray(reference.encode_append(append))
     start = len(body) - len(append[-1][-1][2])
@@ -98,7 +98,7 @@ def test_hostile_body_is_refused(body: bytes) -> None:
         reference.parse_append(body)
 
 
-def test_the_received_checksum_is_the_batch_s_own() -> None:
+def test_received_checksum_belongs_to_the_batch() -> None:
     body = encode_append(1, 0, 0, 0, 0, 0, [(1, EntryBatch(PAYLOAD, 1))])
     ((_, batch),) = parse_append(body)[-1]
     assert batch.checksum == struct.unpack_from("<Q", body, reference.HEADER.size + 16)[0]
@@ -158,12 +158,12 @@ def test_fill_takes_entries_in_order_within_both_budgets(
     assert flatten(fill(log, log_start + skip, max_bytes, max_entries)) == expected
 
 
-def test_fill_passes_whole_segments_on_as_they_are() -> None:
+def test_fill_passes_whole_segments_unchanged() -> None:
     log = make_log([[10, 20], [30]], 5)
     taken = fill(log, 5, 1000, 1000)
     assert [piece is segment for piece, segment in zip(taken, log, strict=True)] == [True, True]
 
 
-def test_fill_of_nothing_is_nothing() -> None:
+def test_fill_of_an_empty_log_is_empty() -> None:
     assert fill([], 1, 100, 100) == []
     assert fill(make_log([[1]], 5), 6, 100, 100) == []

@@ -127,7 +127,7 @@ class Stored:
 
 @settings(max_examples=200)
 @given(entry_lists)
-def test_results_and_records_are_the_twins(entries: Entries) -> None:
+def test_results_and_records_match_the_reference(entries: Entries) -> None:
     stored = Stored()
     stored.apply(entries)
     for key in stored.reference.records:
@@ -150,7 +150,7 @@ def test_a_batch_may_be_split_at_every_point(entries: Entries) -> None:
 
 @settings(max_examples=40)
 @given(entry_lists)
-def test_nobody_has_to_ask_for_results(entries: Entries) -> None:
+def test_results_are_optional(entries: Entries) -> None:
     asked, silent = Table({}.get), Table({}.get)
     apply(asked, entries)
     silent.apply(batch_of(entries), 0, len(entries), 1)
@@ -161,7 +161,7 @@ def test_nobody_has_to_ask_for_results(entries: Entries) -> None:
 
 @settings(max_examples=60)
 @given(entry_lists)
-def test_what_sessions_remember_outlives_a_restart(entries: Entries) -> None:
+def test_session_state_survives_a_restart(entries: Entries) -> None:
     stored = Stored()
     stored.apply(entries)
     remembered = stored.table.system_records()
@@ -172,7 +172,7 @@ def test_what_sessions_remember_outlives_a_restart(entries: Entries) -> None:
 
 
 @pytest.mark.parametrize("operation", ON_A_KEY, ids=lambda operation: operation.name)
-def test_only_what_reads_a_key_answers_by_what_it_held(operation: NamedOperation) -> None:
+def test_only_operations_that_read_a_key_depend_on_its_old_value(operation: NamedOperation) -> None:
     """Who may not read a key must not learn its value from a write."""
     argument = {Argument.NUMBER: bytes(8), Argument.SUFFIX: (300).to_bytes(4, "little")}.get(operation.argument, b"")
     command = operation.kind, encode_command(operation.kind, b"k", argument)
@@ -190,7 +190,7 @@ def test_conditional_writes() -> None:
     assert stored.table.revision == 3
 
 
-def test_a_key_made_anew_begins_anew() -> None:
+def test_a_recreated_key_starts_at_version_1() -> None:
     stored = Stored()
     stored.apply([put(b"k", b"1"), put(b"k", b"2"), delete(b"k"), put(b"k", b"3")])
     record = stored.reference.records[b"k"]
@@ -202,7 +202,7 @@ def test_a_key_made_anew_begins_anew() -> None:
 @pytest.mark.parametrize(
     "body", [b"", b"\0\0\0\0", b"\1\0\0\1k", b"\1\0\x08\0k", b"\2\0\0\0k", b"\0\2\0\0" + bytes(512)]
 )
-def test_a_damaged_entry_stops_the_node(kind: int, body: bytes) -> None:
+def test_a_corrupt_entry_stops_the_node(kind: int, body: bytes) -> None:
     table, results = Table({}.get), WriteBuffer()
     with pytest.raises(CorruptEntry, match=f"entry 8, of kind {kind} and {len(body)} bytes") as raised:
         table.apply(batch_of([put(b"a"), (kind, body), put(b"b")]), 0, 3, 7, results)
@@ -212,12 +212,12 @@ def test_a_damaged_entry_stops_the_node(kind: int, body: bytes) -> None:
 
 
 @pytest.mark.parametrize(("start", "stop"), [(-1, 1), (0, 3), (2, 1), (3, 3)])
-def test_entries_that_a_batch_does_not_have(start: int, stop: int) -> None:
+def test_entry_range_outside_the_batch(start: int, stop: int) -> None:
     with pytest.raises(IndexError, match=f"entries {start} to {stop} are out of range for a batch of 2"):
         Table({}.get).apply(batch_of([put(b"a"), put(b"b")]), start, stop, 1)
 
 
-def test_an_error_of_the_store_is_not_taken_for_absence() -> None:
+def test_a_store_error_is_not_treated_as_a_missing_key() -> None:
     def broken(key: bytes) -> bytes | None:
         raise OSError(5, "Input/output error")
 
@@ -227,7 +227,7 @@ def test_an_error_of_the_store_is_not_taken_for_absence() -> None:
         Table(broken).get(b"a")
 
 
-def test_the_start_is_where_the_store_was() -> None:
+def test_table_starts_from_the_store_position() -> None:
     reference = State()
     reference.apply([put(b"a"), put(b"b"), put(b"a", b"2")])
     store = {key: record.encode() for key, record in reference.records.items()}
@@ -240,7 +240,7 @@ def test_the_start_is_where_the_store_was() -> None:
 # -- generations -----------------------------------------------------------------------------------------------------
 
 
-def test_generations_follow_each_other() -> None:
+def test_generations_rotate_in_order() -> None:
     stored = Stored()
     stored.apply([put(b"k", b"1"), put(b"gone"), put(b"kept")])
     assert (stored.table.active_count, stored.table.is_flushing) == (3, False)
@@ -258,7 +258,7 @@ def test_generations_follow_each_other() -> None:
     assert stored.store == {key: record.encode() for key, record in stored.reference.records.items()}
 
 
-def test_what_was_flushed_is_served_from_memory() -> None:
+def test_flushed_records_are_served_from_memory() -> None:
     asked: list[bytes] = []
     store: dict[bytes, bytes] = {}
 
@@ -294,7 +294,7 @@ def test_one_checkpoint_at_a_time() -> None:
         table.rotate()
 
 
-def test_memory_is_bounded_while_the_same_keys_are_written_and_views_come_and_go() -> None:
+def test_memory_is_bounded_under_overwrites_and_changing_views() -> None:
     stored = Stored()
     named = [b"key-%d" % number for number in range(50)]
     peak = 0
@@ -389,7 +389,7 @@ def test_views_are_copies(seed: int) -> None:
         view.close()
 
 
-def test_closing_lets_go_once() -> None:
+def test_closing_a_view_releases_it_once() -> None:
     class View(MemoryView):
         closed = 0
 
@@ -437,7 +437,7 @@ def test_a_page_ends_with_the_item_that_fills_it() -> None:
         assert view.scan(b"", b"", 4, 0)[3] is True
 
 
-def test_deleted_keys_make_no_page() -> None:
+def test_deleted_keys_do_not_appear_on_pages() -> None:
     stored = Stored()
     stored.apply([put(b"a"), put(b"b"), put(b"c")])
     stored.flush()

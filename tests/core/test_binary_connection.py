@@ -48,7 +48,7 @@ CONVERSATION = HELLO + put(2, b"k", b"v") + get(3, b"k") + ping(4, b"hi") + dele
 
 
 @pytest.mark.parametrize("at", range(1, len(CONVERSATION)))
-def test_a_conversation_cut_anywhere(at: int) -> None:
+def test_requests_split_at_any_byte(at: int) -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = server.connect()
@@ -114,7 +114,7 @@ def test_a_frame_longer_than_any_read() -> None:
     run(scenario)
 
 
-def test_connections_do_not_hear_each_others_answers() -> None:
+def test_connections_receive_only_their_own_responses() -> None:
     async def scenario() -> None:
         async with serving() as server:
             clients = [await server.client() for _ in range(5)]
@@ -128,7 +128,7 @@ def test_connections_do_not_hear_each_others_answers() -> None:
     run(scenario)
 
 
-def test_a_write_of_a_session_is_done_once() -> None:
+def test_a_session_write_is_applied_once() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -143,7 +143,7 @@ def test_a_write_of_a_session_is_done_once() -> None:
     run(scenario)
 
 
-def test_what_is_wrong_in_itself_is_answered_and_the_connection_goes_on() -> None:
+def test_an_invalid_request_gets_an_error_and_the_connection_stays_open() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -191,7 +191,7 @@ def test_the_first_frame_is_a_hello(opcode: int) -> None:
     broken_by(data, after_hello=False, status=Status.UNAUTHENTICATED, text=text)
 
 
-def test_the_owner_may_refuse() -> None:
+def test_the_owner_may_reject_a_hello() -> None:
     data = encode_frame(Opcode.HELLO, 0, 0, 9, b"stranger") + put(2, b"k")
     broken_by(data, after_hello=False, status=Status.UNAUTHENTICATED, text="who are you?")
 
@@ -209,7 +209,7 @@ def test_a_ping_needs_no_hello() -> None:
 
 
 @pytest.mark.parametrize("said", [b"*1\r\n$4\r\nPING\r\n", b"*10", b"PING\r\n", b"get k\r\n"])
-def test_who_speaks_redis_is_told_from_the_first_bytes(said: bytes) -> None:
+def test_resp_is_detected_from_the_first_bytes(said: bytes) -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = server.connect()
@@ -224,7 +224,7 @@ def test_who_speaks_redis_is_told_from_the_first_bytes(said: bytes) -> None:
     run(scenario)
 
 
-def test_no_hello_is_taken_for_redis() -> None:
+def test_a_hello_is_never_mistaken_for_resp() -> None:
     """Whatever its length is: before a HELLO, a frame has at most 64 KiB."""
     for nbytes in range((64 << 10) + 1):
         assert not is_resp(struct.pack("<IBB", nbytes, Opcode.HELLO, 0))
@@ -246,7 +246,7 @@ def test_a_frame_too_large_after_hello(nbytes: int) -> None:
     broken_by(header(nbytes) + bytes(1000), after_hello=True, status=Status.FRAME_TOO_LARGE, text=text)
 
 
-def test_what_was_asked_before_the_breach_is_still_done() -> None:
+def test_requests_before_a_protocol_error_are_still_executed() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -262,7 +262,7 @@ def test_what_was_asked_before_the_breach_is_still_done() -> None:
     run(scenario)
 
 
-def test_the_limit_of_the_role_holds_for_what_came_with_the_hello() -> None:
+def test_the_role_limit_applies_to_frames_that_arrive_with_the_hello() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = server.connect()
@@ -272,7 +272,7 @@ def test_the_limit_of_the_role_holds_for_what_came_with_the_hello() -> None:
     run(scenario)
 
 
-def test_peers_speak_to_the_owner() -> None:
+def test_peer_frames_go_to_the_owner() -> None:
     async def scenario() -> None:
         async with serving() as server:
             peer = server.connect()
@@ -297,7 +297,7 @@ def test_peers_speak_to_the_owner() -> None:
 # -- what a client may ask for ---------------------------------------------------------------------------------------
 
 
-def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
+def test_requests_over_the_limit_are_rejected_and_the_rest_are_executed() -> None:
     async def scenario() -> None:
         async with serving() as server:
             server.rate_limiter = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=3)
@@ -321,7 +321,7 @@ def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
     run(scenario)
 
 
-def test_whoever_leaves_has_nothing_in_flight() -> None:
+def test_a_disconnected_client_has_no_requests_in_flight() -> None:
     async def scenario() -> None:
         async with serving() as server:
             server.rate_limiter = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=9)

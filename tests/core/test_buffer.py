@@ -20,7 +20,7 @@ steps = st.lists(
 
 
 @given(steps)
-def test_holds_what_a_bytearray_would(steps: list[tuple[str, int | bytes]]) -> None:
+def test_matches_a_bytearray(steps: list[tuple[str, int | bytes]]) -> None:
     buffer, reference = WriteBuffer(), bytearray()
     for what, value in steps:
         if isinstance(value, bytes):
@@ -43,7 +43,7 @@ def test_is_empty_after_clear() -> None:
     assert (len(buffer), bytes(buffer), buffer.take()) == (0, b"", b"")
 
 
-def test_serves_again_after_a_burst_gave_its_memory_back() -> None:
+def test_is_reusable_after_releasing_the_memory_of_a_burst() -> None:
     buffer = WriteBuffer()
     for _ in range(2):
         buffer.write(bytes(3 << 20))

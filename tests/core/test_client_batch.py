@@ -28,7 +28,7 @@ def received(*frames: bytes) -> FrameReader:
 
 
 @given(keys, st.none() | st.just((9, 4)), st.none() | st.integers(1, 99))
-def test_writes_are_encoded_as_they_are_one_by_one(
+def test_batched_writes_are_encoded_like_single_writes(
     keys: list[bytes], session: tuple[int, int] | None, lease: int | None
 ) -> None:
     batch = encode_writes(Opcode.PUT, [(key, b"v" + key) for key in keys], session, lease)
@@ -42,14 +42,14 @@ def test_writes_are_encoded_as_they_are_one_by_one(
 
 
 @given(keys)
-def test_so_are_reads(keys: list[bytes]) -> None:
+def test_batched_reads_are_encoded_like_single_reads(keys: list[bytes]) -> None:
     batch = encode_reads(keys, 1, FACTORY)
     batch.assign_ids(1)
     expected = [encode_frame(Opcode.GET, 0, 0, 1 + number, encode_get(key, 1)) for number, key in enumerate(keys)]
     assert batch.frames == b"".join(expected)
 
 
-def test_each_answer_finds_its_write_and_what_is_unusual_is_kept() -> None:
+def test_responses_are_matched_to_writes_and_unusual_ones_are_kept() -> None:
     batch, other = (encode_writes(Opcode.PUT, [(b"k", b"v")] * 4) for _ in range(2))
     batch.assign_ids(10)
     other.assign_ids(14)
@@ -67,7 +67,7 @@ def test_each_answer_finds_its_write_and_what_is_unusual_is_kept() -> None:
     assert (batch.outstanding, batch.succeeded, batch.created, batch.revision, other.outstanding) == (1, 2, 1, 8, 4)
 
 
-def test_what_was_read_is_an_item() -> None:
+def test_a_read_result_is_an_item() -> None:
     batch = encode_reads([b"a", b"b", b"c"], 0, FACTORY)
     batch.assign_ids(1)
     record = encode_record(Record(5, 4, 2, 0, b"v"))
@@ -81,7 +81,7 @@ def test_what_was_read_is_an_item() -> None:
     ]  # fmt: skip
 
 
-def test_what_is_no_key_is_refused() -> None:
+def test_invalid_keys_are_rejected() -> None:
     for key in (b"", b"k" * 512):
         with pytest.raises(ValueError, match="key length must be 1 to 511 bytes"):
             encode_writes(Opcode.PUT, [(key, b"v")])

@@ -32,15 +32,15 @@ def outcome(call: Any) -> Any:
 
 
 @given(st.lists(st.tuples(texts, texts), max_size=6))
-def test_it_is_what_each_pair_is_by_itself(pairs: list[tuple[Any, Any]]) -> None:
+def test_pairs_are_encoded_like_single_pairs(pairs: list[tuple[Any, Any]]) -> None:
     expected = outcome(lambda: {key_bytes(key): of_value(value) for key, value in pairs})
     assert outcome(lambda: encode_pairs(pairs, key_bytes, of_value)) == expected
 
 
-def test_of_a_key_that_comes_twice_the_last_value_counts() -> None:
+def test_the_last_value_of_a_duplicate_key_wins() -> None:
     assert encode_pairs([("k", "1"), ("l", "2"), (b"k", b"3")], key_bytes, of_value) == {b"k": b"3", b"l": b"2"}
 
 
-def test_what_is_no_pair_is_refused() -> None:
+def test_invalid_pairs_are_rejected() -> None:
     with pytest.raises(ValueError, match="unpack"):
         encode_pairs([("k",)], key_bytes, of_value)

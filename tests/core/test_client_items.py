@@ -38,7 +38,7 @@ pages = st.builds(
 
 
 @given(pages | damaged(pages), st.booleans())
-def test_a_page_is_read_as_its_twin_reads_it(body: bytes, keys_only: bool) -> None:
+def test_page_decoding_matches_the_reference(body: bytes, keys_only: bool) -> None:
     try:
         page = decode_scan_page(body)
     except ValueError:
@@ -54,7 +54,7 @@ def test_a_record_becomes_an_item(key: bytes, record: Record) -> None:
     assert FACTORY.from_record(key, encode_record(record)) == item_of(key, record)
 
 
-def test_such_an_item_is_like_any_other() -> None:
+def test_a_decoded_item_behaves_like_any_other() -> None:
     item = FACTORY.from_record(b"k", encode_record(Record(3, 1, 2, 0, b"v")))
     assert repr(item) == repr(Item(b"k", b"v", 3, 2, 1))
     assert pickle.loads(pickle.dumps(item)) == item == replace(item)
@@ -65,14 +65,14 @@ def test_such_an_item_is_like_any_other() -> None:
 
 
 @given(st.binary() | st.text().map(lambda text: text.encode(errors="replace")))
-def test_text_stands_for_its_bytes_alone(data: bytes) -> None:
+def test_escaped_text_is_unambiguous(data: bytes) -> None:
     text = data.decode(errors="surrogateescape")
     line = escape_bytes(data)
     assert line == "".join(escape(c) if c == "\\" or not c.isprintable() else c for c in text)
     assert line.isprintable()
 
 
-def test_every_edge_of_utf_8_is_where_python_has_it() -> None:
+def test_utf_8_edge_cases_match_python() -> None:
     edges = b"\x41\x80\x8f\x90\x9f\xa0\xbf\xc0"
     for sequence in itertools.product(range(0x7E, 0x100), edges, b"\x41\x80\xbf", b"\x80\xbf\xe1"):
         data = b"plain for more than a stride" + bytes(sequence)
@@ -80,14 +80,14 @@ def test_every_edge_of_utf_8_is_where_python_has_it() -> None:
         assert escape_bytes(data) == "".join(c if c.isprintable() else escape(c) for c in text)
 
 
-def test_no_byte_is_overlooked_among_plain_ones() -> None:
+def test_special_bytes_among_plain_ones_are_escaped() -> None:
     for byte, before in itertools.product(range(256), range(10)):
         expected = "~" * before + escape_bytes(bytes([byte])) + " " * 9
         assert escape_bytes(b"~" * before + bytes([byte]) + b" " * 9) == expected
 
 
 @given(rows, st.integers(0, 6), st.booleans())
-def test_an_item_is_a_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
+def test_an_item_is_formatted_as_one_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
     page = encode_scan_page(1, len(found), b"cursor", b"".join(map(encoded, found)))
     wanted = [
         escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n"

@@ -42,7 +42,7 @@ async def pour(client: Client, transport: asyncio.Transport, request: bytes, tim
     return sent
 
 
-def test_a_slow_reader_is_read_no_more_and_memory_stays_bounded() -> None:
+def test_reading_pauses_for_a_slow_reader_and_memory_stays_bounded() -> None:
     async def scenario() -> None:
         async with serving() as server:
             slow, other = await server.client(), await server.client()
@@ -71,7 +71,7 @@ def test_a_slow_reader_is_read_no_more_and_memory_stays_bounded() -> None:
     run(scenario)
 
 
-def test_one_read_full_of_questions_does_not_fill_the_memory() -> None:
+def test_one_read_full_of_requests_does_not_exhaust_memory() -> None:
     """Short questions with long answers: what does not fit is refused, in its place, and nothing else suffers."""
 
     async def scenario() -> None:
@@ -93,7 +93,7 @@ def test_one_read_full_of_questions_does_not_fill_the_memory() -> None:
     run(scenario)
 
 
-def test_a_reset_in_the_middle_of_answers() -> None:
+def test_a_reset_in_the_middle_of_responses() -> None:
     async def scenario() -> None:
         async with serving() as server:
             rude, other = await server.client(), await server.client()
@@ -108,7 +108,7 @@ def test_a_reset_in_the_middle_of_answers() -> None:
     run(scenario)
 
 
-def test_a_client_that_is_gone_before_its_answer() -> None:
+def test_a_client_that_disconnects_before_its_response() -> None:
     """The node answers into a connection that no longer is; the batch's other clients get theirs."""
 
     async def scenario() -> None:
@@ -130,7 +130,7 @@ def test_a_client_that_is_gone_before_its_answer() -> None:
     run(scenario)
 
 
-def test_breaking_off_sends_what_is_answered_first() -> None:
+def test_closing_with_an_error_sends_pending_responses_first() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -177,7 +177,7 @@ def test_nothing_is_read_after_closing() -> None:
     run(scenario)
 
 
-def test_aborting_is_at_once() -> None:
+def test_abort_is_immediate() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -190,7 +190,7 @@ def test_aborting_is_at_once() -> None:
     run(scenario)
 
 
-def test_a_socket_that_is_handed_over_goes_on_behind_the_last_answer() -> None:
+def test_a_detached_socket_continues_after_the_last_response() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -210,7 +210,7 @@ def test_a_socket_that_is_handed_over_goes_on_behind_the_last_answer() -> None:
     run(scenario)
 
 
-def test_a_socket_whose_answers_nobody_reads_is_not_handed_over() -> None:
+def test_a_socket_with_unread_responses_is_not_detached() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -224,7 +224,7 @@ def test_a_socket_whose_answers_nobody_reads_is_not_handed_over() -> None:
     run(scenario)
 
 
-def test_a_client_that_says_nothing_more_is_let_go() -> None:
+def test_a_client_that_stops_sending_is_disconnected() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -255,7 +255,7 @@ def test_a_client_that_never_reads_is_disconnected(monkeypatch: pytest.MonkeyPat
     run(scenario)
 
 
-def test_transactions_that_only_read_are_refused_once_their_replies_pile_up() -> None:
+def test_read_only_transactions_are_rejected_once_their_replies_pile_up() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()

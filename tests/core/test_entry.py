@@ -41,7 +41,7 @@ def build(entries: list[tuple[int, bytes]]) -> EntryBatch:
 
 
 @given(keys, st.binary(max_size=200), options)
-def test_command_is_encoded_as_by_the_twin(key: bytes, value: bytes, options: dict[str, object]) -> None:
+def test_command_encoding_matches_the_reference(key: bytes, value: bytes, options: dict[str, object]) -> None:
     body = encode_command(Kind.ENTRY_PUT, key, value, **options)  # type: ignore[arg-type]
     assert body == reference.encode_command(key, value, **options)  # type: ignore[arg-type]
     decoded = decode_command(Kind.ENTRY_PUT, body)
@@ -59,12 +59,12 @@ def parse_compiled(kind: int, body: bytes, value_limit_bytes: int) -> tuple[int,
 
 @settings(max_examples=400)
 @given(write_kinds, encoded_commands | damaged(encoded_commands) | st.binary(max_size=40), st.integers(0, 60))
-def test_any_body_is_judged_as_by_the_twin(kind: int, body: bytes, value_limit_bytes: int) -> None:
+def test_parsing_any_body_matches_the_reference(kind: int, body: bytes, value_limit_bytes: int) -> None:
     assert parse_compiled(kind, body, value_limit_bytes) == reference.decode_command(kind, body, value_limit_bytes)
 
 
 @given(encoded_commands)
-def test_every_truncation_is_judged_as_by_the_twin(body: bytes) -> None:
+def test_parsing_every_truncation_matches_the_reference(body: bytes) -> None:
     for nbytes in range(min(len(body), 48)):
         assert parse_compiled(Kind.ENTRY_PUT, body[:nbytes], 100) == reference.decode_command(Kind.ENTRY_PUT, body[:nbytes], 100)
 
@@ -83,7 +83,7 @@ def test_every_truncation_is_judged_as_by_the_twin(body: bytes) -> None:
     ],
     ids=["empty", "no key", "half a key", "long key", "long value", "unknown flag", "reserved byte", "half a revision"],
 )
-def test_what_is_wrong_is_said(body: bytes, status: Status) -> None:
+def test_invalid_commands_get_the_right_status(body: bytes, status: Status) -> None:
     with pytest.raises(InvalidCommand, match=status.name) as raised:
         decode_command(Kind.ENTRY_PUT, body, value_limit_bytes=10)
     assert raised.value.status == status
@@ -105,7 +105,7 @@ def test_a_delete_has_no_value() -> None:
         (Kind.NOOP, b"k", b""),
     ],
 )
-def test_encoder_refuses_what_no_server_takes(kind: Kind, key: bytes, value: bytes) -> None:
+def test_encoder_rejects_commands_that_no_server_accepts(kind: Kind, key: bytes, value: bytes) -> None:
     with pytest.raises(ValueError, match=r"key length must be 1 to 511|invalid argument length"):
         encode_command(kind, key, value)
 
@@ -117,7 +117,7 @@ def test_encoder_refuses_a_revision_outside_64_bits(number: int) -> None:
 
 
 @pytest.mark.parametrize("sequence", [0, 2**63, 2**64 - 1])
-def test_a_session_has_no_such_sequence(sequence: int) -> None:
+def test_invalid_session_sequence(sequence: int) -> None:
     with pytest.raises(ValueError, match="sequence number must be 1 to"):
         encode_command(Kind.ENTRY_PUT, b"k", session=(7, sequence))
     encode_command(Kind.ENTRY_PUT, b"k", session=(2**63 + 7, sequence))
@@ -137,7 +137,7 @@ def test_opening_a_session() -> None:
 
 
 @given(entry_lists)
-def test_batch_is_built_as_by_the_twin(entries: list[tuple[int, bytes]]) -> None:
+def test_batch_building_matches_the_reference(entries: list[tuple[int, bytes]]) -> None:
     batch = build(entries)
     data = reference.encode_batch(entries)
     assert (batch.data, batch.count, len(batch), batch.nbytes) == (data, len(entries), len(entries), len(data))
@@ -148,7 +148,7 @@ def test_batch_is_built_as_by_the_twin(entries: list[tuple[int, bytes]]) -> None
 
 @settings(max_examples=400)
 @given(damaged(entry_lists.map(reference.encode_batch)) | st.binary(max_size=60), st.integers(-1, 14))
-def test_any_bytes_are_a_batch_just_where_the_twin_says_so(data: bytes, count: int) -> None:
+def test_batch_validation_matches_the_reference(data: bytes, count: int) -> None:
     try:
         expected = reference.decode_batch(data, count)
     except ValueError:
@@ -159,7 +159,7 @@ def test_any_bytes_are_a_batch_just_where_the_twin_says_so(data: bytes, count: i
 
 
 @given(entry_lists)
-def test_every_other_count_is_refused(entries: list[tuple[int, bytes]]) -> None:
+def test_wrong_entry_count_is_rejected(entries: list[tuple[int, bytes]]) -> None:
     data = reference.encode_batch(entries)
     for count in (-1, 0, len(entries) - 1, len(entries) + 1, 2**62):
         with pytest.raises(ValueError, match=r"batch|entry"):
@@ -209,7 +209,7 @@ def test_announced_checksum_is_verified() -> None:
         EntryBatch(batch.data, 1, batch.checksum ^ 1)
 
 
-def test_a_batch_does_not_change() -> None:
+def test_a_batch_is_immutable() -> None:
     batch = build([(1, b"body")])
     batch.entries()
     with pytest.raises(TypeError):
@@ -252,7 +252,7 @@ wrongly_asked_for = st.tuples(write_kinds, damaged(encoded_commands)) | st.tuple
 
 
 @given(st.lists(asked_for | asked_for | wrongly_asked_for, min_size=1, max_size=4), st.integers(0, 60))
-def test_a_batch_of_commands_is_told_from_any_other(entries: list[tuple[int, bytes]], value_limit_bytes: int) -> None:
+def test_batches_of_client_commands_are_distinguished_from_others(entries: list[tuple[int, bytes]], value_limit_bytes: int) -> None:
     if all(reference.is_valid_client_entry(kind, body, value_limit_bytes) for kind, body in entries):
         build(entries).check_commands(value_limit_bytes)
     else:
@@ -261,6 +261,6 @@ def test_a_batch_of_commands_is_told_from_any_other(entries: list[tuple[int, byt
 
 
 @pytest.mark.parametrize("kind", [Kind.NOOP, Kind.ENTRY_CONFIG])
-def test_what_only_a_leader_may_write_is_no_command(kind: Kind) -> None:
+def test_leader_only_entries_are_not_valid_commands(kind: Kind) -> None:
     with pytest.raises(ValueError, match="neither a command nor SESSION"):
         build([(kind, b"")]).check_commands(100)

@@ -48,7 +48,7 @@ def encode_all(frames: list[reference.Frame]) -> bytes:
 
 
 @given(frames)
-def test_frame_is_encoded_as_by_the_twin(frame: reference.Frame) -> None:
+def test_frame_encoding_matches_the_reference(frame: reference.Frame) -> None:
     assert encode_frame(*frame) == reference.encode_frame(frame)
 
 
@@ -65,7 +65,7 @@ def test_stream_split_at_every_point_gives_the_same_frames(receive: Way) -> None
 @ways
 @settings(max_examples=200)
 @given(sent=st.lists(frames, max_size=20), rest=st.binary(max_size=15), data=st.data())
-def test_stream_cut_anywhere_gives_the_same_frames(
+def test_stream_split_anywhere_gives_the_same_frames(
     receive: Way, sent: list[reference.Frame], rest: bytes, data: st.DataObject
 ) -> None:
     stream = encode_all(sent) + rest
@@ -83,7 +83,7 @@ def test_stream_cut_anywhere_gives_the_same_frames(
 @ways
 @settings(max_examples=300)
 @given(stream=st.binary(max_size=200), limit_bytes=st.integers(0, 100))
-def test_any_bytes_are_cut_as_by_the_twin(receive: Way, stream: bytes, limit_bytes: int) -> None:
+def test_parsing_any_bytes_matches_the_reference(receive: Way, stream: bytes, limit_bytes: int) -> None:
     expected, rest, broken = reference.parse(stream, limit_bytes)
     reader = FrameReader(limit_bytes)
     if broken:
@@ -94,7 +94,7 @@ def test_any_bytes_are_cut_as_by_the_twin(receive: Way, stream: bytes, limit_byt
         assert reader.pending_bytes == len(rest)
 
 
-def test_too_large_is_a_value_error_and_stays_one() -> None:
+def test_too_large_is_a_permanent_value_error() -> None:
     assert issubclass(FrameTooLarge, ValueError)
     reader = FrameReader(10)
     header = reference.HEADER.pack(11, 1, 0, 0, 0)
@@ -106,7 +106,7 @@ def test_too_large_is_a_value_error_and_stays_one() -> None:
     assert reader.held_bytes <= 26
 
 
-def test_limit_may_be_raised_on_the_way() -> None:
+def test_limit_may_be_raised_mid_stream() -> None:
     reader = FrameReader(10)
     big = (1, 0, 0, 0, bytes(1000))
     assert by_buffer(reader, encode_all([(1, 0, 0, 0, b"hello")])) == [(1, 0, 0, 0, b"hello")]
@@ -114,7 +114,7 @@ def test_limit_may_be_raised_on_the_way() -> None:
     assert by_buffer(reader, encode_all([big])) == [big]
 
 
-def test_what_cannot_have_been_received_is_refused() -> None:
+def test_invalid_received_length_is_rejected() -> None:
     reader = FrameReader(100)
     for nbytes in (-1, 1):
         with pytest.raises(ValueError, match="invalid receive count"):
@@ -128,7 +128,7 @@ def test_what_cannot_have_been_received_is_refused() -> None:
 # -- memory ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_quiet_connection_holds_no_memory() -> None:
+def test_an_idle_connection_holds_no_memory() -> None:
     reader = FrameReader(LIMIT_BYTES)
     assert reader.held_bytes == 0
     for nbytes in (0, 100, READ_BYTES, 3 << 20):
@@ -136,7 +136,7 @@ def test_a_quiet_connection_holds_no_memory() -> None:
         assert reader.held_bytes == 0
 
 
-def test_an_announced_length_alone_gets_no_memory() -> None:
+def test_an_announced_length_alone_allocates_no_memory() -> None:
     reader = FrameReader(1 << 30)
     by_buffer(reader, reference.HEADER.pack(1 << 30, 1, 0, 0, 0))
     assert len(reader.get_buffer()) > 0
@@ -163,14 +163,14 @@ def test_memory_stays_in_proportion_to_what_was_received(nbytes: int, seed: int)
     assert got == [frame]
 
 
-def test_before_hello_there_is_room_for_one_small_frame_only() -> None:
+def test_before_hello_the_buffer_holds_only_one_small_frame() -> None:
     reader = FrameReader(4096)
     assert len(reader.get_buffer()) == 4096 + 16
     assert len(FrameReader(0).get_buffer()) == 16
     assert len(FrameReader(-1).get_buffer()) == 16
 
 
-def test_frames_that_nobody_takes_do_not_pile_up() -> None:
+def test_unconsumed_frames_do_not_pile_up() -> None:
     reader = FrameReader(100)
     room = reader.get_buffer()
     sent = [(1, 0, 0, 0, bytes(100))]
@@ -181,7 +181,7 @@ def test_frames_that_nobody_takes_do_not_pile_up() -> None:
     assert reader.frames() == sent
 
 
-def test_a_view_outlives_the_memory_it_was_given_for() -> None:
+def test_a_view_outlives_a_replaced_buffer() -> None:
     reader = FrameReader(LIMIT_BYTES)
     views = []
     for size in (10, READ_BYTES, 1 << 20):

@@ -79,7 +79,7 @@ def harness() -> IngressHarness:
 # -- writes ----------------------------------------------------------------------------------------------------------
 
 
-def test_writes_are_gathered_in_the_bytes_of_the_log(harness: IngressHarness) -> None:
+def test_writes_are_batched_in_the_log_encoding(harness: IngressHarness) -> None:
     bodies = [put_body(b"a", b"1"), put_body(b"b", b"2", compare=7)]
     for body in bodies:
         assert harness.ask(Opcode.PUT, body) == []
@@ -96,7 +96,7 @@ def test_writes_are_gathered_in_the_bytes_of_the_log(harness: IngressHarness) ->
     assert harness.ingress.take_writes() is None
 
 
-def test_the_longest_value_is_the_nodes_to_say(harness: IngressHarness) -> None:
+def test_the_node_sets_the_value_limit(harness: IngressHarness) -> None:
     """The client leaves room for it, and may have written anything there."""
     harness.ingress.protocol_version = harness.ingress.newest_version = 3
     harness.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", b"\xff\xff\xff\xffmore"))
@@ -117,7 +117,7 @@ def test_a_value_of_the_limit_can_be_appended_from_either_side(harness: IngressH
     assert len(taken[0]) == 2
 
 
-def test_what_arrives_later_opens_the_next_batch(harness: IngressHarness) -> None:
+def test_later_requests_open_the_next_batch(harness: IngressHarness) -> None:
     first = harness.ask(Opcode.PUT, put_body(b"a"))
     taken = harness.ingress.take_writes()
     second = harness.ask(Opcode.PUT, put_body(b"b"))
@@ -130,7 +130,7 @@ def test_what_arrives_later_opens_the_next_batch(harness: IngressHarness) -> Non
     assert taken[0].entries() == [Entry(Kind.ENTRY_PUT, put_body(b"b"))]
 
 
-def test_the_node_is_woken_once_a_turn(harness: IngressHarness) -> None:
+def test_the_node_is_woken_once_per_iteration(harness: IngressHarness) -> None:
     for _ in range(5):
         harness.ask(Opcode.PUT, put_body(b"a"))
         harness.ask(Opcode.GET, get_body(b"a"))
@@ -165,7 +165,7 @@ WRONG_WRITES = [
 
 
 @pytest.mark.parametrize(("opcode", "body", "status"), WRONG_WRITES)
-def test_a_wrong_write_is_refused_on_the_spot(harness: IngressHarness, opcode: int, body: bytes, status: Status) -> None:
+def test_an_invalid_write_is_rejected_immediately(harness: IngressHarness, opcode: int, body: bytes, status: Status) -> None:
     assert harness.ask_now(opcode, body) == (status, 0, 0, status_message(status))
     assert harness.nothing_taken()
 
@@ -179,7 +179,7 @@ def test_a_session_is_opened_with_the_limit_of_this_node(harness: IngressHarness
     assert taken[0].entries() == [Entry(Kind.ENTRY_SESSION, encode_session(limit)) for limit in (4096, 77)]
 
 
-def test_nobody_can_guess_the_number_of_a_session(harness: IngressHarness) -> None:
+def test_session_ids_are_unpredictable(harness: IngressHarness) -> None:
     drawn = iter([2**62, 0])
     harness.ingress.protocol_version = 3
     harness.ingress.random_bits = lambda bits: next(drawn)
@@ -190,13 +190,13 @@ def test_nobody_can_guess_the_number_of_a_session(harness: IngressHarness) -> No
     assert taken[0].entries() == [Entry(Kind.ENTRY_SESSION, encode_session(4096, number)) for number in (2**62, 1)]
 
 
-def test_a_session_is_a_write(harness: IngressHarness) -> None:
+def test_opening_a_session_is_a_write(harness: IngressHarness) -> None:
     harness.ingress.refuse_writes = Status.NO_SPACE
     assert harness.ask_now(Opcode.SESSION, b"\1" + bytes(7))[0] == Status.NO_SPACE
     assert harness.nothing_taken()
 
 
-def test_writes_of_sessions_and_with_idempotency_keys_are_taken_as_they_are(harness: IngressHarness) -> None:
+def test_session_and_idempotent_writes_are_accepted_unchanged(harness: IngressHarness) -> None:
     bodies = [put_body(b"k", b"v", session=(7, 1), compare=3), put_body(b"k", session=(2**63, 0))]
     for body in bodies:
         assert harness.ask(Opcode.PUT, body) == []
@@ -205,12 +205,12 @@ def test_writes_of_sessions_and_with_idempotency_keys_are_taken_as_they_are(harn
     assert taken[0].entries() == [Entry(Kind.ENTRY_PUT, body) for body in bodies]
 
 
-def test_the_largest_key_and_value_are_taken(harness: IngressHarness) -> None:
+def test_the_largest_key_and_value_are_accepted(harness: IngressHarness) -> None:
     assert harness.ask(Opcode.PUT, put_body(b"k" * 511, bytes(VALUE_LIMIT))) == []
     assert not harness.nothing_taken()
 
 
-def test_a_full_batch_refuses_and_the_next_one_takes_again(harness: IngressHarness) -> None:
+def test_a_full_batch_rejects_writes_and_the_next_one_accepts_them(harness: IngressHarness) -> None:
     body = put_body(b"k", bytes(995))  # 1000 bytes, 1008 as an entry
     answers = [harness.ask(Opcode.PUT, body) for _ in range(12)]
     harness.outbox.flush()
@@ -223,14 +223,14 @@ def test_a_full_batch_refuses_and_the_next_one_takes_again(harness: IngressHarne
     assert harness.ask(Opcode.PUT, body) == []
 
 
-def test_one_write_is_always_taken_however_small_the_limit() -> None:
+def test_one_write_is_always_accepted_however_small_the_limit() -> None:
     harness = IngressHarness()
     harness.ingress = Ingress(harness.table, harness.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=10)
     assert harness.ask(Opcode.PUT, put_body(b"k", bytes(100))) == []
     assert harness.ask_now(Opcode.PUT, put_body(b"k", bytes(100)))[0] == Status.OVERLOADED
 
 
-def test_writes_are_refused_while_the_node_says_so(harness: IngressHarness) -> None:
+def test_writes_are_rejected_while_the_node_refuses_them(harness: IngressHarness) -> None:
     harness.ingress.refuse_writes = Status.NO_SPACE
     assert harness.ask_now(Opcode.PUT, put_body(b"k")) == (Status.NO_SPACE, 0, 0, status_message(Status.NO_SPACE))
     assert harness.ask_now(Opcode.PUT, b"")[0] == Status.INVALID_REQUEST  # wrong whatever the disk
@@ -248,14 +248,14 @@ def test_writes_are_refused_while_the_node_says_so(harness: IngressHarness) -> N
         (Opcode.GET, get_body(b"k", Consistency.STALE_READ)),
     ],
 )
-def test_an_answer_on_the_spot_wakes_the_node_to_send_it(harness: IngressHarness, opcode: int, body: bytes) -> None:
+def test_an_immediate_response_wakes_the_node_to_send_it(harness: IngressHarness, opcode: int, body: bytes) -> None:
     """Else it would lie in the outbox until something else happens."""
     harness.ask(opcode, body)
     assert (len(harness.outbox), harness.wakes) == (1, 1)
 
 
 @pytest.mark.parametrize("opcode", [Opcode.SCAN, Opcode.PING, 0])
-def test_other_requests_do_not_come_this_way(harness: IngressHarness, opcode: int) -> None:
+def test_other_opcodes_bypass_the_ingress(harness: IngressHarness, opcode: int) -> None:
     with pytest.raises(ValueError, match="expected GET, SESSION or a write operation"):
         harness.ingress.submit_frame(harness.sink, 1, opcode, b"")
 
@@ -264,7 +264,7 @@ def test_other_requests_do_not_come_this_way(harness: IngressHarness, opcode: in
 
 
 @pytest.mark.parametrize("consistency", [Consistency.LINEARIZABLE, Consistency.LEASE_READ])
-def test_reads_are_served_together_from_the_state_of_that_moment(harness: IngressHarness, consistency: int) -> None:
+def test_batched_reads_are_served_from_one_state(harness: IngressHarness, consistency: int) -> None:
     harness.apply(b"a", b"old")
     answers = [harness.ask(Opcode.GET, get_body(key, consistency)) for key in (b"a", b"missing", b"k" * 511, b"a")]
     batch = harness.ingress.take_reads()
@@ -278,7 +278,7 @@ def test_reads_are_served_together_from_the_state_of_that_moment(harness: Ingres
     assert answers == [[found], [(Status.KEY_NOT_FOUND, 0, 0, b"")], [(Status.OK, 0, 0, long_record)], [found]]
 
 
-def test_reads_that_a_lease_may_serve_are_a_batch_of_their_own_or_join_the_others(harness: IngressHarness) -> None:
+def test_lease_reads_get_their_own_batch_or_join_the_others(harness: IngressHarness) -> None:
     for key, consistency in ((b"a", Consistency.LEASE_READ), (b"b", Consistency.LINEARIZABLE)) * 2:
         harness.ask(Opcode.GET, get_body(key, consistency))
     unleased = harness.ingress.take_unleased_reads()
@@ -341,7 +341,7 @@ def test_a_task_alone_makes_a_batch(harness: IngressHarness) -> None:
         (b"\2\0\0\0", Status.INVALID_KEY),
     ],
 )
-def test_a_wrong_read_is_refused_on_the_spot(harness: IngressHarness, body: bytes, status: Status) -> None:
+def test_an_invalid_read_is_rejected_immediately(harness: IngressHarness, body: bytes, status: Status) -> None:
     assert harness.ask_now(Opcode.GET, body) == (status, 0, 0, status_message(status))
     assert harness.nothing_taken()
 
@@ -360,7 +360,7 @@ def test_too_many_open_reads_are_refused(harness: IngressHarness) -> None:
 
 
 @pytest.mark.parametrize("consistency", list(Consistency))
-def test_reads_of_any_consistency_are_refused_while_the_node_says_so(harness: IngressHarness, consistency: int) -> None:
+def test_reads_of_any_consistency_are_rejected_while_the_node_refuses_them(harness: IngressHarness, consistency: int) -> None:
     harness.ingress.refuse_reads = Status.SHUTTING_DOWN
     refused = (Status.SHUTTING_DOWN, 0, 0, status_message(Status.SHUTTING_DOWN))
     assert harness.ask_now(Opcode.GET, get_body(b"k", consistency)) == refused
@@ -368,7 +368,7 @@ def test_reads_of_any_consistency_are_refused_while_the_node_says_so(harness: In
     assert harness.nothing_taken()
 
 
-def test_a_stale_read_is_answered_at_once_with_its_age(harness: IngressHarness) -> None:
+def test_a_stale_read_is_answered_immediately_with_its_age(harness: IngressHarness) -> None:
     record = harness.apply(b"k", b"value")
     harness.ingress.applied_index = 2**40 + 5
     harness.ingress.age_ms = 1234
@@ -380,7 +380,7 @@ def test_a_stale_read_is_answered_at_once_with_its_age(harness: IngressHarness) 
     assert harness.nothing_taken()
 
 
-def test_the_age_goes_on_while_the_node_does_not_run(harness: IngressHarness) -> None:
+def test_the_age_grows_while_the_node_is_not_running(harness: IngressHarness) -> None:
     def said() -> int:
         prefix = harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[3]
         return int(struct.unpack_from("<I", prefix, 8)[0])
@@ -397,6 +397,6 @@ def test_the_age_goes_on_while_the_node_does_not_run(harness: IngressHarness) ->
     assert said() == 0xFFFF_FFFF, "nobody knows"
 
 
-def test_a_stale_read_sees_what_only_the_store_has(harness: IngressHarness) -> None:
+def test_a_stale_read_sees_records_that_are_only_in_the_store(harness: IngressHarness) -> None:
     harness.store[b"k"] = bytes(32) + b"stored"
     assert harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[3][16:] == bytes(32) + b"stored"

@@ -52,7 +52,7 @@ def agree(opened: Opened, keys: set[bytes]) -> int:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_it_finds_what_lmdb_finds(opened: Opened, seed: int) -> None:
+def test_search_matches_the_lmdb_package(opened: Opened, seed: int) -> None:
     rng = random.Random(seed)
     data = opened.environment.open_db(b"data")
     keys = {some_bytes(rng, 12) for _ in range(3000)} | {some_bytes(rng, 500) for _ in range(200)}
@@ -68,7 +68,7 @@ def test_it_finds_what_lmdb_finds(opened: Opened, seed: int) -> None:
     assert agree(opened, keys) >= len(keys) // 2
 
 
-def test_a_damaged_page_ends_the_search(opened: Opened) -> None:
+def test_a_corrupt_page_ends_the_search(opened: Opened) -> None:
     data = opened.environment.open_db(b"data")
     with opened.environment.begin(db=data, write=True) as writer:
         for number in range(1000):

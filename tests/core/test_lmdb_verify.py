@@ -60,7 +60,7 @@ WINDOWS = pytest.mark.parametrize("window_bytes", [0, PAGE, 3 * PAGE, 1 << 20])
 
 @WINDOWS
 @pytest.mark.parametrize("seed", range(6))
-def test_a_walk_is_the_twins(tmp_path: Path, seed: int, window_bytes: int) -> None:
+def test_a_walk_matches_the_reference(tmp_path: Path, seed: int, window_bytes: int) -> None:
     file = written(tmp_path, seed)
     content = file.read_bytes()
     with walked(file, window_bytes) as (walk, meta):
@@ -100,7 +100,7 @@ def damaged(content: bytes, pages: list[int], rng: random.Random) -> bytes:
 
 @WINDOWS
 @pytest.mark.parametrize("seed", range(3))
-def test_a_damaged_tree_is_judged_as_the_twin_judges_it(tmp_path: Path, seed: int, window_bytes: int) -> None:
+def test_corruption_detection_matches_the_reference(tmp_path: Path, seed: int, window_bytes: int) -> None:
     """Also where the damage is such that it shows in nothing but the content."""
     file = written(tmp_path, seed)
     content = file.read_bytes()
@@ -142,13 +142,13 @@ def test_a_page_that_is_used_twice(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("depth", [0, 33, 1000])
-def test_a_depth_that_no_tree_has(tmp_path: Path, depth: int) -> None:
+def test_an_impossible_tree_depth(tmp_path: Path, depth: int) -> None:
     with walked(written(tmp_path, 1)) as (walk, _):
         assert walk.walk(2, depth) == (0, 0, 0, 0, 0)
         assert walk.corruptions() == [(2, "is the root of a tree with an invalid depth")]
 
 
-def test_more_damages_than_are_kept_are_counted(tmp_path: Path) -> None:
+def test_errors_beyond_the_reporting_limit_are_counted(tmp_path: Path) -> None:
     with walked(written(tmp_path, 1)) as (walk, _):
         for _ in range(100):
             walk.walk(1 << 50, 1)

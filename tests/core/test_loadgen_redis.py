@@ -31,7 +31,7 @@ def serve(server: socket.socket, answers: list[bytes]) -> list[list[bytes]]:
     return asked
 
 
-def test_each_answer_is_counted_as_what_it_says() -> None:
+def test_each_reply_is_counted_by_its_type() -> None:
     client, server = socket.socketpair(type=socket.SOCK_SEQPACKET)      # one read for each send
     with client, server, ThreadPoolExecutor() as pool:
         client.setblocking(False)
@@ -45,7 +45,7 @@ def test_each_answer_is_counted_as_what_it_says() -> None:
 
 
 @pytest.mark.parametrize(("who", "words"), [(("al", "a:b", ""), [b"al", b"a:b"]), (("", "", "t.s"), [b"t.s"])])
-def test_it_signs_in_and_tells_of_a_refusal(who: tuple[str, str, str], words: list[bytes]) -> None:
+def test_it_authenticates_and_reports_a_failure(who: tuple[str, str, str], words: list[bytes]) -> None:
     client, server = socket.socketpair()
     with client, server, ThreadPoolExecutor() as pool:
         asked = pool.submit(serve, server, [b"+OK\r\n", b"-ERR no\r\n"])
@@ -54,7 +54,7 @@ def test_it_signs_in_and_tells_of_a_refusal(who: tuple[str, str, str], words: li
     assert asked.result() == [[b"AUTH", *words], [b"READONLY"]]
 
 
-def test_what_redis_cannot_say_is_refused() -> None:
+def test_workloads_that_redis_does_not_support_are_rejected() -> None:
     with pytest.raises(ValueError, match="without scans"):
         RedisWorkload({"scan": 1})
     with pytest.raises(ValueError, match="lease reads"):

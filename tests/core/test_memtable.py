@@ -80,7 +80,7 @@ def test_keys_that_are_hard_to_tell_apart(alphabet: bytes) -> None:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_declared_views_go_on_seeing_what_they_saw(seed: int) -> None:
+def test_declared_views_keep_seeing_their_records(seed: int) -> None:
     rng = random.Random(seed)
     table, reference = Memtable(), ReferenceMemtable()
     views: list[int] = []
@@ -100,7 +100,7 @@ def test_declared_views_go_on_seeing_what_they_saw(seed: int) -> None:
     assert list(table.items()) == reference.items()
 
 
-def test_an_older_record_is_kept_just_while_a_view_needs_it() -> None:
+def test_an_older_record_is_kept_only_while_a_view_needs_it() -> None:
     table = filled(b"k")
     table.write(b"k", record(b"w"), 2)
     assert table.read(b"k", 1) == (False, None)  # overwritten in place: nobody was to see it
@@ -128,7 +128,7 @@ def test_overwrites_by_equal_or_smaller_records_are_bounded_whatever_view_is_ope
     assert table.nbytes < 100_000
 
 
-def test_memory_is_counted_as_it_is_taken() -> None:
+def test_memory_is_counted_as_it_is_allocated() -> None:
     table = Memtable()
     sizes = [table.nbytes]
     for number in range(200):
@@ -138,7 +138,7 @@ def test_memory_is_counted_as_it_is_taken() -> None:
 
 
 @pytest.mark.parametrize("value_bytes", [100, 5_000, 70_000, 300_000])
-def test_memory_that_is_counted_is_the_memory_that_is_held(value_bytes: int) -> None:
+def test_counted_memory_equals_allocated_memory(value_bytes: int) -> None:
     tracemalloc.start()
     try:
         table = Memtable()
@@ -150,7 +150,7 @@ def test_memory_that_is_counted_is_the_memory_that_is_held(value_bytes: int) -> 
     assert 0.9 * table.nbytes <= held <= 1.3 * table.nbytes + 300_000
 
 
-def test_items_outlive_the_name_of_their_table() -> None:
+def test_items_outlive_the_last_reference_to_their_table() -> None:
     items = filled(b"b", b"a").items()
     assert [key for key, _ in items] == [b"a", b"b"]
     assert list(items) == []
@@ -158,7 +158,7 @@ def test_items_outlive_the_name_of_their_table() -> None:
 
 
 @pytest.mark.parametrize(("key", "content"), [(b"", bytes(32)), (b"k", bytes(31)), (b"k", b"")])
-def test_nonsense_is_refused(key: bytes, content: bytes) -> None:
+def test_invalid_arguments_are_rejected(key: bytes, content: bytes) -> None:
     table = Memtable()
     with pytest.raises(ValueError, match="the key must not be empty, and the record must include its header"):
         table.write(key, content, 1)
@@ -183,7 +183,7 @@ def write_time_s(named: list[bytes]) -> float:
     return best
 
 
-def test_nobody_can_choose_keys_that_are_slow_to_find() -> None:
+def test_chosen_keys_cannot_slow_down_lookups() -> None:
     """A multiplication carries a change of the top bit nowhere but to the top bit, whatever the seed: where a hash is
     made of multiplications alone, the next eight bytes can undo it, and each such pair of blocks doubles the keys that
     fall on one place.
@@ -195,7 +195,7 @@ def test_nobody_can_choose_keys_that_are_slow_to_find() -> None:
     assert write_time_s(sorted(hostile)) < 8 * write_time_s(harmless)
 
 
-def test_a_table_of_many_keys_goes_on_in_large_chunks() -> None:
+def test_a_table_of_many_keys_grows_in_large_chunks() -> None:
     records = {b"%d" % number: bytes(32) + b"%d" % number * 200 for number in range(70_000)}
     for _ in range(2):      # the second one has those of the first
         table = Memtable()
@@ -204,7 +204,7 @@ def test_a_table_of_many_keys_goes_on_in_large_chunks() -> None:
         assert list(table.items()) == sorted(records.items())
 
 
-def test_keys_with_one_hash_stay_apart() -> None:
+def test_keys_with_the_same_hash_stay_distinct() -> None:
     table, keys = Memtable(), [b"%08d" % number for number in range(400_000)]     # some twenty pairs share a hash
     for key in keys:
         table.write(key, bytes(32) + key, 0)

@@ -14,7 +14,7 @@ def test_without_limits_everything_is_counted_and_allowed() -> None:
     assert (allowance.in_flight, allowance.refused) == (1000, 0)
 
 
-def test_so_many_at_a_time() -> None:
+def test_concurrency_limit() -> None:
     allowance = RateLimiter(RequestStats(), per_s=0, in_flight=2)
     assert [allowance.acquire() for _ in range(4)] == [True, True, False, False]
     for _ in range(4):      # those that were refused have an answer, too
@@ -23,7 +23,7 @@ def test_so_many_at_a_time() -> None:
     assert (allowance.in_flight, allowance.refused) == (1, 2)
 
 
-def test_so_many_in_a_second_and_those_of_one_second_at_once() -> None:
+def test_rate_limit_with_a_burst_of_one_second() -> None:
     stats = RequestStats()
     stats.update_clock()
     began = time.monotonic()
@@ -44,7 +44,7 @@ def test_a_refused_request_costs_nothing() -> None:
     assert [(allowance.acquire(), allowance.release())[0] for _ in range(4)] == [True] * 4
 
 
-def test_it_rests_once_its_credit_is_whole_again() -> None:
+def test_limiter_is_idle_once_its_credit_is_refilled() -> None:
     allowance = RateLimiter(RequestStats(), per_s=0, in_flight=3)
     assert allowance.is_idle
     allowance.acquire()

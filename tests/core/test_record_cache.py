@@ -11,7 +11,7 @@ from fastkv._core.state.record_cache import RecordCache
 LONGEST = 2048
 
 
-def test_it_keeps_everything_there_is_room_for() -> None:
+def test_cache_keeps_everything_that_fits() -> None:
     """More than the index has places for at first; and former records, shorter and longer, are gone."""
     cache, reference = RecordCache(8 << 20), {}
     rng = random.Random(1)
@@ -28,7 +28,7 @@ def test_it_keeps_everything_there_is_room_for() -> None:
 
 
 @pytest.mark.parametrize("limit_bytes", [1 << 15, 100_000, 1 << 20])
-def test_what_there_is_no_room_for_is_forgotten_and_the_oldest_first(limit_bytes: int) -> None:
+def test_the_oldest_records_are_evicted_first(limit_bytes: int) -> None:
     cache, reference = RecordCache(limit_bytes), {}
     rng = random.Random(limit_bytes)
     for number in range(30_000):
@@ -43,7 +43,7 @@ def test_what_there_is_no_room_for_is_forgotten_and_the_oldest_first(limit_bytes
     assert min(int(key) for key in kept if int(key) % 2) > 10_000
 
 
-def test_a_cache_without_room_has_nothing() -> None:
+def test_a_cache_without_capacity_is_empty() -> None:
     cache = RecordCache((1 << 15) - 1)
     cache.set(b"k", b"v")
     assert (cache.get(b"k"), cache.count, cache.nbytes) == (None, 0, 0)

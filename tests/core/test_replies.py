@@ -77,7 +77,7 @@ def test_results_may_come_in_parts(callers: Callers) -> None:
     ]
 
 
-def test_a_result_that_says_no_is_answered_with_a_text(callers: Callers) -> None:
+def test_an_error_result_is_answered_with_a_message(callers: Callers) -> None:
     waiters = callers.waiters("a", "b", "c")
     waiters.deliver(
         result(Status.SESSION_EXPIRED, 0, 0) + result(Status.INVALID_REQUEST, 0, 0) + result(Status.OK, 0, 4),
@@ -92,14 +92,14 @@ def test_a_result_that_says_no_is_answered_with_a_text(callers: Callers) -> None
     assert done == (Status.OK, FrameFlag.FORWARDED, 4, b"")
 
 
-def test_a_new_session_is_a_number(callers: Callers) -> None:
+def test_a_new_session_is_answered_with_its_id(callers: Callers) -> None:
     callers.waiters("a", opcode=Opcode.SESSION).deliver(result(Status.OK, 0, 123), 0)
     callers.outbox.flush()
     assert callers.answers == [("a", (Status.OK, 0, 123, b""))]
 
 
 @pytest.mark.parametrize(("results", "start"), [(bytes(32), 2), (bytes(64), 0), (bytes(16), -1)])
-def test_results_that_are_not_the_waiters(callers: Callers, results: bytes, start: int) -> None:
+def test_results_that_do_not_match_the_waiters(callers: Callers, results: bytes, start: int) -> None:
     waiters = callers.waiters("a", "b", "c")
     with pytest.raises(AssertionError, match="do not fit 3 waiters"):
         waiters.deliver(results, start)
@@ -108,14 +108,14 @@ def test_results_that_are_not_the_waiters(callers: Callers, results: bytes, star
 
 
 @pytest.mark.parametrize("results", [bytes(17), bytes(15), result(Status.OK, 0, 1, b"long")[:-1]])
-def test_results_that_end_within_one(callers: Callers, results: bytes) -> None:
+def test_truncated_results(callers: Callers, results: bytes) -> None:
     with pytest.raises(ValueError, match="truncated result"):
         count_results(results)
     with pytest.raises(ValueError, match="truncated result"):
         callers.waiters("a").deliver(results, 0)
 
 
-def test_an_answer_has_any_length(callers: Callers) -> None:
+def test_a_response_may_have_any_length(callers: Callers) -> None:
     results = b"".join(result(Status.OK, 0, 1 + number, b"x" * size) for number, size in enumerate((0, 100_000, 3)))
     assert count_results(results) == 3
     callers.waiters("a", "b", "c").deliver(results, 0)
@@ -123,7 +123,7 @@ def test_an_answer_has_any_length(callers: Callers) -> None:
     assert [(name, len(answer[3])) for name, answer in callers.answers] == [("a", 0), ("b", 100_000), ("c", 3)]
 
 
-def test_failing_answers_everybody(callers: Callers) -> None:
+def test_failing_answers_every_waiter(callers: Callers) -> None:
     waiters = callers.waiters(*"abcdefghijklmnopqrstuvwxyz")
     assert len(waiters) == 26
     waiters.fail(Status.NO_LEADER)
@@ -159,7 +159,7 @@ def test_waiters_own_their_sinks() -> None:
 # -- the sink of callbacks -------------------------------------------------------------------------------------------
 
 
-def test_a_callback_that_raises_harms_no_other(callers: Callers) -> None:
+def test_a_callback_that_raises_does_not_affect_others(callers: Callers) -> None:
     waiters = callers.waiters("a")
 
     def broken(*answer: Any) -> None:
@@ -173,7 +173,7 @@ def test_a_callback_that_raises_harms_no_other(callers: Callers) -> None:
     assert [type(error) for error in callers.errors] == [ZeroDivisionError]
 
 
-def test_an_answer_given_during_a_flush_is_flushed_too(callers: Callers) -> None:
+def test_a_response_added_during_a_flush_is_flushed_too(callers: Callers) -> None:
     again = callers.expect("again")
     first = callers.sink.expect(lambda *answer: callers.sink.reply(again, Opcode.GET, Status.OK, 0, b"record"))
     callers.sink.reply(first, Opcode.GET, Status.OK, 0, b"")
@@ -183,7 +183,7 @@ def test_an_answer_given_during_a_flush_is_flushed_too(callers: Callers) -> None
     assert len(callers.outbox) == 0
 
 
-def test_a_flush_leaves_what_is_too_much_for_one_turn_of_the_loop() -> None:
+def test_a_flush_defers_what_exceeds_one_iteration() -> None:
     outbox = Outbox()
     answered: list[int] = []
     for number in range(2_500):
@@ -206,14 +206,14 @@ def test_a_sink_is_in_the_outbox_once(callers: Callers) -> None:
     assert len(callers.outbox) == 1
 
 
-def test_nobody_is_answered_twice(callers: Callers) -> None:
+def test_no_request_is_answered_twice(callers: Callers) -> None:
     request_id = callers.expect("a")
     callers.sink.reply(request_id, Opcode.GET, Status.OK, 0, b"")
     with pytest.raises(KeyError):
         callers.sink.reply(request_id, Opcode.GET, Status.OK, 0, b"")
 
 
-def test_an_abstract_sink_says_so() -> None:
+def test_an_abstract_sink_raises_an_error() -> None:
     with pytest.raises(NotImplementedError, match="Sink"):
         Sink(Outbox()).reply(1, Opcode.GET, Status.OK, 0, b"")
 
@@ -225,11 +225,11 @@ SAID_IN_THEIR_PLACE = {Status.UNSUPPORTED_VERSION, Status.FRAME_TOO_LARGE, Statu
 
 
 @pytest.mark.parametrize("status", sorted(set(Status) - CARRY_MORE_THAN_A_TEXT - SAID_IN_THEIR_PLACE))
-def test_every_error_has_a_text(status: Status) -> None:
+def test_every_error_has_a_message(status: Status) -> None:
     assert status_message(status).decode().strip()
 
 
-def test_the_texts_tell_what_was_done() -> None:
+def test_error_messages_state_the_outcome() -> None:
     """Correctness 28: "not done" and "unknown" are different answers."""
     for status in (Status.NO_LEADER, Status.NOT_LEADER, Status.OVERLOADED, Status.SHUTTING_DOWN):
         assert b"nothing was done" in status_message(status)

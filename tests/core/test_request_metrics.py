@@ -23,7 +23,7 @@ WORK_S = 0.02
 
 
 @given(st.lists(st.tuples(st.integers(0, 255), st.integers(0, 65535), st.integers(0, 20_000_000))))
-def test_answers_and_durations_are_counted(answers: list[tuple[int, int, int]]) -> None:
+def test_responses_and_durations_are_counted(answers: list[tuple[int, int, int]]) -> None:
     stats = RequestStats()
     stats.update_clock()
     totals: Counter[tuple[int, int]] = Counter()
@@ -42,14 +42,14 @@ def test_answers_and_durations_are_counted(answers: list[tuple[int, int, int]]) 
         assert total_s == pytest.approx(sums[opcode] / 1e6)
 
 
-def test_every_opcode_and_status_of_the_protocol_is_counted_by_itself() -> None:
+def test_every_opcode_and_status_is_counted_separately() -> None:
     assert max(opcode for opcode in Opcode if opcode < Opcode.RAFT) < OPCODES
     assert max(Status) < STATUSES - 1
     with pytest.raises(ValueError, match="it has no histogram"):
         RequestStats().latencies(OPCODES)
 
 
-def test_what_came_after_the_clock_was_looked_at_took_no_time() -> None:
+def test_a_request_that_arrived_after_the_clock_reading_has_zero_duration() -> None:
     stats = RequestStats()
     stats.update_clock()
     stats.count(Opcode.GET, Status.OK, (stats.now_us + 5) % 2**32)
@@ -64,7 +64,7 @@ def get(request_id: int, key: bytes) -> bytes:
     return encode_frame(Opcode.GET, 0, 0, request_id, bytes(2) + len(key).to_bytes(2, "little") + key)
 
 
-def test_a_connection_counts_what_it_answers() -> None:
+def test_a_connection_counts_its_responses() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
@@ -87,7 +87,7 @@ def test_a_connection_counts_what_it_answers() -> None:
     run(scenario)
 
 
-def test_a_request_counts_from_its_arrival_and_also_where_nobody_hears_the_answer() -> None:
+def test_a_request_counts_from_its_arrival_even_if_the_client_is_gone() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()

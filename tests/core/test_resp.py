@@ -48,7 +48,7 @@ def read(parts: list[bytes], limit_bytes: int, *, unauthenticated: bool = False)
 
 
 @given(st.lists(arguments, max_size=5))
-def test_requests_of_clients_come_out_as_they_went_in(requests: list[list[bytes]]) -> None:
+def test_client_requests_round_trip(requests: list[list[bytes]]) -> None:
     packed = b"".join(hiredis.pack_command(tuple(request)) for request in requests)
     assert packed == b"".join(map(reference.encode, requests))
     assert RequestReader(LIMIT_BYTES).feed(packed) == requests
@@ -78,7 +78,7 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 @example(b"*11\r\n", True, None)
 @example(b"'a'b\r\n", False, None)
 @example(b"*1\r\n:1\r\n", False, None)
-def test_any_bytes_are_cut_as_by_the_twin(stream: bytes, unauthenticated: bool, data: st.DataObject | None) -> None:
+def test_parsing_any_bytes_matches_the_reference(stream: bytes, unauthenticated: bool, data: st.DataObject | None) -> None:
     expected, wrong = reference.parse(stream, 60, unauthenticated=unauthenticated)
     parts = []
     rest = stream
@@ -107,11 +107,11 @@ def test_any_bytes_are_cut_as_by_the_twin(stream: bytes, unauthenticated: bool, 
         (b"x" * (READ_BYTES + 1), "too big inline request"),
     ],
 )
-def test_what_is_no_request_is_told_in_redis_words(sent: bytes, text: str) -> None:
+def test_invalid_requests_get_redis_error_messages(sent: bytes, text: str) -> None:
     assert read([sent], LIMIT_BYTES) == ([], text)
 
 
-def test_who_has_not_signed_in_says_little() -> None:
+def test_unauthenticated_clients_have_small_limits() -> None:
     reader = RequestReader(LIMIT_BYTES)
     reader.unauthenticated = True
     assert reader.feed(reference.encode([b"x" * 16384] * 10)) == [[b"x" * 16384] * 10]
@@ -123,13 +123,13 @@ def test_who_has_not_signed_in_says_little() -> None:
 
 
 @pytest.mark.parametrize("nbytes", [1, 100, READ_BYTES, LIMIT_BYTES - 100])
-def test_a_quiet_connection_holds_no_memory(nbytes: int) -> None:
+def test_an_idle_connection_holds_no_memory(nbytes: int) -> None:
     reader = RequestReader(LIMIT_BYTES)
     assert by_buffer(reader, reference.encode([b"SET", bytes(nbytes)])) == [[b"SET", bytes(nbytes)]]
     assert reader.held_bytes == 0
 
 
-def test_an_announced_length_alone_gets_no_memory() -> None:
+def test_an_announced_length_alone_allocates_no_memory() -> None:
     reader = RequestReader(1 << 30)
     by_buffer(reader, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000000\r\n")
     assert len(reader.get_buffer()) > 0

@@ -102,13 +102,13 @@ CREATED = int(FrameFlag.CREATED)
 # -- sessions --------------------------------------------------------------------------------------------------------
 
 
-def test_a_session_is_named_by_its_entry() -> None:
+def test_a_session_id_is_the_index_of_its_entry() -> None:
     life = RestartableState()
     assert life.apply((Kind.NOOP, b""), open_session(), open_session()) == [(OK, 0, 0), (OK, 0, 2), (OK, 0, 3)]
     assert life.table.session_count == 2
 
 
-def test_a_command_that_comes_again_changes_nothing_and_is_answered_as_before() -> None:
+def test_a_retried_command_changes_nothing_and_gets_the_same_result() -> None:
     life = RestartableState()
     life.apply(open_session())
     once = life.apply(put(1, 1, value=b"1"), put(1, 2, value=b"2"), delete(1, 3), delete(1, 4), put(1, 5, compare=7))
@@ -120,7 +120,7 @@ def test_a_command_that_comes_again_changes_nothing_and_is_answered_as_before() 
     assert life.table.revision == 4
 
 
-def test_two_times_in_one_batch_is_once() -> None:
+def test_a_duplicate_within_one_batch_is_applied_once() -> None:
     life = RestartableState()
     life.apply(open_session())
     assert life.apply(put(1, 1), put(1, 1), put(1, 1)) == [(OK, CREATED, 1)] * 3
@@ -143,7 +143,7 @@ def test_a_session_that_was_never_opened_is_expired() -> None:
     assert (life.table.revision, life.table.get(b"k")) == (0, None)
 
 
-def test_what_is_too_old_to_know_is_expired() -> None:
+def test_a_sequence_older_than_the_window_is_expired() -> None:
     life = RestartableState()
     life.apply(open_session())
     life.apply(put(1, 5), put(1, 6), put(1, 5 + SESSION_WINDOW))
@@ -152,7 +152,7 @@ def test_what_is_too_old_to_know_is_expired() -> None:
     assert life.apply(put(1, 7)) == [(OK, 0, before + 1)]  # never seen, and within the window
 
 
-def test_a_jump_leaves_everything_behind() -> None:
+def test_a_sequence_jump_expires_all_earlier_ones() -> None:
     life = RestartableState()
     life.apply(open_session())
     life.apply(*(put(1, sequence) for sequence in range(1, 2000)))
@@ -164,7 +164,7 @@ def test_a_jump_leaves_everything_behind() -> None:
     assert life.apply(put(1, last - SESSION_WINDOW + 1)) == [(OK, 0, 2001)]
 
 
-def test_the_session_that_was_used_longest_ago_makes_room() -> None:
+def test_the_least_recently_used_session_is_evicted() -> None:
     life = RestartableState()
     life.apply(open_session(3), open_session(3), open_session(3))
     life.apply(put(1, 1))
@@ -177,7 +177,7 @@ def test_the_session_that_was_used_longest_ago_makes_room() -> None:
     ]  # fmt: skip
 
 
-def test_a_session_with_a_number_is_found_by_that_alone() -> None:
+def test_a_session_with_an_explicit_id_is_found_only_by_that_id() -> None:
     life = RestartableState()
     assert life.apply((Kind.ENTRY_SESSION, encode_session(9, 2**62))) == [(OK, 0, 2**62)]
     assert [status for status, _, _ in life.apply(put(1, 1), put(2**62, 1))] == [EXPIRED, OK]
@@ -193,7 +193,7 @@ def test_many_sessions() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"\1" + bytes(6), b"\1" + bytes(7), b"\2\0\0\0\1\0\0\0", b"\1\0\0\0\1\0\1\0"])
-def test_a_damaged_entry_stops_the_node(body: bytes) -> None:
+def test_a_corrupt_entry_stops_the_node(body: bytes) -> None:
     with pytest.raises(CorruptEntry, match="entry 1, of kind 17"):
         RestartableState().apply((Kind.ENTRY_SESSION, body))
 
@@ -201,7 +201,7 @@ def test_a_damaged_entry_stops_the_node(body: bytes) -> None:
 # -- idempotency keys ------------------------------------------------------------------------------------------------
 
 
-def test_a_key_needs_no_session() -> None:
+def test_an_idempotency_key_needs_no_session() -> None:
     life = RestartableState()
     once = life.apply(put(KEY, 0, value=b"1"), delete(KEY, 1), delete(KEY, 2), put(KEY, 3, compare=9))
     assert once == [(OK, CREATED, 1), (OK, 0, 2), (MISSING, 0, 2), (REFUSED, 0, 0)]
@@ -219,7 +219,7 @@ def test_a_key_needs_no_session() -> None:
         delete(KEY, 7, b"k"),
     ],
 )
-def test_a_key_that_comes_with_another_command_is_a_mistake(other: Entry) -> None:
+def test_reusing_an_idempotency_key_for_another_command_is_an_error(other: Entry) -> None:
     life = RestartableState()
     life.apply(put(KEY, 7, b"k", b"value"))
     assert life.apply(other) == [(WRONG, 0, 0)]
@@ -227,7 +227,7 @@ def test_a_key_that_comes_with_another_command_is_a_mistake(other: Entry) -> Non
     assert life.table.revision == 1
 
 
-def test_the_oldest_keys_are_forgotten_in_their_order() -> None:
+def test_the_oldest_idempotency_keys_are_evicted_in_order() -> None:
     life = RestartableState()
     builder = BatchBuilder()
     for number in range(MAX_IDEMPOTENCY_KEYS + 10):
@@ -254,13 +254,13 @@ def state_of(table: Table, *keys: bytes) -> list[tuple[bytes, bytes]]:
 # -- checkpoints -----------------------------------------------------------------------------------------------------
 
 
-def test_what_is_kept_is_what_the_twin_keeps() -> None:
+def test_stored_records_match_the_reference() -> None:
     life = RestartableState()
     life.apply(open_session(), open_session(), put(2, 3), put(2, 1), put(KEY, 5), put(1, 2000))
     assert dict(life.table.system_records()) == life.reference.sessions.records()
 
 
-def test_only_what_has_changed_is_written_again() -> None:
+def test_only_changed_records_are_written_again() -> None:
     life = RestartableState()
     life.apply(open_session(3), open_session(3), open_session(3), put(KEY, 1), put(1, 1))
     assert len(life.table.take_system_changes()) == 4
@@ -302,7 +302,7 @@ def random_entry(rng: random.Random, life: RestartableState) -> Entry:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_any_life_is_the_twins(seed: int) -> None:
+def test_any_sequence_of_operations_matches_the_reference(seed: int) -> None:
     """Retries, evictions, checkpoints and restarts from them: the same results, revision and hash as without any."""
     rng = random.Random(seed)
     life = RestartableState()
@@ -325,7 +325,7 @@ def test_any_life_is_the_twins(seed: int) -> None:
 GOOD = struct.pack("<QQ", 9, 3) + struct.pack("<HHIQ", 2, 0, 1, 5) + struct.pack("<HHIQ", 0, 2, 0, 6)
 
 
-def test_a_record_is_taken_and_given_back() -> None:
+def test_a_session_record_round_trips() -> None:
     sessions = Sessions()
     sessions.load([(bytes(7) + b"\4", GOOD)])
     assert sessions.records() == [(bytes(7) + b"\4", GOOD)]
@@ -344,12 +344,12 @@ def test_a_record_is_taken_and_given_back() -> None:
         (bytes(8), struct.pack("<QQ", 9, 5000) + struct.pack("<HHIQ", SESSION_WINDOW, 0, 0, 0) + GOOD[32:]),
     ],
 )
-def test_a_record_that_cannot_be_is_refused(name: bytes, record: bytes) -> None:
+def test_an_invalid_session_record_is_rejected(name: bytes, record: bytes) -> None:
     with pytest.raises(ValueError, match="session"):
         Sessions().load([(name, record)])
 
 
 @pytest.mark.parametrize(("name", "record"), [(b"\x80" + bytes(6), bytes(40)), (b"\x80" + bytes(7), bytes(39))])
-def test_a_key_that_cannot_be_is_refused(name: bytes, record: bytes) -> None:
+def test_an_invalid_idempotency_record_is_rejected(name: bytes, record: bytes) -> None:
     with pytest.raises(ValueError, match="invalid idempotency key"):
         IdempotencyKeys().load([(name, record)])

@@ -19,7 +19,7 @@ from tests.reference import digest
 @example(b"k", bytes(32))
 @example(bytes(15), bytes(64))
 @example(bytes(64), bytes(128))
-def test_the_digest_is_the_twins(key: bytes, record: bytes) -> None:
+def test_the_digest_matches_the_reference(key: bytes, record: bytes) -> None:
     assert hash_of([(key, record)]) == digest.digest_record(key, record)
 
 
@@ -38,7 +38,7 @@ def test_every_byte_counts(length: int) -> None:
     assert len(seen) == 1 + 2 * len(range(0, length, 1 + length // 200))
 
 
-def test_the_order_does_not_count_and_what_goes_with_what_does() -> None:
+def test_the_hash_ignores_order_but_not_pairing() -> None:
     one, other = bytes(32) + b"1", bytes(32) + b"2"
     assert hash_of([]) == 0
     assert hash_of([(b"a", one), (b"b", other)]) == hash_of([(b"b", other), (b"a", one)])
@@ -79,7 +79,7 @@ def test_the_newest_eight_of_each_step_are_remembered() -> None:
         assert table.hash_points() == [(at, 77) for at in sorted(expected)]
 
 
-def test_the_hash_is_that_of_its_index() -> None:
+def test_a_remembered_hash_belongs_to_its_index() -> None:
     """Whatever the batches: the state is the same after the same entry."""
     rng = random.Random(5)
     entries = [(Kind.ENTRY_PUT, b"\1\0\0\0" + bytes([rng.randrange(20)]) + rng.randbytes(9)) for _ in range(400)]
@@ -97,7 +97,7 @@ def test_the_hash_is_that_of_its_index() -> None:
     assert whole.hash_points() == pieces.hash_points() == expected
 
 
-def test_a_restart_forgets_them() -> None:
+def test_a_restart_discards_remembered_hashes() -> None:
     table = Table(nothing)
     table.apply(noops(200), 0, 200, 1)
     table.restart(5, 4, 3, [])

@@ -163,7 +163,7 @@ def encoded(event: Event, with_prev: bool) -> bytes:
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_all_of_it_is_as_the_twin_has_it(seed: int) -> None:
+def test_all_operations_match_the_reference(seed: int) -> None:
     """Random work with checkpoints and restarts; now and then somebody looks back."""
     rng = random.Random(seed)
     stored = Harness()
@@ -198,7 +198,7 @@ def test_all_of_it_is_as_the_twin_has_it(seed: int) -> None:
 # -- transactions ------------------------------------------------------------------------------------------------------
 
 
-def test_what_cannot_be_done_takes_everything_back() -> None:
+def test_a_failed_step_rolls_everything_back() -> None:
     stored = Harness()
     stored.apply([time(5), put(b"a", b"x"), put(b"b", b"1"), put(b"z")])
     stored.flush()
@@ -219,7 +219,7 @@ def test_what_cannot_be_done_takes_everything_back() -> None:
     assert stored.table.get(b"b") == stored.reference.get(b"b")
 
 
-def test_what_is_taken_back_hides_what_the_store_still_has() -> None:
+def test_a_rollback_still_hides_deleted_records_of_the_store() -> None:
     stored = Harness()
     stored.apply([put(b"gone"), put(b"kept")])
     stored.flush()
@@ -236,7 +236,7 @@ def ending(key: bytes, ttl_ms: int, value: bytes = b"") -> tuple[int, bytes]:
     return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, lease=TTL_FLAG + ttl_ms)
 
 
-def test_keys_end_at_their_deadline_and_not_before() -> None:
+def test_keys_expire_at_their_deadline_and_not_before() -> None:
     stored = Harness()
     stored.apply([time(1000), ending(b"a", 10), ending(b"b", 10), put(b"b"), ending(b"c", 20), time(1009)])
     assert sorted(stored.reference.records) == [b"a", b"b", b"c"]
@@ -247,7 +247,7 @@ def test_keys_end_at_their_deadline_and_not_before() -> None:
     assert stored.table.get(b"d") is not None
 
 
-def test_much_that_is_due_ends_in_several_entries() -> None:
+def test_many_due_keys_expire_over_several_entries() -> None:
     stored = Harness()
     puts = [ending(b"%04d" % number, 1 + number % 3) for number in range(2 * MAX_EXPIRED_PER_ENTRY + 10)]
     stored.apply([time(1), *puts])
@@ -292,7 +292,7 @@ def test_ranges_of_large_records_are_deleted_in_parts() -> None:
     assert table.key_count == 1
 
 
-def test_the_heap_is_in_order_whatever_comes_and_goes() -> None:
+def test_the_heap_stays_ordered_under_insertions_and_removals() -> None:
     rng = random.Random(3)
     stored = Harness()
     stored.apply([time(1)])
@@ -305,7 +305,7 @@ def test_the_heap_is_in_order_whatever_comes_and_goes() -> None:
 # -- history -----------------------------------------------------------------------------------------------------------
 
 
-def test_old_changes_are_forgotten_by_bytes_and_by_time() -> None:
+def test_old_changes_are_evicted_by_size_and_by_age() -> None:
     table = Table({}.get)
     for turn in range(6):
         table.history.now = turn
@@ -332,7 +332,7 @@ def test_changes_come_in_whole_revisions() -> None:
     assert changes(stored, revision, limit_bytes=1)[1] == 2
 
 
-def test_an_empty_history_has_nothing_to_say() -> None:
+def test_an_empty_history_returns_nothing() -> None:
     history = History(7)
     assert WatchGroup(b"", b"").catch_up(history, 7, 100) == 7
     assert history.record_at(b"k", 7) == (False, None)

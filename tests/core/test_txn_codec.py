@@ -65,7 +65,7 @@ def test_no_key_is_written_twice(steps: list[Step], refused: bool) -> None:
     assert checked(transaction([], [get(b"a")], steps)) == expected
 
 
-def test_what_can_never_succeed_is_refused_before_the_log() -> None:
+def test_transactions_that_can_never_succeed_are_rejected_before_the_log() -> None:
     deep = [get(b"a")]
     for _ in range(3):
         deep = [within([], deep)]
@@ -111,7 +111,7 @@ def test_what_can_never_succeed_is_refused_before_the_log() -> None:
     assert checked(transaction([], [get(b"a")] * 25_000)) == Status.OK
 
 
-def test_damaged_transactions_are_refused_or_whole() -> None:
+def test_corrupt_transactions_are_rejected_or_valid() -> None:
     rng = random.Random(7)
     for _ in range(400):
         body = bytearray(transaction([random_compare(rng)], random_steps(rng, KEYS, 1), [])[1])

@@ -91,7 +91,7 @@ specs = st.lists(
 
 
 @given(specs, st.integers(0, 2000), st.integers(-1, 1500))
-def test_a_run(parts: list[tuple[int, int, bytes]], max_bytes: int, flipped: int) -> None:
+def test_a_run_of_records(parts: list[tuple[int, int, bytes]], max_bytes: int, flipped: int) -> None:
     """The run is exactly what walking along with the twin, record by record, finds."""
     data = bytearray(chained(parts))
     if 0 <= flipped < len(data):
@@ -114,7 +114,7 @@ def test_a_run(parts: list[tuple[int, int, bytes]], max_bytes: int, flipped: int
     )
 
 
-def test_a_run_ends_before_what_does_not_follow() -> None:
+def test_a_run_ends_before_a_record_that_is_out_of_sequence() -> None:
     good = chained([(2, 1, bytes(24)), (1, 1, bytes(24))])
     size = len(good) // 2
     assert follow_run(good, 0, START, SALT, 0, 0, 1, max_bytes=1 << 20)[:2] == (2 * size, 3)

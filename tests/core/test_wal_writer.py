@@ -91,7 +91,7 @@ def signalled(writer: WalWriter, within_s: float = 0) -> bool:
     return bool(select.select([writer.fileno()], [], [], within_s)[0])
 
 
-def test_the_eventfd_says_that_what_is_waited_for_is_there(writer: WalWriter, file: int) -> None:
+def test_the_eventfd_signals_that_the_awaited_ticket_is_durable(writer: WalWriter, file: int) -> None:
     assert not signalled(writer)
     for ticket in (1, 2):
         assert writer.notify_at(ticket)
@@ -102,7 +102,7 @@ def test_the_eventfd_says_that_what_is_waited_for_is_there(writer: WalWriter, fi
         assert not signalled(writer)
 
 
-def test_nobody_is_woken_who_does_not_wait(writer: WalWriter, file: int) -> None:
+def test_there_is_no_signal_without_a_waiter(writer: WalWriter, file: int) -> None:
     for ticket in (1, 2):
         writer.submit(file, ticket, b"x", b"", 0, ticket)
         writer.kick()
@@ -142,7 +142,7 @@ def test_bytes_are_kept_until_they_are_durable(writer: WalWriter, file: int) -> 
     assert read(file, 0, len(payload)) == payload
 
 
-def test_bytes_that_nobody_waits_for_are_let_go_with_the_next_write(writer: WalWriter, file: int) -> None:
+def test_buffers_without_a_waiter_are_released_by_the_next_write(writer: WalWriter, file: int) -> None:
     payload = os.urandom(1 << 16)
     before = sys.getrefcount(payload)
     writer.submit(file, 0, b"", payload, 0, 1)
@@ -179,7 +179,7 @@ def test_close_writes_what_was_kicked(file: int) -> None:
         writer.collect()
 
 
-def test_a_writer_that_nobody_closes_ends_with_its_object(file: int) -> None:
+def test_an_unclosed_writer_stops_when_it_is_collected(file: int) -> None:
     before = len(os.listdir("/proc/self/task"))
     writer = WalWriter()
     assert len(os.listdir("/proc/self/task")) == before + 1
@@ -239,7 +239,7 @@ def test_a_full_device_is_waited_for_until_the_writer_is_closed(writer: WalWrite
     os.close(full)
 
 
-def test_short_writes_are_gone_on_with_once_there_is_room(tmp_path: Path) -> None:
+def test_short_writes_resume_once_there_is_free_space(tmp_path: Path) -> None:
     """A file size limit cuts a pwritev short, and fails the next: all has to be there once there is none any more."""
     script = """
 import os, resource, sys
@@ -298,7 +298,7 @@ def injected(tmp_path: Path, *rules: str, script: str = INJECTED) -> tuple[list[
 
 @needs_strace
 @pytest.mark.parametrize("call", ["pwritev", "fdatasync"])
-def test_eintr_is_no_error(tmp_path: Path, call: str) -> None:
+def test_eintr_is_not_an_error(tmp_path: Path, call: str) -> None:
     lines, trace = injected(tmp_path, f"{call}:error=EINTR:when=2..6")
     assert lines == ["durable 10", "content True"]
     assert trace.count("EINTR") == 5
@@ -324,7 +324,7 @@ def test_a_failed_write_is_not_followed_by_a_sync(tmp_path: Path) -> None:
 
 
 @needs_strace
-def test_what_queues_while_the_disk_works_shares_a_sync_and_the_stall_shows(tmp_path: Path) -> None:
+def test_writes_queued_during_a_sync_share_the_next_and_the_stall_is_reported(tmp_path: Path) -> None:
     script = """
 import os, sys
 from fastkv._core.log.wal_writer import WalWriter
@@ -346,7 +346,7 @@ with WalWriter() as writer:
     assert trace.count("fdatasync(") == 2
 
 
-def test_buckets_are_those_of_the_metrics() -> None:
+def test_buckets_match_the_metrics() -> None:
     assert FSYNC_BOUNDS_S[0] == 0.00005
     assert FSYNC_BOUNDS_S[-1] == 5.0
     assert list(FSYNC_BOUNDS_S) == sorted(FSYNC_BOUNDS_S)

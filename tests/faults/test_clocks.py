@@ -91,7 +91,7 @@ def says_it_is_off_by(node: Node) -> float:
 
 
 @pytest.mark.parametrize("reads", ["read-index", "lease"])
-def test_jumps_of_the_time_of_day_change_nothing(tmp_path: Path, shim: Path, reads: str) -> None:
+def test_wall_clock_jumps_change_nothing(tmp_path: Path, shim: Path, reads: str) -> None:
     """No election, no stale read, no write lost or done twice, whoever's clock jumps, and whereto."""
     patient = f"raft: {{reads: {reads}, election_timeout_ms: {ELECTION_S * 1000:.0f}, heartbeat_timeout_ms: 50}}\n"
     with Shifted.started(Cluster(tmp_path, extra=patient), shim) as shifted:
@@ -176,7 +176,7 @@ asyncio.run(main(*sys.argv[1:]))
 
 
 @pytest.mark.parametrize(("shift_s", "timeout_s", "said"), [(YEAR_S, 100, "done"), (-YEAR_S, 2, "too late")])
-def test_a_client_s_deadline_is_kept_over_jumps(
+def test_a_client_deadline_is_unaffected_by_clock_jumps(
     cluster: Cluster, tmp_path: Path, shim: Path, shift_s: float, timeout_s: int, said: str
 ) -> None:
     clocks = Clocks(shim, tmp_path / "client.clocks")
@@ -206,7 +206,7 @@ def test_a_leader_that_was_suspended_serves_nothing_stale(tmp_path: Path, shim: 
             assert suspend_leader(shifted, number) <= {f"{number} after"}
 
 
-def test_a_lease_on_a_clock_that_stands_still_serves_what_is_stale(tmp_path: Path, shim: Path) -> None:
+def test_a_lease_on_a_stopped_clock_serves_stale_reads(tmp_path: Path, shim: Path) -> None:
     """The control: CLOCK_BOOTTIME stands still as well, as on no machine there is. So the test above can fail."""
     with Shifted.started(LinkedCluster(tmp_path, extra=LEASES), shim) as shifted:
         for number in range(8):

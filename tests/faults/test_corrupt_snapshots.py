@@ -61,7 +61,7 @@ def full(tmp_path: Path) -> OpenStore:
     return opened
 
 
-def test_a_store_that_is_damaged_while_it_is_open_is_not_handed_on(full: OpenStore, tmp_path: Path) -> None:
+def test_a_store_corrupted_while_open_is_not_sent(full: OpenStore, tmp_path: Path) -> None:
     with full:
         damage(tmp_path / "one" / "store" / "data.mdb")
         snapshot, error = snapshot_of(full)
@@ -70,7 +70,7 @@ def test_a_store_that_is_damaged_while_it_is_open_is_not_handed_on(full: OpenSto
         assert not list((tmp_path / "one").glob("snapshots/*.image"))
 
 
-def test_its_node_serves_nothing_from_then_on(full: OpenStore, tmp_path: Path) -> None:
+def test_a_node_with_a_corrupt_store_stops_serving(full: OpenStore, tmp_path: Path) -> None:
     sent: list[bytes] = []
     audit = HashChecker("node-1", timeout_ticks=10)
     with full:
@@ -90,14 +90,14 @@ def test_its_node_serves_nothing_from_then_on(full: OpenStore, tmp_path: Path) -
         server.close()
 
 
-def test_an_altered_store_is_not_believed(full: OpenStore, tmp_path: Path) -> None:
+def test_an_altered_store_is_not_trusted(full: OpenStore, tmp_path: Path) -> None:
     full.store.close()
     alter(tmp_path / "one" / "store")
     with pytest.raises(DamagedStore, match="state hash mismatch"):
         OpenStore(tmp_path / "one" / "store")
 
 
-def test_an_altered_meta_record_is_not_believed(full: OpenStore, tmp_path: Path) -> None:
+def test_an_altered_meta_record_is_not_trusted(full: OpenStore, tmp_path: Path) -> None:
     """One that says another applied index would have entries applied twice, or never."""
     full.store.close()
     file = tmp_path / "one" / "store" / "data.mdb"
@@ -119,7 +119,7 @@ def received(opened: OpenStore, info: SnapshotInfo, content: bytes) -> BaseExcep
 
 
 @pytest.mark.parametrize("how", ["damaged", "altered"])
-def test_a_snapshot_of_a_store_that_is_not_whole_is_not_taken_in(full: OpenStore, tmp_path: Path, how: str) -> None:
+def test_a_snapshot_of_a_corrupt_store_is_not_accepted(full: OpenStore, tmp_path: Path, how: str) -> None:
     """Its checksum is right: it was made of a damaged store, by a node that has not noticed."""
     with full:
         snapshot, _ = snapshot_of(full)
@@ -137,7 +137,7 @@ def test_a_snapshot_of_a_store_that_is_not_whole_is_not_taken_in(full: OpenStore
         assert sorted(path.name for path in (tmp_path / "two").iterdir()) == ["store"]
 
 
-def test_a_snapshot_that_was_ready_and_is_damaged_is_not_installed(full: OpenStore, tmp_path: Path) -> None:
+def test_a_snapshot_corrupted_after_verification_is_not_installed(full: OpenStore, tmp_path: Path) -> None:
     with full:
         snapshot, _ = snapshot_of(full)
         assert snapshot is not None
@@ -151,7 +151,7 @@ def test_a_snapshot_that_was_ready_and_is_damaged_is_not_installed(full: OpenSto
         pending_install(tmp_path / "two" / "store")
 
 
-def test_a_store_longer_than_what_is_verified_is_looked_at_all_the_same(full: OpenStore, tmp_path: Path) -> None:
+def test_a_store_above_the_verification_limit_is_still_checked(full: OpenStore, tmp_path: Path) -> None:
     """Its content is not, but its pages are: LMDB must never follow one that leads nowhere."""
     full.store.close()
     file = tmp_path / "one" / "store" / "data.mdb"
@@ -164,7 +164,7 @@ def test_a_store_longer_than_what_is_verified_is_looked_at_all_the_same(full: Op
     assert check_store(file, content_limit_bytes=0).corruptions
 
 
-def test_the_store_of_the_format_before_is_read(tmp_path: Path) -> None:
+def test_a_store_of_the_previous_format_is_read(tmp_path: Path) -> None:
     stored = encode_meta(dataclasses.replace(META, membership=b"members"))
     old = UNCHECKED_FORMAT.to_bytes(4, "little") + stored[4:-8]
     assert decode_meta(old, tmp_path) == dataclasses.replace(META, membership=b"members")

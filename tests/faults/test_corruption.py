@@ -176,7 +176,7 @@ def has_all(node: Node, acknowledged: dict[bytes, bytes]) -> None:
 
 
 @pytest.mark.parametrize("name", [*(f"log: {name}" for name in LOG), *(f"store: {name}" for name in STORE)])
-def test_what_is_damaged_is_refused(stopped: Stopped, tmp_path: Path, name: str) -> None:
+def test_corrupt_data_is_rejected(stopped: Stopped, tmp_path: Path, name: str) -> None:
     part, _, kind = name.partition(": ")
     node, said = started(stopped, tmp_path, (LOG if part == "log" else STORE)[kind], seed=len(name))
     try:
@@ -192,7 +192,7 @@ def test_what_is_damaged_is_refused(stopped: Stopped, tmp_path: Path, name: str)
 
 
 @pytest.mark.parametrize("name", HARMLESS)
-def test_what_nothing_depends_on_costs_nothing(stopped: Stopped, tmp_path: Path, name: str) -> None:
+def test_corruption_of_unused_data_is_harmless(stopped: Stopped, tmp_path: Path, name: str) -> None:
     node, said = started(stopped, tmp_path, HARMLESS[name], seed=1)
     try:
         assert node.running, said
@@ -202,7 +202,7 @@ def test_what_nothing_depends_on_costs_nothing(stopped: Stopped, tmp_path: Path,
             node.kill()
 
 
-def test_the_last_byte_that_was_not_acknowledged_is_not_missed(stopped: Stopped, tmp_path: Path) -> None:
+def test_losing_the_last_unacknowledged_byte_is_harmless(stopped: Stopped, tmp_path: Path) -> None:
     """kill -9 leaves a log without its seal: a torn end is cut off, and everything before it is there."""
     node, said = started(stopped, tmp_path / "first", HARMLESS["nothing"], seed=1)
     assert node.running, said

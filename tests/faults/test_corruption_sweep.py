@@ -19,7 +19,7 @@ LIMIT_S = 300
 
 @pytest.mark.long
 @pytest.mark.timeout(LIMIT_S + 20)
-def test_damage_is_refused_or_costs_nothing_wherever_it_is() -> None:
+def test_corruption_anywhere_is_rejected_or_harmless() -> None:
     command = [sys.executable, "-m", "tests.faults.sweep", "--count", str(SEEDS)]
     root = Path(__file__).parents[2]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, cwd=root, check=False)
@@ -38,7 +38,7 @@ def pristine(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-def test_every_cut_of_the_last_records_is_seen(pristine: Path, tmp_path: Path) -> None:
+def test_every_truncation_of_the_last_records_is_detected(pristine: Path, tmp_path: Path) -> None:
     """Of the last segment that was begun, from its last three records on, at every 7th byte, and around each record."""
     path = copied(pristine, tmp_path / "copy") / NODE
     last = max(file for file in (path / "wal").glob("*.wal") if parse_segment_header(file.read_bytes()) is not None)
@@ -52,7 +52,7 @@ def test_every_cut_of_the_last_records_is_seen(pristine: Path, tmp_path: Path) -
         assert (damages[0].path, damages[0].part, damages[0].offset) == (last, "log", at)
 
 
-def test_every_damage_of_a_log_is_told_and_not_only_the_first(pristine: Path, tmp_path: Path) -> None:
+def test_all_corruption_in_a_log_is_reported(pristine: Path, tmp_path: Path) -> None:
     path = copied(pristine, tmp_path / "copy") / NODE
     segments = sorted((path / "wal").glob("*.wal"))
     for file, at in ((segments[0], 3000), (segments[0], 30_000), (segments[1], 10)):
@@ -67,7 +67,7 @@ def test_every_damage_of_a_log_is_told_and_not_only_the_first(pristine: Path, tm
     assert [damage.offset for damage in damages if damage.path == segments[1]] == [0]
 
 
-def test_every_damage_of_a_store_is_told_and_not_only_the_first(pristine: Path, tmp_path: Path) -> None:
+def test_all_corruption_in_a_store_is_reported(pristine: Path, tmp_path: Path) -> None:
     path = copied(pristine, tmp_path / "copy") / NODE
     file = path / "store" / "data.mdb"
     data = bytearray(file.read_bytes())

@@ -27,16 +27,16 @@ def sweep_some(directory: Path, counts: dict[str, int]) -> SweepResult:
     return tally
 
 
-def test_a_node_by_itself_keeps_what_it_acknowledged_wherever_it_is_killed(tmp_path: Path) -> None:
+def test_a_single_node_keeps_acknowledged_writes_at_every_crash_point(tmp_path: Path) -> None:
     assert sweep_some(tmp_path, {"single": 6, "restart": 4}).points == 10
 
 
-def test_a_leader_and_a_follower_keep_what_they_acknowledged_wherever_they_are_killed(tmp_path: Path) -> None:
+def test_leader_and_follower_keep_acknowledged_writes_at_every_crash_point(tmp_path: Path) -> None:
     """The other one of the two that acknowledged is gone for good then."""
     assert sweep_some(tmp_path, {"leader": 2, "follower": 2}).points == 4
 
 
-def test_the_places_of_a_run_are_all_that_change_its_directory(tmp_path: Path) -> None:
+def test_crash_points_cover_every_change_to_the_directory(tmp_path: Path) -> None:
     """What is counted: of each thread for itself, in the data directory only, a rename under both of its names."""
     data = tmp_path / "data"
     trace = tmp_path / "strace"

@@ -89,7 +89,7 @@ def faulty(
 
 
 @pytest.mark.parametrize(("kind", "error"), FATAL, ids=lambda value: str(value))
-def test_what_cannot_be_trusted_any_more_ends_the_node_and_is_not_tried_again(
+def test_a_fatal_disk_error_stops_the_node_and_is_not_retried(
     tmp_path: Path, single: tuple[Node, Journal], kind: Kind, error: int
 ) -> None:
     node, journal = single
@@ -107,7 +107,7 @@ def test_what_cannot_be_trusted_any_more_ends_the_node_and_is_not_tried_again(
 
 
 @pytest.mark.parametrize("kind", REFUSING, ids=str)
-def test_a_want_of_room_is_said_and_reads_go_on(tmp_path: Path, single: tuple[Node, Journal], kind: Kind) -> None:
+def test_lack_of_space_is_reported_and_reads_continue(tmp_path: Path, single: tuple[Node, Journal], kind: Kind) -> None:
     """And a crash while the disk is full costs nothing either."""
     node, journal = single
     with faulty(node, kind, errno.ENOSPC, tmp_path / "strace"):
@@ -123,7 +123,7 @@ def test_a_want_of_room_is_said_and_reads_go_on(tmp_path: Path, single: tuple[No
 @pytest.mark.parametrize(
     ("kind", "times"), [(LOG_APPEND, 20), (SEGMENT_RESERVE, 4), (CHECKPOINT_WRITE, 4), (RETIRE, 2)], ids=str
 )
-def test_a_want_of_room_passes(tmp_path: Path, single: tuple[Node, Journal], kind: Kind, times: int) -> None:
+def test_a_node_recovers_from_lack_of_space(tmp_path: Path, single: tuple[Node, Journal], kind: Kind, times: int) -> None:
     """Each of these calls is made again: some seconds later there is room."""
     node, journal = single
     output = tmp_path / "strace"
@@ -165,7 +165,7 @@ def three(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC], ids=["EIO", "ENOSPC"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_node_whose_log_fails_costs_the_cluster_nothing(
+def test_the_cluster_survives_a_log_failure_on_one_node(
     tmp_path: Path, three: Cluster, role: str, error: int
 ) -> None:
     leader = three.leader(within_s=DEADLINE_S)

@@ -140,7 +140,7 @@ def test_a_full_disk_of_one_node_of_three(tmp_path: Path, disk: Path, role: str)
         cluster.close()
 
 
-def test_no_room_for_a_snapshot_is_said_and_passes(tmp_path: Path, disk: Path) -> None:
+def test_lack_of_space_for_a_snapshot_is_reported_and_recoverable(tmp_path: Path, disk: Path) -> None:
     """A member needs half a megabyte of snapshot, and its disk has less: it waits, and has it once there is room."""
     scenario = Receiver()
     scenario.prepare(tmp_path)

@@ -18,7 +18,7 @@ FAR = Rule(delay_s=0.35)
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "lease"])
-def test_reads_and_writes_end_on_a_node_that_is_farther_away_than_an_election_timeout(
+def test_requests_complete_on_a_node_whose_latency_exceeds_the_election_timeout(
     tmp_path: Path, consistency: str
 ) -> None:
     with linked_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:

@@ -28,7 +28,7 @@ def sync_root(disk: LossyDisk) -> None:
 
 
 @EVERY_LOSS
-def test_what_is_synced_with_its_name_is_there(loss: Loss) -> None:
+def test_a_synced_file_with_a_synced_name_survives(loss: Loss) -> None:
     for seed in range(50):
         disk = LossyDisk()
         disk.sync(put(disk, "/a", b"content" * 1000))
@@ -99,7 +99,7 @@ def test_a_rename_is_one_change(loss: Loss) -> None:
     assert seen == ({before} if loss is Loss.ALL else {before, after})
 
 
-def test_what_is_under_a_lost_directory_is_lost_with_it() -> None:
+def test_the_contents_of_a_lost_directory_are_lost_with_it() -> None:
     disk = LossyDisk()
     directory = disk.mkdir("/d", 0o755)
     disk.sync(put(disk, "/d/a", b"content"))
@@ -125,7 +125,7 @@ def test_writes_are_lost_torn_and_kept() -> None:
     assert outcomes == {0, 412, 924, 1436, 1536}
 
 
-def test_sectors_come_back_each_by_itself_and_whole() -> None:
+def test_sectors_survive_independently_and_atomically() -> None:
     mixed = 0
     for seed in range(100):
         disk = LossyDisk()
@@ -143,7 +143,7 @@ def test_sectors_come_back_each_by_itself_and_whole() -> None:
 
 
 @EVERY_LOSS
-def test_a_file_is_what_a_plain_one_is_while_the_power_lasts(loss: Loss) -> None:
+def test_a_file_behaves_normally_until_power_is_lost(loss: Loss) -> None:
     """Any writes and cuts: seen as plain bytes; synced, they stay; and afterwards nothing is volatile."""
     for seed in range(100):
         rng = random.Random(seed)
@@ -180,7 +180,7 @@ def test_a_sync_that_lies_keeps_nothing() -> None:
     assert names(disk) == set()
 
 
-def test_errors_are_those_of_system_calls() -> None:
+def test_errors_match_those_of_system_calls() -> None:
     disk = LossyDisk()
     disk.mkdir("/d", 0o755)
     put(disk, "/d/a", b"")
@@ -196,7 +196,7 @@ def test_errors_are_those_of_system_calls() -> None:
         assert raised.value.errno == number
 
 
-def test_a_file_without_a_name_lives_until_it_is_closed() -> None:
+def test_an_unlinked_file_exists_until_it_is_closed() -> None:
     disk = LossyDisk()
     number = put(disk, "/a", b"content")
     disk.sync(number)

@@ -39,7 +39,7 @@ def sync(path: Path) -> None:
     os.close(fd)
 
 
-def test_what_was_synced_survives_and_nothing_else(disk: LossyMount) -> None:
+def test_only_synced_data_survives(disk: LossyMount) -> None:
     (disk.path / "kept").write_bytes(b"synced")
     sync(disk.path / "kept")
     sync(disk.path)
@@ -60,7 +60,7 @@ def test_a_write_with_o_dsync_is_durable(disk: LossyMount) -> None:
     assert (disk.path / "file").read_bytes() == b"durable"
 
 
-def test_calls_do_what_they_do_elsewhere(disk: LossyMount) -> None:
+def test_calls_behave_as_on_other_file_systems(disk: LossyMount) -> None:
     """Room ahead, truncation, vectors, a shared map, a removed file that is still open, renames over each other."""
     fd = os.open(disk.path / "file", os.O_RDWR | os.O_CREAT, 0o600)
     os.posix_fallocate(fd, 0, 10_000)
@@ -106,7 +106,7 @@ for number in range(100):
 
 
 @pytest.mark.parametrize("power_goes", [False, True])
-def test_before_the_nth_change_the_caller_is_killed_or_the_power_goes(disk: LossyMount, power_goes: bool) -> None:
+def test_before_the_nth_change_the_caller_is_killed_or_power_is_lost(disk: LossyMount, power_goes: bool) -> None:
     (disk.path / "file").touch()
     sync(disk.path)
     if power_goes:
@@ -162,7 +162,7 @@ def test_it_is_unmounted_whatever_happens(tmp_path: Path) -> None:
     mount.unmount()
 
 
-def test_what_is_missing_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_prerequisites_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lossy_mount, "what_is_missing", lambda: "there is no such thing")
     with pytest.raises(CannotMount, match="there is no such thing"):
         LossyMount(tmp_path)

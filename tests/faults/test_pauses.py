@@ -57,7 +57,7 @@ def write(cluster: Cluster, key: str, value: str, *, among: list[Node] | None = 
 
 @both_kinds_of_reads
 @pytest.mark.timeout(240)
-def test_whoever_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
+def test_any_node_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
     with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster, StaleReadChecker(cluster) as checker:
         for _ in range(2):
             pause(cluster, checker, [cluster.leader()])
@@ -90,7 +90,7 @@ def pause(cluster: Cluster, checker: StaleReadChecker, victims: list[Node]) -> N
     checker.until(10)
 
 
-def test_a_stale_read_is_told_of_the_pause_in_which_it_waited(tmp_path: Path) -> None:
+def test_the_age_of_a_stale_read_includes_the_pause(tmp_path: Path) -> None:
     with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:
         assert write(cluster, "k", "v")
         for node in cluster:

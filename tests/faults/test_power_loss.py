@@ -38,7 +38,7 @@ def test_acknowledged_writes_survive_power_loss(lossy: Callable[[int], LossyClus
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_where_syncs_lie_acknowledged_writes_are_lost(lossy: Callable[[int], LossyCluster], nodes: int) -> None:
+def test_acknowledged_writes_are_lost_if_syncs_lie(lossy: Callable[[int], LossyCluster], nodes: int) -> None:
     """The negative control: the check bites."""
     started = lossy(nodes)
     started.start()
@@ -53,7 +53,7 @@ def test_where_syncs_lie_acknowledged_writes_are_lost(lossy: Callable[[int], Los
     assert set(missing) <= set(writers.acknowledged)
 
 
-def test_where_syncs_lie_a_node_s_storage_loses_what_it_promised(tmp_path: Path) -> None:
+def test_storage_loses_promised_data_if_syncs_lie(tmp_path: Path) -> None:
     """The control of the rounds on storage alone."""
     with mounted_or_skipped(tmp_path) as disk:
         promises, data = Promises(), disk.path / "data"

@@ -128,7 +128,7 @@ def stored_disk(node: Node) -> int:
     return disk
 
 
-def test_a_damaged_store_is_fetched_and_the_member_stays_itself(cluster: Cluster) -> None:
+def test_a_corrupt_store_is_refetched_and_the_member_keeps_its_identity(cluster: Cluster) -> None:
     odd = cluster.followers()[0]
     others = [node for node in cluster if node is not odd]
     assert odd.stop() == 0
@@ -154,7 +154,7 @@ def test_a_damaged_store_is_fetched_and_the_member_stays_itself(cluster: Cluster
     assert not fastkv_command("check", str(odd.data_path))["store"]["awaits_snapshot"]
 
 
-def test_until_the_snapshot_is_here_it_serves_nothing_and_votes(cluster: Cluster) -> None:
+def test_until_the_snapshot_arrives_the_node_votes_but_serves_nothing(cluster: Cluster) -> None:
     """Of three nodes one is down: the other two need the vote and the acknowledgements of the one without its store."""
     odd, gone = cluster.followers()
     leader = cluster.leader()
@@ -176,7 +176,7 @@ def test_until_the_snapshot_is_here_it_serves_nothing_and_votes(cluster: Cluster
     serving_again(cluster)
 
 
-def test_a_damaged_log_makes_it_a_new_member(cluster: Cluster) -> None:
+def test_a_node_with_a_corrupt_log_becomes_a_new_member(cluster: Cluster) -> None:
     odd = cluster.followers()[0]
     others = [node for node in cluster if node is not odd]
     assert odd.stop() == 0
@@ -199,7 +199,7 @@ def rejected_as_other_member(node: Node) -> bool:
     return any("another data directory" in problem for problem in health(node)["problems"])
 
 
-def test_without_the_cluster_it_is_set_aside_and_waits(cluster: Cluster) -> None:
+def test_without_the_cluster_the_data_is_quarantined_and_the_node_waits(cluster: Cluster) -> None:
     """It must not vote or found anything; the commands that are named bring it back."""
     odd = cluster.followers()[0]
     others = [node for node in cluster if node is not odd]
@@ -214,7 +214,7 @@ def test_without_the_cluster_it_is_set_aside_and_waits(cluster: Cluster) -> None
     serving_again(cluster)
 
 
-def test_a_store_whose_log_is_whole_is_made_anew_from_it(tmp_path: Path) -> None:
+def test_a_store_is_rebuilt_from_an_intact_log(tmp_path: Path) -> None:
     """Also where there is nobody to fetch anything from."""
     with running_cluster(tmp_path, 1, extra="storage:\n  checkpoint_age_s: 1\n") as cluster:
         (node,) = cluster
@@ -236,7 +236,7 @@ def test_a_store_whose_log_is_whole_is_made_anew_from_it(tmp_path: Path) -> None
         assert state_hash == before[1]
 
 
-def test_the_only_member_is_not_set_aside(tmp_path: Path) -> None:
+def test_the_only_member_is_not_quarantined(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster
         fill(cluster, 5)

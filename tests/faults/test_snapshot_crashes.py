@@ -28,7 +28,7 @@ def maker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sweep]:
     return Sweep(SCENARIOS["maker"], tmp_path_factory.mktemp("maker"))
 
 
-def test_whoever_takes_a_snapshot_in_may_be_killed_at_any_step(receiver: Sweep) -> None:
+def test_the_snapshot_receiver_may_be_killed_at_any_step(receiver: Sweep) -> None:
     """The one that is made again after the start is whole, and nothing that it stands for is lost."""
     tally = SweepResult()
     for point in receiver.draw(SEED, 3):
@@ -37,7 +37,7 @@ def test_whoever_takes_a_snapshot_in_may_be_killed_at_any_step(receiver: Sweep) 
     assert 2 * len(tally.unreached) <= tally.points, f"most points were not reached: {tally}"
 
 
-def test_whoever_makes_a_snapshot_may_be_killed_at_any_step(maker: Sweep) -> None:
+def test_the_snapshot_sender_may_be_killed_at_any_step(maker: Sweep) -> None:
     tally = SweepResult()
     for point in maker.draw(SEED, 2):
         tally.take(maker, point)
@@ -55,13 +55,13 @@ def test_whoever_makes_a_snapshot_may_be_killed_at_any_step(maker: Sweep) -> Non
     ],
     ids=lambda place: f"{place.call} {place.path}",
 )
-def test_a_sync_of_a_snapshot_that_fails_once_ends_the_node(receiver: Sweep, place: Place) -> None:
+def test_one_failed_snapshot_sync_stops_the_receiver(receiver: Sweep, place: Place) -> None:
     """A second one would succeed, and prove nothing; the next start verifies what is there."""
     outcome = receiver.run(lambda data, output: failing_at(place, errno.EIO, "1", data, output))
     assert outcome.status == EXIT_BROKEN
 
 
-def test_a_sync_of_a_snapshot_that_fails_once_ends_the_node_that_makes_it(maker: Sweep) -> None:
+def test_one_failed_snapshot_sync_stops_the_sender(maker: Sweep) -> None:
     place = Place("fsync", "node-2/snapshots/copy.tmp")
     outcome = maker.run(lambda data, output: failing_at(place, errno.EIO, "1", data, output))
     assert outcome.status == EXIT_BROKEN

@@ -80,7 +80,7 @@ def without(calls: list[trace.Call], dropped: set[int]) -> list[trace.Call]:
     return [dataclasses.replace(call, result=-1) if n in dropped else call for n, call in enumerate(calls)]
 
 
-def test_a_sync_of_the_log_that_is_left_out_would_be_seen(traced: Traced) -> None:
+def test_a_missing_log_sync_is_detected(traced: Traced) -> None:
     """Any single one, where something was promised on it before the next: a follower's are like that."""
     directory, leader, calls = traced
     name = next(name for name in calls if name != leader)
@@ -93,7 +93,7 @@ def test_a_sync_of_the_log_that_is_left_out_would_be_seen(traced: Traced) -> Non
     assert check_order(without(calls[name], set(syncs)), directory / "data", name).violations
 
 
-def test_a_sync_of_a_directory_that_is_left_out_would_be_seen(traced: Traced) -> None:
+def test_a_missing_directory_sync_is_detected(traced: Traced) -> None:
     directory, _, calls = traced
     for name, of_node in calls.items():
         files = Files(of_node)

@@ -18,7 +18,7 @@ each = pytest.mark.parametrize("decoder", DECODERS.values(), ids=DECODERS)
 
 
 @each
-def test_good_bytes_are_taken(decoder: Decoder) -> None:
+def test_valid_input_is_accepted(decoder: Decoder) -> None:
     for seed in decoder.seeds:
         decoder.decode(seed)
 
@@ -26,7 +26,7 @@ def test_good_bytes_are_taken(decoder: Decoder) -> None:
 @each
 @settings(max_examples=150, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
-def test_damaged_bytes_are_refused_or_taken(decoder: Decoder, data: st.DataObject) -> None:
+def test_corrupt_input_is_rejected_cleanly_or_accepted(decoder: Decoder, data: st.DataObject) -> None:
     body = data.draw(damaged(st.sampled_from(decoder.seeds)) | st.binary(max_size=100))
     with contextlib.suppress(*decoder.refusals):
         decoder.decode(body)

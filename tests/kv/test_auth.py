@@ -25,7 +25,7 @@ def rules(base: int, document: bytes) -> tuple[int, bytes]:
     return Kind.ENTRY_RULES, base.to_bytes(8, "little") + document
 
 
-def test_of_two_changes_at_once_the_first_counts_and_a_restart_knows_it() -> None:
+def test_the_first_of_two_concurrent_changes_wins_and_survives_a_restart() -> None:
     machine, reference = Harness(), State()
     entries = [rules(0, b"first"), rules(0, b"too late"), put(b"k"), rules(1, b"second")]
     assert machine.apply(*entries) == reference.apply(entries)
@@ -38,7 +38,7 @@ def test_of_two_changes_at_once_the_first_counts_and_a_restart_knows_it() -> Non
     assert again.machine.state_hash == reference.state_hash
 
 
-def test_what_somebody_may_do_is_what_any_of_their_roles_allows() -> None:
+def test_permissions_are_the_union_of_all_roles() -> None:
     access = apply_change(FOUNDED, {"set": "role", "name": "app", "read": ["app/*", "shared"], "write": ["app/*"]})
     access = apply_change(access, {"set": "role", "name": "watch", "rights": ["status"]})
     access = apply_change(access, {"set": "user", "name": "bob", "roles": ["app", "watch"]})
@@ -53,12 +53,12 @@ def test_what_somebody_may_do_is_what_any_of_their_roles_allows() -> None:
     assert access.effective_role("bob").reads == ()
 
 
-def test_a_key_is_any_bytes() -> None:
+def test_a_key_may_be_any_bytes() -> None:
     access = apply_change(FOUNDED, {"set": "role", "name": "odd", "read": ["\udcff*", "ü"]})
     assert AuthDocument.decode(access.encode()).roles["odd"].reads == ((b"\xff", b""), parse_key_range("ü"))
 
 
-def test_tokens_go_with_their_user() -> None:
+def test_tokens_are_removed_with_their_user() -> None:
     token = {"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}
     access = apply_change(apply_change(FOUNDED, {"set": "user", "name": "bob"}), token)
     assert access.tokens["t1"].user == "bob"
@@ -81,17 +81,17 @@ def test_tokens_go_with_their_user() -> None:
         ({"name": "x"}, 'exactly one of "set" and "remove" is required'),
     ],
 )
-def test_what_makes_no_sense_is_refused(asked: dict[str, object], says: str) -> None:
+def test_invalid_changes_are_rejected(asked: dict[str, object], says: str) -> None:
     with pytest.raises((ValueError, AuthChangeRefusedError), match=says):
         apply_change(FOUNDED, asked)
 
 
-def test_the_first_user_need_not_be_an_administrator_only_where_there_is_none() -> None:
+def test_the_first_user_need_not_be_an_administrator_only_if_there_is_none() -> None:
     assert apply_change(AuthDocument(), {"set": "user", "name": "bob"}).users == {"bob": User()}
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_cursor_leads_nowhere_outside_the_range_that_was_asked_for(reverse: bool) -> None:
+def test_a_cursor_cannot_escape_the_requested_range(reverse: bool) -> None:
     """The range is what a caller's rights are held against, and anybody can write a cursor."""
     machine = Harness()
     machine.fill(b"a", b"m1", b"m2", b"m3", b"z")
@@ -101,7 +101,7 @@ def test_a_cursor_leads_nowhere_outside_the_range_that_was_asked_for(reverse: bo
     assert keys_of(page) == [b"m2"]
 
 
-def test_nobody_gets_more_ranges_than_the_door_has_room_for() -> None:
+def test_no_user_gets_more_ranges_than_the_front_end_supports() -> None:
     keys = [f"key-{number}" for number in range(65)]
     access = apply_change(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
     access = apply_change(access, {"set": "role", "name": "one", "read": keys[64:]})

@@ -7,7 +7,7 @@ from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.store import StoreMeta
 
 
-def test_it_keeps_step_with_the_next_memtable():
+def test_a_checkpoint_keeps_pace_with_the_next_memtable():
     frozen, fullness = Memtable(), 0.0
     for number in range(100):
         frozen.write(b"%d" % number, bytes(32), 1)

@@ -77,7 +77,7 @@ def test_the_keys_of_a_transaction_are_fetched_together() -> None:
     assert all(machine.store.peek(key) for key in (b"a", b"b", b"c", b"d", b"e"))
 
 
-def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
+def test_a_checkpoint_excludes_an_entry_that_waits_for_a_fetch() -> None:
     """Neither of its session: a start takes the state hash for what the rest does not explain."""
     entries = [(Kind.ENTRY_SESSION, struct.pack("<II", 1, 9)), put(b"k"), put(b"other")]
     write = Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"new", session=(1, 1))
@@ -96,7 +96,7 @@ def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
     assert restarted.machine.state_hash == reference.state_hash
 
 
-def test_a_transaction_that_waits_does_not_see_what_it_had_deleted_before() -> None:
+def test_a_waiting_transaction_does_not_see_its_own_earlier_deletions() -> None:
     not_deleted = Compare(CompareTarget.DELETION_OF, Relation.LESS, b"k", 3)
     machine, reference = Harness(is_cold=lambda key: key == b"cold"), State()
     entries = [put(b"k"), put(b"cold"), transaction([not_deleted], [])]
@@ -119,14 +119,14 @@ def fetched_for(machine: Harness, entry: tuple[int, bytes]) -> set[bytes | Span]
 
 
 @pytest.mark.parametrize("end", [lease(LeaseOp.REVOKE, 2), time(9000)])
-def test_the_keys_of_a_lease_are_fetched_before_it_ends(end: tuple[int, bytes]) -> None:
+def test_the_keys_of_a_lease_are_fetched_before_it_expires(end: tuple[int, bytes]) -> None:
     machine = Harness(is_cold=lambda key: True)
     apply(machine, time(1000), lease(LeaseOp.GRANT, ttl_ms=5000), ending(b"a", 2), ending(b"b", 2), put(b"c"))
     assert fetched_for(machine, end) == {b"a", b"b"}
     assert machine.machine.key_count == 1
 
 
-def test_of_the_keys_that_are_due_those_are_fetched_that_one_entry_ends() -> None:
+def test_only_the_due_keys_that_one_entry_expires_are_fetched() -> None:
     machine, rng = Harness(is_cold=lambda key: True), random.Random(1)
     left = {b"%d" % number for number in range(3 * MAX_EXPIRED_PER_ENTRY)}
     apply(machine, time(1000), *(ending(key, TTL_FLAG | rng.randint(1, 100)) for key in sorted(left)))

@@ -11,7 +11,7 @@ from fastkv._core.operations import OPERATIONS
 from fastkv.kv.entry_format import NAMES, Description, describe
 
 
-def test_a_put_says_everything() -> None:
+def test_a_put_shows_all_its_fields() -> None:
     body = encode_command(Kind.ENTRY_PUT, b"k", b"value", compare=7)
     assert describe(Entry(Kind.ENTRY_PUT, body)) == Description("put", len(body), b"k", b"value", 7)
 
@@ -35,6 +35,6 @@ def test_every_kind_is_named() -> None:
 
 
 @pytest.mark.parametrize("kind", [Kind.ENTRY_PUT, Kind.ENTRY_DELETE])
-def test_bytes_that_are_no_command(kind: Kind) -> None:
+def test_an_invalid_command_body(kind: Kind) -> None:
     with pytest.raises(ValueError, match="invalid command"):
         describe(Entry(kind, b"\5\0\0\0k"))

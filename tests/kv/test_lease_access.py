@@ -122,7 +122,7 @@ def test_the_decisions_match_the_reference(seed: int) -> None:
             machine = Harness(machine.disk)
 
 
-def test_the_leader_rejects_a_damaged_forwarded_entry() -> None:
+def test_the_leader_rejects_a_corrupt_forwarded_entry() -> None:
     kind, body = sent_by("both", attach(b"a/1"))
     damaged = [body[:length] for length in range(len(body))]
     damaged += [body[:at] + bytes([byte]) + body[at + 1 :] for at in range(len(body)) for byte in (0, 22, 255)]

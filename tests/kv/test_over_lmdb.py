@@ -90,7 +90,7 @@ def random_entry(rng: random.Random) -> tuple[int, bytes]:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_any_life_is_the_twins(tmp_path: Path, seed: int, engine: Engine) -> None:
+def test_any_sequence_of_operations_matches_the_reference(tmp_path: Path, seed: int, engine: Engine) -> None:
     """Random work, checkpoints, listings and restarts; a restart replays the log from the applied index it finds.
 
     With PostgreSQL, the node's own file is lost at some of them.
@@ -132,7 +132,7 @@ def test_any_life_is_the_twins(tmp_path: Path, seed: int, engine: Engine) -> Non
     life.stop()
 
 
-def test_writes_go_on_beside_a_client_that_never_stops_listing(tmp_path: Path) -> None:
+def test_writes_continue_while_a_client_scans_constantly(tmp_path: Path) -> None:
     """The map grows only while nothing is read through it; but there is always a listing that is not finished."""
     life = RestartableState(tmp_path, map_bytes=1 << 17, memtable_bytes=300_000, retry_ticks=10)
     refused = expired = 0

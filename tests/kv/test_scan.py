@@ -36,7 +36,7 @@ def listing(harness: Harness, **question: Any) -> list[Page]:
 
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("limit", [1, 3, 4, 8, 9])
-def test_pages_make_up_the_whole(harness: Harness, limit: int, reverse: bool) -> None:
+def test_pages_add_up_to_the_full_range(harness: Harness, limit: int, reverse: bool) -> None:
     pages = listing(harness, limit=limit, reverse=reverse)
     assert [key for page in pages for key in keys_of(page)] == sorted(LETTERS, reverse=reverse)
     assert [page.count for page in pages[:-1]] == [limit] * (len(pages) - 1)
@@ -59,7 +59,7 @@ def test_an_empty_range_is_an_empty_page(harness: Harness, start: bytes, end: by
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_listing_may_begin_anywhere(reverse: bool) -> None:
+def test_a_scan_may_begin_anywhere(reverse: bool) -> None:
     """Between keys that share long beginnings, and are enough for three levels of the memtable's tree."""
     drawn = random.Random(7)
     families = [bytes(drawn.choices(b"\0a\xff", k=drawn.randrange(1, 30))) for _ in range(12)]
@@ -77,7 +77,7 @@ def test_a_listing_may_begin_anywhere(reverse: bool) -> None:
         assert keys_of(harness.scan(limit=1, reverse=reverse, **bounds)) == expected
 
 
-def test_the_servers_limits_hold_whatever_is_asked_for(harness: Harness) -> None:
+def test_server_limits_apply_to_any_request(harness: Harness) -> None:
     assert harness.scan(max_items=3, limit=5).count == 3
     assert harness.scan(max_items=3).count == 3
     assert harness.scan(max_items=5, limit=3).count == 3
@@ -94,7 +94,7 @@ def test_keys_only(harness: Harness) -> None:
     assert len(page.items) == 8 * (8 + 32 + 1)
 
 
-def test_a_listing_shows_one_state_whatever_happens_meanwhile(harness: Harness) -> None:
+def test_a_scan_shows_one_state_despite_concurrent_changes(harness: Harness) -> None:
     first = harness.scan(limit=3)
     harness.apply(*(delete(key) for key in LETTERS), put(b"aa"), put(b"zz"))
     harness.checkpoint()
@@ -106,7 +106,7 @@ def test_a_listing_shows_one_state_whatever_happens_meanwhile(harness: Harness) 
     assert keys_of(harness.scan()) == [b"aa", b"d", b"zz"]
 
 
-def test_the_longest_key_is_no_obstacle_to_a_cursor() -> None:
+def test_a_cursor_supports_the_longest_key() -> None:
     harness = Harness()
     long_keys = [b"k" * 511, b"k" * 510 + b"l"]
     harness.fill(*long_keys)
@@ -116,7 +116,7 @@ def test_the_longest_key_is_no_obstacle_to_a_cursor() -> None:
 # -- cursors ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_cursor_is_forgotten_after_a_while(harness: Harness) -> None:
+def test_an_unused_cursor_expires(harness: Harness) -> None:
     cursor = harness.scan(limit=1).cursor
     harness.ticks(4)
     cursor = harness.scan(limit=1, cursor=cursor).cursor  # in time, and good for another while
@@ -139,7 +139,7 @@ def begin_in_views_of_their_own(harness: Harness, count: int) -> list[bytes]:
     return cursors
 
 
-def test_the_longest_unused_listing_makes_room(harness: Harness) -> None:
+def test_the_least_recently_used_scan_is_evicted(harness: Harness) -> None:
     cursors = begin_in_views_of_their_own(harness, 4)
     harness.scan(limit=1, cursor=cursors[0])
     harness.scan(limit=1)
@@ -150,7 +150,7 @@ def test_the_longest_unused_listing_makes_room(harness: Harness) -> None:
         assert keys_of(harness.scan(limit=1, cursor=cursor)) == [b"b"]
 
 
-def test_whoever_takes_only_a_first_page_ends_nobody_s_listing(harness: Harness) -> None:
+def test_first_page_requests_evict_no_other_scan(harness: Harness) -> None:
     slow = harness.scan(limit=2)
     for number in range(5 * MAX_TRACKED_SCANS):
         assert harness.scan(limit=1).cursor
@@ -161,7 +161,7 @@ def test_whoever_takes_only_a_first_page_ends_nobody_s_listing(harness: Harness)
     assert second.revision == slow.revision
 
 
-def test_listings_that_share_a_view_each_show_their_own_revision(harness: Harness) -> None:
+def test_scans_that_share_a_view_each_show_their_own_revision(harness: Harness) -> None:
     begun = []
     for number in range(20):
         harness.apply(put(b"h", b"%d" % number))
@@ -189,7 +189,7 @@ def test_first_pages_pin_few_memtables(harness: Harness) -> None:
     assert len(harness.machine.scan_views) == MAX_UNREAD_VIEWS
 
 
-def test_a_page_may_be_asked_for_twice(harness: Harness) -> None:
+def test_a_page_may_be_requested_twice(harness: Harness) -> None:
     cursor = harness.scan(limit=2).cursor
     assert (
         keys_of(harness.scan(limit=2, cursor=cursor)) == keys_of(harness.scan(limit=2, cursor=cursor)) == [b"c", b"d"]
@@ -209,13 +209,13 @@ def test_a_page_may_be_asked_for_twice(harness: Harness) -> None:
     ],
     ids=["garbage", "zeros", "no key", "not given yet", "another node's", "far off", "of a later revision"],
 )
-def test_what_is_no_cursor_of_this_node_has_expired(harness: Harness, cursor: bytes) -> None:
+def test_an_unknown_cursor_is_reported_as_expired(harness: Harness, cursor: bytes) -> None:
     assert harness.scan(limit=1).cursor == Cursor(FIRST_VIEW_ID, 8, 1, b"a").encode()
     with pytest.raises(CursorExpired):
         harness.scan(limit=1, cursor=cursor)
 
 
-def test_ids_go_round() -> None:
+def test_view_ids_wrap_around() -> None:
     harness = Harness()
     harness.machine.scan_views = type(harness.machine.scan_views)(
         limit=4, ttl_ticks=5, first_id=2**64 - 1, renew=harness.machine.table.renew
@@ -225,7 +225,7 @@ def test_ids_go_round() -> None:
     assert [Cursor.decode(cursor).view_id for cursor in cursors] == [2**64 - 1, 0]
 
 
-def test_closing_lets_go_of_every_view(harness: Harness) -> None:
+def test_closing_releases_every_view(harness: Harness) -> None:
     cursor = harness.scan(limit=1).cursor
     harness.scan(limit=1)
     harness.machine.close()

@@ -19,7 +19,7 @@ from tests.sim.memory_store import StoredState
 # -- applying --------------------------------------------------------------------------------------------------------
 
 
-def test_results_are_those_of_the_twin() -> None:
+def test_results_match_the_reference() -> None:
     harness, reference = Harness(), State()
     entries = [put(b"a", b"1"), (Kind.NOOP, b""), delete(b"b"), put(b"a", b"2"), delete(b"a")]
     assert harness.apply(*entries) == reference.apply(entries)
@@ -47,14 +47,14 @@ def test_a_run_may_be_applied_in_pieces() -> None:
     assert (pieces.machine.applied_index, pieces.machine.applied_term) == (6, 3)
 
 
-def test_a_damaged_entry_is_not_passed_over() -> None:
+def test_a_corrupt_entry_is_not_skipped() -> None:
     harness = Harness()
     with pytest.raises(CorruptEntry):
         harness.apply((Kind.ENTRY_PUT, b"\0"))
     assert harness.machine.applied_index == 0
 
 
-def test_a_configuration_is_taken_note_of_and_changes_nothing_else() -> None:
+def test_a_configuration_is_recorded_and_changes_nothing_else() -> None:
     harness = Harness()
     harness.fill(b"a")
     before = harness.machine.revision, harness.machine.state_hash, harness.contents()
@@ -72,13 +72,13 @@ def test_a_configuration_is_taken_note_of_and_changes_nothing_else() -> None:
 # -- when a checkpoint is due ----------------------------------------------------------------------------------------
 
 
-def test_nothing_is_due_where_nothing_was_applied() -> None:
+def test_no_checkpoint_is_due_if_nothing_was_applied() -> None:
     harness = Harness(memtable_bytes=0, checkpoint_log_bytes=0, checkpoint_age_ticks=0)
     harness.ticks(50)
     assert not harness.machine.checkpoint_due
 
 
-def test_due_for_the_memtables_size() -> None:
+def test_checkpoint_is_due_by_memtable_size() -> None:
     harness = Harness(memtable_bytes=500_000)
     harness.fill(b"a")
     assert not harness.machine.checkpoint_due
@@ -86,7 +86,7 @@ def test_due_for_the_memtables_size() -> None:
     assert harness.machine.checkpoint_due
 
 
-def test_due_for_the_logs_length_even_where_the_memtable_does_not_grow() -> None:
+def test_checkpoint_is_due_by_log_length_even_if_the_memtable_does_not_grow() -> None:
     harness = Harness(checkpoint_log_bytes=1000)
     run = segment(1, put(b"k", bytes(87)))
     assert run.nbytes == 100
@@ -128,7 +128,7 @@ def test_a_large_store_waits_for_more_changes(keys, due_at_bytes, new_due_at_byt
     assert harness.machine.checkpoint_due
 
 
-def test_due_for_age() -> None:
+def test_checkpoint_is_due_by_age() -> None:
     harness = Harness(checkpoint_age_ticks=7)
     harness.ticks(100)
     harness.fill(b"a")
@@ -138,7 +138,7 @@ def test_due_for_age() -> None:
     assert harness.machine.checkpoint_due
 
 
-def test_age_begins_anew_with_each_checkpoint() -> None:
+def test_age_resets_with_each_checkpoint() -> None:
     harness = Harness(checkpoint_age_ticks=5)
     harness.fill(b"a")
     harness.ticks(5)
@@ -151,7 +151,7 @@ def test_age_begins_anew_with_each_checkpoint() -> None:
     assert harness.machine.checkpoint_due
 
 
-def test_not_due_while_the_cache_takes_over_the_last_one() -> None:
+def test_no_checkpoint_is_due_while_the_cache_absorbs_the_last_one() -> None:
     harness = Harness(memtable_bytes=1, cache_bytes=1 << 20)
     harness.fill(*(b"%d" % number for number in range(CACHE_WARM_KEYS_PER_TICK + 100)))
     harness.checkpoint()
@@ -163,7 +163,7 @@ def test_not_due_while_the_cache_takes_over_the_last_one() -> None:
     assert harness.machine.checkpoint_due
 
 
-def test_not_due_while_one_is_written() -> None:
+def test_no_checkpoint_is_due_while_one_is_being_written() -> None:
     harness = Harness(memtable_bytes=1)
     harness.fill(b"a")
     harness.machine.start_checkpoint()
@@ -191,7 +191,7 @@ def test_a_checkpoint_is_the_state_as_it_was_at_its_start() -> None:
     assert (harness.machine.durable_applied_index, harness.machine.checkpoints) == (2, 1)
 
 
-def test_a_restart_goes_on_from_the_last_checkpoint() -> None:
+def test_a_restart_resumes_from_the_last_checkpoint() -> None:
     """Replay from the applied index gives the same state, and no command counts twice."""
     harness, reference = Harness(), State()
     entries = [put(b"a", b"1"), put(b"b"), delete(b"a"), put(b"b", b"2"), put(b"c")]
@@ -211,7 +211,7 @@ def test_a_restart_goes_on_from_the_last_checkpoint() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_equal_entries_make_equal_states_whatever_the_checkpoints(seed: int) -> None:
+def test_equal_entries_give_equal_states_regardless_of_checkpoints(seed: int) -> None:
     rng = random.Random(seed)
     reference, harness = State(), Harness()
     for _ in range(80):
@@ -229,7 +229,7 @@ def test_equal_entries_make_equal_states_whatever_the_checkpoints(seed: int) -> 
         assert harness.machine.state_hash == hash_of(harness.contents())
 
 
-def test_a_checkpoint_that_somebody_waits_for_begins_at_once() -> None:
+def test_an_awaited_checkpoint_starts_immediately() -> None:
     harness, told = Harness(), list[BaseException | None]()
     harness.machine.checkpoint_soon(told.append)
     assert told == [None], "there is nothing to write"
@@ -243,7 +243,7 @@ def test_a_checkpoint_that_somebody_waits_for_begins_at_once() -> None:
     assert not harness.machine.checkpoint_due
 
 
-def test_one_under_way_does_not_have_what_came_since() -> None:
+def test_a_running_checkpoint_excludes_later_changes() -> None:
     harness, told = Harness(), list[BaseException | None]()
     harness.fill(b"a")
     harness.machine.start_checkpoint()
@@ -258,7 +258,7 @@ def test_one_under_way_does_not_have_what_came_since() -> None:
     assert harness.machine.durable_applied_index == 2
 
 
-def test_who_waits_for_a_checkpoint_is_told_that_there_is_no_room() -> None:
+def test_a_checkpoint_waiter_is_notified_of_a_full_disk() -> None:
     harness, told = Harness(), list[BaseException | None]()
     harness.fill(b"a")
     harness.machine.checkpoint_soon(told.append)
@@ -273,7 +273,7 @@ def test_who_waits_for_a_checkpoint_is_told_that_there_is_no_room() -> None:
 # -- checkpoints that fail -------------------------------------------------------------------------------------------
 
 
-def test_a_full_disk_loses_nothing_and_is_tried_again_later() -> None:
+def test_a_full_disk_loses_nothing_and_the_checkpoint_is_retried() -> None:
     harness = Harness(memtable_bytes=1, retry_ticks=10)
     harness.fill(b"a", b"b")
     harness.machine.start_checkpoint()
@@ -295,7 +295,7 @@ def test_a_full_disk_loses_nothing_and_is_tried_again_later() -> None:
     assert sorted(harness.disk.records) == [b"a", b"b", b"c"]
 
 
-def test_each_failure_waits_anew() -> None:
+def test_each_failure_restarts_the_retry_delay() -> None:
     harness = Harness(memtable_bytes=1, retry_ticks=3)
     harness.fill(b"a")
     for _ in range(3):
@@ -346,7 +346,7 @@ def test_over_the_limit_while_checkpoints_do_not_keep_up() -> None:
         (StoreFull("no room"), HARD_LIMIT * 10_000, 1),  # their end would not help
     ],
 )
-def test_listings_give_way_to_writes_only_where_that_helps(error: StoreFull, written_bytes: int, listings: int) -> None:
+def test_scans_are_evicted_for_writes_only_if_that_helps(error: StoreFull, written_bytes: int, listings: int) -> None:
     harness = Harness(memtable_bytes=10_000, retry_ticks=10)
     harness.fill(b"a", b"b")
     assert harness.scan(limit=1).cursor

@@ -30,20 +30,20 @@ def address_of(bench: Bench, node_id: str = "node-2") -> tuple[str, str]:
     return member.raft, member.http
 
 
-def test_a_member_that_all_find_where_it_says_is_there(leader: Bench) -> None:
+def test_an_address_is_updated_if_all_members_reach_it_there(leader: Bench) -> None:
     leader.wire.reached = {"node-2": NEW}
     assert address_of(leader) == (OLD, "old:8081"), "it has said nothing yet"
     receive_status(leader, "node-2", raft=NEW, http="new:8081")
     assert address_of(leader) == (NEW, "new:8081")
 
 
-def test_a_member_that_knows_itself_by_another_address_stays(leader: Bench) -> None:
+def test_an_address_is_kept_if_the_member_reports_another(leader: Bench) -> None:
     leader.wire.reached = {"node-2": MAPPED}
     receive_status(leader, "node-2", raft="localhost:9001", http="localhost:8081")
     assert address_of(leader) == (OLD, "old:8081")
 
 
-def test_a_member_that_others_find_elsewhere_stays(leader: Bench) -> None:
+def test_an_address_is_kept_if_others_reach_the_member_elsewhere(leader: Bench) -> None:
     leader.wire.reached = {"node-2": NEW}
     receive_status(leader, "node-2", raft=NEW)
     receive_status(leader, "node-3", reached={"node-2": MAPPED}, applied=1)
@@ -52,7 +52,7 @@ def test_a_member_that_others_find_elsewhere_stays(leader: Bench) -> None:
     assert address_of(leader)[0] == NEW
 
 
-def test_two_that_have_exchanged_their_addresses(leader: Bench) -> None:
+def test_two_members_swap_addresses(leader: Bench) -> None:
     leader.wire.reached = {"node-2": "node-3:9001", "node-3": OLD}
     receive_status(leader, "node-2", raft="node-3:9001", http="node-3:8081")
     receive_status(leader, "node-3", raft=OLD, http="old:8081")

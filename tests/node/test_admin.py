@@ -86,7 +86,7 @@ def test_a_change_of_voters_is_answered_after_its_second_half(three: Bench) -> N
         ({"do": "transfer", "to": "node-9"}, "member 'node-9' not found"),
     ],
 )
-def test_what_makes_no_sense_is_refused(three: Bench, request_: dict[str, Any], text: str) -> None:
+def test_invalid_changes_are_rejected(three: Bench, request_: dict[str, Any], text: str) -> None:
     three.lead()
     before = three.node.raft.membership
     ((status, answer),) = ask(three, request_)
@@ -113,7 +113,7 @@ def test_what_makes_no_sense_is_refused(three: Bench, request_: dict[str, Any], 
         {"do": "transfer", "to": 1},
     ],
 )
-def test_a_request_that_is_none_is_refused(three: Bench, request_: dict[str, Any]) -> None:
+def test_a_malformed_request_is_rejected(three: Bench, request_: dict[str, Any]) -> None:
     three.lead()
     assert [status for status, _ in ask(three, request_)] == [Status.INVALID_REQUEST]
 
@@ -141,7 +141,7 @@ def test_leadership_lost_before_the_commit_is_an_unknown_outcome(three: Bench) -
     assert [status for status, _ in answers] == [Status.OUTCOME_UNKNOWN]
 
 
-def test_leadership_lost_before_anything_was_begun_is_no_change(three: Bench) -> None:
+def test_leadership_lost_before_the_proposal_means_not_done(three: Bench) -> None:
     three.lead()
     answers = ask(three, ADD)
     three.follow("node-2", three.node.raft.term + 1)
@@ -149,7 +149,7 @@ def test_leadership_lost_before_anything_was_begun_is_no_change(three: Bench) ->
     assert [status for status, _ in answers] == [Status.NO_LEADER]
 
 
-def test_a_transfer_is_answered_by_who_leads(three: Bench) -> None:
+def test_a_transfer_is_answered_with_the_new_leader(three: Bench) -> None:
     three.lead()
     answers = ask(three, {"do": "transfer", "to": "node-2"})
     assert [(m.kind, m.to) for m in three.wire.messages() if m.kind == TIMEOUT_NOW] == [(TIMEOUT_NOW, "node-2")]
@@ -158,7 +158,7 @@ def test_a_transfer_is_answered_by_who_leads(three: Bench) -> None:
     assert [(status, answer["leader"]) for status, answer in answers] == [(Status.OK, "node-2")]
 
 
-def test_a_transfer_that_does_not_come_about_is_refused(three: Bench) -> None:
+def test_a_transfer_that_does_not_complete_is_an_error(three: Bench) -> None:
     three.lead()
     answers = ask(three, {"do": "transfer", "to": "node-2"})
     for _ in range(20):
@@ -189,7 +189,7 @@ def test_a_follower_asks_the_leader_and_relays_its_answer(three: Bench) -> None:
     assert len(answers) == 1
 
 
-def test_a_node_that_is_asked_to_be_removed_hears_it_from_whoever_hangs_up_on_it(three: Bench) -> None:
+def test_a_node_learns_of_its_own_removal_from_a_peer_that_rejects_it(three: Bench) -> None:
     three.follow("node-2")
     own, other = ask(three, {"do": "remove", "id": "node-1"}), ask(three, {"do": "remove", "id": "node-3"})
     three.node.refused_by("node-2", Status.REMOVED, "node-1 was removed from the cluster")
@@ -218,7 +218,7 @@ def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench)
     assert [(status, sorted(roles(answer))) for status, answer in answers] == [(Status.OK, ["node-1", "node-3"])]
 
 
-def test_an_answer_that_cannot_come_is_an_unknown_outcome(three: Bench) -> None:
+def test_a_lost_response_is_an_unknown_outcome(three: Bench) -> None:
     three.follow("node-2")
     lost, late = ask(three, ADD), ask(three, ADD)
     three.node.peer_lost("node-2")
@@ -239,13 +239,13 @@ def test_the_leader_answers_another_node(three: Bench) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{", b'"x"'])
-def test_a_frame_that_is_no_request_closes_the_link(three: Bench, body: bytes) -> None:
+def test_a_malformed_request_frame_closes_the_link(three: Bench, body: bytes) -> None:
     three.lead()
     with pytest.raises(ValueError, match=r".+"):
         three.node.peer_frame("node-2", Opcode.ADMIN, 0, 7, body)
 
 
-def test_requests_and_the_changes_they_ask_for() -> None:
+def test_requests_map_to_membership_changes() -> None:
     assert parse_change({"do": "add", "id": "d", "raft": "r:1"}) == AddMember(Member("d", "r:1", promote=True))
     assert parse_change(ADD) == AddMember(Member("node-4", "there:4", "there:84"))
     assert parse_change({"do": "promote", "id": "d"}) == Promote("d")

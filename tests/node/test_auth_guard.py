@@ -58,7 +58,7 @@ def statuses(bench: Bench) -> list[int]:
     return [frame[1] for _, frame in bench.wire.take(Opcode.FORWARD_REPLY)]
 
 
-def test_a_write_that_meets_new_rules_is_not_done(leader: Bench) -> None:
+def test_a_write_admitted_under_old_rules_is_not_done(leader: Bench) -> None:
     outcome = change_rules(leader)
     answers = leader.ask(Opcode.PUT, PUT)
     leader.node.pump()
@@ -72,7 +72,7 @@ def test_a_write_that_meets_new_rules_is_not_done(leader: Bench) -> None:
     assert [answer[0] for answer in again] == [Status.OK]
 
 
-def test_what_other_rules_have_allowed_is_not_taken_from_another_node(leader: Bench) -> None:
+def test_a_forwarded_write_admitted_under_other_rules_is_rejected(leader: Bench) -> None:
     former = leader.node.guard.stamp
     change_rules(leader)
     acknowledge(leader)
@@ -83,7 +83,7 @@ def test_what_other_rules_have_allowed_is_not_taken_from_another_node(leader: Be
     assert statuses(leader) == [Status.OK]
 
 
-def test_nodes_that_do_not_know_rules_get_none(former: Bench) -> None:
+def test_nodes_without_auth_support_get_no_rules(former: Bench) -> None:
     """They would stop."""
     last = former.node.raft.log.last_index
     outcome = change_rules(former)
@@ -91,7 +91,7 @@ def test_nodes_that_do_not_know_rules_get_none(former: Bench) -> None:
     assert (outcome, former.node.raft.log.last_index) == ([Status.UNSUPPORTED], last)
 
 
-def test_rules_wait_until_all_nodes_know_them(former: Bench) -> None:
+def test_rules_wait_until_all_nodes_support_them(former: Bench) -> None:
     outcome = change_rules(former)
     finish_upgrade(former)
     former.ticks(1)
@@ -99,7 +99,7 @@ def test_rules_wait_until_all_nodes_know_them(former: Bench) -> None:
     assert outcome == [Status.OK]
 
 
-def test_an_admin_request_that_other_rules_have_allowed_is_refused(leader: Bench) -> None:
+def test_an_admin_request_admitted_under_other_rules_is_rejected(leader: Bench) -> None:
     former = leader.node.guard.stamp
     change_rules(leader)
     acknowledge(leader)

@@ -31,7 +31,7 @@ def in_flight(bench):
     return len(bench.node.entries(bench.node.commit_index + 1, 1 << 20, 100))
 
 
-def test_writes_of_several_turns_become_one_batch(leader):
+def test_writes_of_several_iterations_become_one_batch(leader):
     wakes, answers = leader.wakes, []
     for key in (b"a", b"b", b"c"):
         answers.append(leader.put(key))
@@ -43,14 +43,14 @@ def test_writes_of_several_turns_become_one_batch(leader):
     assert [answer[0] for (answer,) in answers] == [Status.OK] * 3
 
 
-def test_with_processors_to_spare_nothing_waits(leader):
+def test_nothing_is_delayed_without_cpu_pressure(leader):
     leader.node.batcher.enabled = False
     leader.put(b"a")
     leader.node.pump()
     assert in_flight(leader) == 2
 
 
-def test_nor_behind_a_few_writes(leader):
+def test_nothing_is_delayed_after_only_a_few_writes(leader):
     acknowledge(leader)
     for key in (b"a", b"b"):
         leader.put(key)
@@ -77,20 +77,20 @@ def test_writes_do_not_wait_for_a_slow_majority(leader):
     assert in_flight(leader) == 2
 
 
-def test_a_read_does_not_wait_for_them(leader):
+def test_a_read_does_not_wait_for_delayed_writes(leader):
     leader.put(b"a")
     wakes = leader.wakes
     leader.get(b"a")
     assert leader.wakes > wakes
 
 
-def test_they_go_to_the_next_leader(leader):
+def test_delayed_writes_go_to_the_next_leader(leader):
     leader.put(b"a")
     leader.receive(Message(HEARTBEAT, "node-2", "node-1", 2))
     assert [to for to, _ in leader.wire.take(Opcode.FORWARD)] == ["node-2"]
 
 
-def test_they_do_not_outlast_the_rules_that_let_them_in(leader):
+def test_delayed_writes_do_not_outlast_the_rules_that_admitted_them(leader):
     leader.node.guard.auth_required = True
     answers = leader.put(b"a")
     outcome = change_rules(leader)

@@ -164,7 +164,7 @@ class Group:
         return self.now_ms
 
 
-def test_a_new_leader_neither_restarts_nor_forgives_a_deadline() -> None:
+def test_a_new_leader_neither_restarts_nor_drops_a_deadline() -> None:
     group = Group()
     first, second, _ = group.begin()
     group.put(first, b"k", 10_000)
@@ -208,7 +208,7 @@ def test_a_fast_clock_does_not_run_ahead_of_the_leader_over_months() -> None:
     assert group.gone_at(second) - put_at >= 10_000 / second.rate - ROUNDED_MS
 
 
-def test_a_status_that_was_under_way_for_long_does_not_put_a_node_behind() -> None:
+def test_a_delayed_status_does_not_set_a_node_back() -> None:
     group = Group()
     first, second, _ = group.begin()
     for _ in range(3):
@@ -218,7 +218,7 @@ def test_a_status_that_was_under_way_for_long_does_not_put_a_node_behind() -> No
     assert first.time.now_ms - second.time.now_ms <= 3 * 15 * DRIFT + 2 * ROUNDED_MS
 
 
-def test_a_clock_that_is_faster_than_it_may_be_gains_no_more_than_a_status_takes() -> None:
+def test_a_clock_beyond_the_drift_limit_gains_at_most_one_status_delay() -> None:
     group = Group()
     first, second, _ = group.begin()
     second.rate = 1 + 3 * DRIFT
@@ -229,7 +229,7 @@ def test_a_clock_that_is_faster_than_it_may_be_gains_no_more_than_a_status_takes
         assert second.time.now_ms <= first.time.now_ms + 2 * ROUNDED_MS
 
 
-def test_a_former_leader_takes_the_time_of_the_one_after_it() -> None:
+def test_a_former_leader_adopts_the_time_of_its_successor() -> None:
     """What the second one has heard was on its way for a second. The first one would end the key that much early."""
     group = Group()
     first, second, _ = group.begin()
@@ -274,7 +274,7 @@ def test_a_restarted_node_learns_the_time_from_another() -> None:
     assert 10_000 <= group.gone_at(third) <= 10_600
 
 
-def test_a_leader_that_hears_the_time_after_its_first_entry_needs_no_other_one_to_write_it() -> None:
+def test_a_leader_that_learns_the_time_after_its_first_entry_can_write_it() -> None:
     group = Group()
     first, _, third = group.begin()
     third.start()
@@ -289,7 +289,7 @@ def test_a_leader_that_hears_the_time_after_its_first_entry_needs_no_other_one_t
 
 
 @pytest.mark.parametrize("ahead_ms", [(0, 0, 0), (HOUR_MS, 0, 0), (0, HOUR_MS, 0), (0, -HOUR_MS, 0)])
-def test_when_all_were_down_the_middle_wall_clock_counts(ahead_ms: tuple[int, ...]) -> None:
+def test_after_a_full_outage_the_median_wall_clock_counts(ahead_ms: tuple[int, ...]) -> None:
     group = Group()
     first, *_ = group.begin()
     group.put(first, b"k", 60_000)
@@ -463,7 +463,7 @@ def test_a_guess_by_a_wrong_wall_clock_expires_nothing() -> None:
     assert second.time.expiry_ms < BEGIN_MS + 10_000 < second.time.now_ms
 
 
-def test_clocks_of_fewer_than_half_end_nothing_early_whoever_is_heard_first() -> None:
+def test_a_minority_of_wrong_clocks_expires_nothing_early_in_any_order() -> None:
     for count, wrong in (2, 1), (3, 1), (4, 1), (5, 2), (7, 3):
         group = Group(count)
         first = group.peers[0]
@@ -481,7 +481,7 @@ def test_clocks_of_fewer_than_half_end_nothing_early_whoever_is_heard_first() ->
         assert first.time.now_ms == BEGIN_MS
 
 
-def test_what_another_leader_has_cut_off_is_not_waited_for() -> None:
+def test_a_time_entry_truncated_by_another_leader_is_not_awaited() -> None:
     group = Group()
     first, second, _ = group.begin()
     group.put(first, b"k", 1_000)
@@ -499,7 +499,7 @@ def test_what_another_leader_has_cut_off_is_not_waited_for() -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(seed: int) -> None:
+def test_no_key_expires_early_and_the_time_never_runs_backwards(seed: int) -> None:
     """Leaders change, statuses are late or lost, nodes lag and restart, and their clocks differ as much as they may."""
     rng = random.Random(seed)
     group = Group()

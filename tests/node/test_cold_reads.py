@@ -62,7 +62,7 @@ def test_a_read_waits_for_its_fetch_and_others_do_not(bench: Bench, kind: str) -
 
 
 @pytest.mark.parametrize("kind", READS)
-def test_a_node_that_stops_answers_it(bench: Bench, kind: str) -> None:
+def test_a_stopping_node_answers_a_waiting_read(bench: Bench, kind: str) -> None:
     cold = READS[kind](bench)
     bench.node.pump()
     bench.node.stop()
@@ -70,7 +70,7 @@ def test_a_node_that_stops_answers_it(bench: Bench, kind: str) -> None:
     assert [answer[0] for answer in cold] == [Status.SHUTTING_DOWN]
 
 
-def test_only_so_many_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_reads_are_limited(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disk_reads, "MAX_DEFERRED_READS", 2)
     asked = [READS["stale"](bench) for _ in range(3)]
     while bench.store.jobs:

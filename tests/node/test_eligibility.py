@@ -40,7 +40,7 @@ def put_on_the_others_disks(bench: Bench) -> list[Answer]:
     return answers
 
 
-def test_a_leader_whose_disk_is_silent_goes_on_serving_for_a_while_and_then_hands_over(three: Bench) -> None:
+def test_a_leader_with_a_stalled_disk_serves_for_a_while_and_then_transfers(three: Bench) -> None:
     three.lead()
     answers = put_on_the_others_disks(three)
     assert [answer[0] for answer in answers] == [Status.OK]
@@ -62,7 +62,7 @@ def test_time_in_which_the_others_stall_too_does_not_count_against_it(three: Ben
     assert told_to_campaign(three)
 
 
-def test_the_successor_is_told_why(three: Bench) -> None:
+def test_the_successor_receives_the_reason(three: Bench) -> None:
     three.lead()
     put_on_the_others_disks(three)
     alive(three, PATIENCE + 1)
@@ -70,7 +70,7 @@ def test_the_successor_is_told_why(three: Bench) -> None:
     assert reason_name(told.context) == "slow_disk"
 
 
-def test_a_disk_that_answers_in_time_keeps_leadership_however_often_it_pauses(three: Bench) -> None:
+def test_a_disk_that_responds_in_time_keeps_leadership_however_often_it_pauses(three: Bench) -> None:
     three.lead()
     for _ in range(20):
         put_on_the_others_disks(three)
@@ -80,7 +80,7 @@ def test_a_disk_that_answers_in_time_keeps_leadership_however_often_it_pauses(th
     assert three.node.raft.role == LEADER
 
 
-def test_a_disk_that_always_lags_loses_leadership_though_it_answers_now_and_then(three: Bench) -> None:
+def test_a_disk_that_always_lags_loses_leadership_despite_occasional_progress(three: Bench) -> None:
     """Each sync takes less than the patience, but what was written meanwhile has waited for it, too."""
     three.lead()
     half = PATIENCE * 2 // 3
@@ -95,7 +95,7 @@ def test_a_disk_that_always_lags_loses_leadership_though_it_answers_now_and_then
     assert told_to_campaign(three)[:1] == ["node-3"]
 
 
-def test_where_leadership_has_just_moved_for_a_disk_the_next_leader_bears_with_its_own(three: Bench) -> None:
+def test_after_a_transfer_for_a_slow_disk_the_next_leader_tolerates_its_own(three: Bench) -> None:
     raft = three.node.raft
     three.follow("node-2")
     three.receive(Message(TIMEOUT_NOW, "node-2", "node-1", 1, context=TransferReason.SLOW_DISK))
@@ -112,7 +112,7 @@ def test_where_leadership_has_just_moved_for_a_disk_the_next_leader_bears_with_i
     assert told_to_campaign(three), "a disk that is dead is given up all the same"
 
 
-def test_a_follower_whose_disk_is_silent_does_not_campaign(three: Bench) -> None:
+def test_a_follower_with_a_stalled_disk_does_not_campaign(three: Bench) -> None:
     three.follow()
     three.receive(Message(VOTE, "node-2", "node-1", 2, index=5, log_term=1, context=TRANSFERRED))
     three.ticks(100)
@@ -122,7 +122,7 @@ def test_a_follower_whose_disk_is_silent_does_not_campaign(three: Bench) -> None
     assert three.node.raft.role != FOLLOWER
 
 
-def test_a_leader_whose_disk_is_no_slower_than_the_others_goes_on_leading(three: Bench) -> None:
+def test_a_leader_whose_disk_is_no_slower_than_the_others_stays_leader(three: Bench) -> None:
     three.lead()
     three.put(b"k")
     three.node.pump()
@@ -135,7 +135,7 @@ def test_a_leader_whose_disk_is_no_slower_than_the_others_goes_on_leading(three:
     assert three.node.raft.role == LEADER
 
 
-def test_a_drained_leader_hands_over_and_keeps_writes_for_the_next(three: Bench) -> None:
+def test_a_drained_leader_transfers_and_holds_writes_for_its_successor(three: Bench) -> None:
     three.lead()
     done: list[bool] = []
     three.node.drain(lambda: done.append(True))
@@ -153,7 +153,7 @@ def test_a_drained_leader_hands_over_and_keeps_writes_for_the_next(three: Bench)
     assert three.node.idle.busy
 
 
-def test_a_drained_follower_is_done_at_once(three: Bench) -> None:
+def test_a_drained_follower_is_done_immediately(three: Bench) -> None:
     three.follow()
     done: list[bool] = []
     three.node.drain(lambda: done.append(True))
@@ -169,12 +169,12 @@ def test_a_single_node_is_drained_soon(single: Bench) -> None:
     assert done == [True]
 
 
-def test_who_was_asked_by_nobody_leads_because_of_silence(three: Bench) -> None:
+def test_without_a_transfer_the_reason_for_leading_is_silence(three: Bench) -> None:
     three.lead()
     assert three.node.status().election_reason == SILENCE
 
 
-def test_a_reason_of_a_later_release_is_a_handover_all_the_same() -> None:
+def test_an_unknown_reason_from_a_later_release_counts_as_a_transfer() -> None:
     assert reason_name(99) == "unsaid"
 
 
@@ -190,7 +190,7 @@ def says(bench: Bench, peer: str, *, room: bool) -> None:
     bench.node.peer_frame(peer, Opcode.PEER_STATUS, 0, 0, orjson.dumps(said))
 
 
-def test_a_leader_whose_disk_is_full_hands_over_to_somebody_who_has_room(three: Bench) -> None:
+def test_a_leader_with_a_full_disk_transfers_to_a_member_with_free_space(three: Bench) -> None:
     three.lead()
     three.disk.full = True
     says(three, "node-2", room=True)
@@ -199,7 +199,7 @@ def test_a_leader_whose_disk_is_full_hands_over_to_somebody_who_has_room(three: 
     assert told_to_campaign(three)[:1] == ["node-2"]
 
 
-def test_a_leader_goes_on_leading_where_all_disks_are_full(three: Bench) -> None:
+def test_a_leader_stays_if_all_disks_are_full(three: Bench) -> None:
     three.lead()
     three.disk.full = True
     for _ in range(10):
@@ -213,7 +213,7 @@ def test_a_leader_goes_on_leading_where_all_disks_are_full(three: Bench) -> None
     assert [answer[0] for answer in answers] == [Status.NO_SPACE]
 
 
-def test_a_full_disk_keeps_nobody_from_campaigning(three: Bench) -> None:
+def test_a_full_disk_does_not_prevent_campaigning(three: Bench) -> None:
     """The others may lack what is committed: then nobody else can lead."""
     three.follow()
     three.disk.full = True

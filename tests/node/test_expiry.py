@@ -49,7 +49,7 @@ def leader() -> Bench:
     return bench
 
 
-def test_a_write_that_counts_from_now_waits_until_the_time_is_known(leader: Bench) -> None:
+def test_a_write_with_a_ttl_waits_until_the_time_is_known(leader: Bench) -> None:
     answers = put(leader, 100)
     leader.node.pump()
     wakes = leader.wakes
@@ -71,14 +71,14 @@ def test_a_write_that_counts_from_now_waits_until_the_time_is_known(leader: Benc
     assert int.from_bytes(record[24:32], "little") - TTL_FLAG == leader.machine.table.leases.time_ms + 100
 
 
-def test_where_nobody_says_the_time_it_is_refused_as_not_done(leader: Bench) -> None:
+def test_a_write_with_a_ttl_is_not_done_if_the_time_stays_unknown(leader: Bench) -> None:
     answers = put(leader, 100)
     leader.ticks(40)
     assert [answer[0] for answer in answers] == [Status.NO_LEADER]
     assert Kind.ENTRY_PUT not in kinds(leader)
 
 
-def test_one_that_was_forwarded_waits_too_and_the_log_has_the_time_before_it(leader: Bench) -> None:
+def test_a_forwarded_write_waits_too_and_follows_a_time_entry(leader: Bench) -> None:
     builder = BatchBuilder()
     builder.append(Kind.ENTRY_PUT, ending(100))
     frame = encode_forward(7, builder.take())
@@ -94,7 +94,7 @@ def test_one_that_was_forwarded_waits_too_and_the_log_has_the_time_before_it(lea
     ]
 
 
-def test_what_is_due_ends_in_the_same_tick_and_once(leader: Bench) -> None:
+def test_due_keys_expire_once_and_in_the_same_tick(leader: Bench) -> None:
     receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
@@ -113,7 +113,7 @@ def test_what_is_due_ends_in_the_same_tick_and_once(leader: Bench) -> None:
     assert leader.machine.table.get(b"k") is None
 
 
-def test_a_command_behind_the_deadline_does_not_find_the_key(leader: Bench) -> None:
+def test_a_command_after_the_deadline_does_not_find_the_key(leader: Bench) -> None:
     receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
@@ -131,7 +131,7 @@ def test_a_command_behind_the_deadline_does_not_find_the_key(leader: Bench) -> N
     assert [answer[0] for answer, in answers] == [Status.KEY_NOT_FOUND] * 2
 
 
-def test_a_leader_that_hands_over_writes_neither_the_time_nor_the_command(leader: Bench) -> None:
+def test_a_transferring_leader_writes_neither_the_time_nor_the_command(leader: Bench) -> None:
     receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     leader.node.raft.transfer("node-2")
@@ -148,7 +148,7 @@ def test_a_leader_that_hands_over_writes_neither_the_time_nor_the_command(leader
     assert len(answers) == 0, "it went to the next leader"
 
 
-def test_a_cluster_of_the_former_version_gets_no_entry_that_it_does_not_know() -> None:
+def test_a_cluster_of_the_previous_version_gets_no_unsupported_entry() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), protocol_version=NEWEST)
     bench.lead()
     receive_status(bench, "node-2", protocol=2, time=[BEGIN_MS, 0])
@@ -170,7 +170,7 @@ def settled_alone(version, **more):
 
 
 @pytest.mark.parametrize(("version", "together"), [(3, MAX_EXPIRED_PER_ENTRY), (4, EXPIRY_BATCH_KEYS)])
-def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(version, together):
+def test_remaining_keys_expire_in_portions_once_all_nodes_support_that(version, together):
     alone = settled_alone(version, open_limit_bytes=1 << 20)
     for number in range(3 * MAX_EXPIRED_PER_ENTRY):
         alone.ask(Opcode.PUT, ending(100, b"%d" % number))
@@ -184,7 +184,7 @@ def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(ve
 
 
 @pytest.mark.parametrize("ticks_before", range(5))
-def test_every_tick_wakes_the_node_for_what_is_due(ticks_before):
+def test_every_tick_wakes_the_node_for_due_keys(ticks_before):
     alone = settled_alone(NEWEST, member_update_ticks=5)
     put(alone, 100)
     alone.ticks(1)

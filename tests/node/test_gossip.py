@@ -59,19 +59,19 @@ def report_of(body: bytes) -> dict[str, Any]:
     return status.report
 
 
-def test_a_report_arrives_as_it_was_said() -> None:
+def test_a_report_arrives_unchanged() -> None:
     report = {"load": {"reads": [1, 2], "failed": 0}, "lags": {"node-3": 7}}
     assert report_of(told(report=lambda: report)) == report
     assert report_of(told()) == {}
 
 
-def test_an_older_version_says_nothing() -> None:
+def test_an_older_version_sends_no_report() -> None:
     said = orjson.loads(told())
     del said["report"]
     assert report_of(orjson.dumps(said)) == {}
 
 
-def test_a_report_that_is_none_is_not_of_the_protocol() -> None:
+def test_an_invalid_report_is_a_protocol_error() -> None:
     said = {**orjson.loads(told()), "report": 5}
     with pytest.raises(ValueError, match="invalid peer status"):
         report_of(orjson.dumps(said))

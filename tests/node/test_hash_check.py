@@ -11,7 +11,7 @@ def hash_checker() -> HashChecker:
     return HashChecker("a", timeout_ticks=100)
 
 
-def test_equal_states_raise_nothing() -> None:
+def test_equal_states_raise_no_alarm() -> None:
     a = hash_checker()
     for node in "abc":
         a.record(node, [(64, 1), (128, 2)])
@@ -19,7 +19,7 @@ def test_equal_states_raise_nothing() -> None:
     assert (a.alarm, a.suspects) == ("", {})
 
 
-def test_whoever_is_against_the_majority_is_suspect_and_not_oneself() -> None:
+def test_a_peer_that_disagrees_with_the_majority_is_the_suspect() -> None:
     a = hash_checker()
     a.record("a", [(64, 1), (128, 2)])
     a.record("b", [(64, 1), (128, 2)])
@@ -28,7 +28,7 @@ def test_whoever_is_against_the_majority_is_suspect_and_not_oneself() -> None:
     assert (a.alarm, a.suspects) == ("", {"c": 128})
 
 
-def test_a_node_against_the_majority_raises_an_alarm_at_once() -> None:
+def test_a_node_that_disagrees_with_the_majority_raises_an_alarm_immediately() -> None:
     a = hash_checker()
     a.record("a", [(128, 7)])
     a.record("b", [(128, 2)])
@@ -37,7 +37,7 @@ def test_a_node_against_the_majority_raises_an_alarm_at_once() -> None:
     assert "this node's state at entry 128 differs from that of 2 other nodes" in a.alarm
 
 
-def test_without_a_majority_there_is_time_for_the_others_to_speak() -> None:
+def test_without_a_majority_the_others_get_time_to_report() -> None:
     a = hash_checker()
     a.record("a", [(64, 1)])
     a.record("b", [(64, 2)])
@@ -50,7 +50,7 @@ def test_without_a_majority_there_is_time_for_the_others_to_speak() -> None:
     assert (a.alarm, a.suspects) == ("", {"b": 64})
 
 
-def test_without_a_majority_nobody_serves_in_the_end() -> None:
+def test_without_a_majority_all_nodes_eventually_stop_serving() -> None:
     a = hash_checker()
     a.record("a", [(64, 1)])
     a.record("b", [(64, 2)])
@@ -59,7 +59,7 @@ def test_without_a_majority_nobody_serves_in_the_end() -> None:
     assert "no majority" in a.alarm
 
 
-def test_others_that_disagree_among_themselves_are_not_our_matter() -> None:
+def test_disagreement_among_other_nodes_raises_no_local_alarm() -> None:
     a = hash_checker()
     a.record("b", [(64, 1)])
     a.record("c", [(64, 2)])
@@ -68,7 +68,7 @@ def test_others_that_disagree_among_themselves_are_not_our_matter() -> None:
     assert a.alarm == ""
 
 
-def test_a_snapshot_begins_anew() -> None:
+def test_a_snapshot_resets_the_check() -> None:
     a = hash_checker()
     a.record("a", [(128, 7)])
     a.record("b", [(128, 2)])
@@ -79,7 +79,7 @@ def test_a_snapshot_begins_anew() -> None:
     assert a.alarm == ""
 
 
-def test_old_indexes_are_forgotten() -> None:
+def test_old_indexes_are_discarded() -> None:
     a = hash_checker()
     a.record("a", [(index, 1) for index in range(1000)])
     a.record("b", [(999, 2)])
@@ -99,7 +99,7 @@ def test_a_node_with_an_alarm_serves_nothing_and_does_not_lead(three: Bench) -> 
     assert [answer[0] for answer in read + write] == [Status.CORRUPT_STATE] * 2
 
 
-def test_an_alarm_counts_from_the_turn_in_which_it_is_raised_and_to_the_one_in_which_it_ends(single: Bench) -> None:
+def test_an_alarm_starts_and_ends_within_the_same_iteration_as_its_cause(single: Bench) -> None:
     single.lead()
     single.put(b"k")
     single.node.pump()

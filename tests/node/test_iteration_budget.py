@@ -17,7 +17,7 @@ ITERATION_BYTES = 1000
 ENTRIES = 100
 
 
-def test_a_follower_answers_heartbeats_between_parts_of_what_it_applies() -> None:
+def test_a_follower_answers_heartbeats_while_it_applies_a_backlog() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=ITERATION_BYTES)
     bench.follow()
     puts = BatchBuilder()
@@ -38,7 +38,7 @@ def test_a_follower_answers_heartbeats_between_parts_of_what_it_applies() -> Non
     assert iterations >= ENTRIES * len(VALUE) // ITERATION_BYTES
 
 
-def test_a_leader_sends_much_in_parts_and_goes_on_by_itself() -> None:
+def test_a_leader_sends_a_backlog_in_parts_and_continues_by_itself() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=ITERATION_BYTES)
     bench.lead()
     for number in range(ENTRIES // 2):

@@ -41,7 +41,7 @@ def test_while_the_lease_holds_a_read_needs_no_round(leased: Bench) -> None:
     assert rounds(leased) == 0
 
 
-def test_when_it_has_run_out_a_read_takes_a_round(leased: Bench) -> None:
+def test_after_the_lease_expires_a_read_needs_a_round(leased: Bench) -> None:
     renew(leased, 5000)
     leased.clock_ns = 5000 + LEASE_NS       # a paused process: no tick has passed
     answers = leased.get(b"k")
@@ -50,7 +50,7 @@ def test_when_it_has_run_out_a_read_takes_a_round(leased: Bench) -> None:
     assert rounds(leased) == 2
 
 
-def test_it_counts_from_when_the_round_was_sent(leased: Bench) -> None:
+def test_the_lease_starts_when_the_round_was_sent(leased: Bench) -> None:
     leased.clock_ns = 5000
     leased.ticks(5)
     context = max(m.context for m in leased.wire.messages() if m.kind == HEARTBEAT)
@@ -59,7 +59,7 @@ def test_it_counts_from_when_the_round_was_sent(leased: Bench) -> None:
     assert not leased.node.raft.has_leader_lease(leased.clock_ns)
 
 
-def test_a_transfer_gives_it_up_for_the_whole_term(leased: Bench) -> None:
+def test_a_transfer_revokes_the_lease_for_the_whole_term(leased: Bench) -> None:
     renew(leased, 5000)
     leased.node.raft.transfer("node-2")
     assert not leased.node.raft.has_leader_lease(5001)
@@ -71,7 +71,7 @@ def test_a_transfer_gives_it_up_for_the_whole_term(leased: Bench) -> None:
     assert not leased.node.raft.has_leader_lease(9001)
 
 
-def test_a_new_leader_has_none_before_a_commit_of_its_term() -> None:
+def test_a_new_leader_has_no_lease_before_a_commit_of_its_term() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), leader_lease_ns=LEASE_NS)
     bench.lead(acknowledged=False)
     renew(bench, 5000)
@@ -80,7 +80,7 @@ def test_a_new_leader_has_none_before_a_commit_of_its_term() -> None:
     assert bench.node.raft.has_leader_lease(5001)
 
 
-def test_who_was_deposed_has_none(leased: Bench) -> None:
+def test_a_deposed_leader_has_no_lease(leased: Bench) -> None:
     renew(leased, 5000)
     leased.follow("node-2", leased.node.raft.term + 1)
     assert not leased.node.raft.has_leader_lease(5001)
@@ -94,7 +94,7 @@ def careful() -> Bench:
     return bench
 
 
-def test_without_the_setting_reads_take_rounds_but_for_those_that_ask_for_a_lease(careful: Bench) -> None:
+def test_without_the_setting_only_lease_reads_skip_the_round(careful: Bench) -> None:
     renew(careful, 5000)
     linearizable, leased = careful.get(b"k"), careful.get(b"k", Consistency.LEASE_READ)
     careful.node.pump()
@@ -104,7 +104,7 @@ def test_without_the_setting_reads_take_rounds_but_for_those_that_ask_for_a_leas
     assert careful.wire.take(Opcode.FORWARD) == []
 
 
-def test_reads_that_ask_for_a_lease_share_the_round_where_there_is_none(careful: Bench) -> None:
+def test_lease_reads_share_the_round_if_there_is_no_lease(careful: Bench) -> None:
     careful.clock_ns = 5000
     answers = [careful.get(b"k"), careful.get(b"k", Consistency.LEASE_READ)]
     careful.node.pump()
@@ -114,7 +114,7 @@ def test_reads_that_ask_for_a_lease_share_the_round_where_there_is_none(careful:
     assert [answer[0] for answer, in answers] == [Status.KEY_NOT_FOUND] * 2
 
 
-def test_a_lease_answers_also_while_a_round_is_under_way(careful: Bench) -> None:
+def test_a_lease_serves_reads_while_a_round_is_in_flight(careful: Bench) -> None:
     renew(careful, 5000)
     first = careful.get(b"k")
     careful.node.pump()
@@ -123,7 +123,7 @@ def test_a_lease_answers_also_while_a_round_is_under_way(careful: Bench) -> None
     assert (first, len(leased)) == ([], 1)
 
 
-def test_a_follower_asks_the_leader_for_them_as_well(three: Bench) -> None:
+def test_a_follower_asks_the_leader_for_lease_reads_too(three: Bench) -> None:
     three.follow("node-2")
     assert three.get(b"k", Consistency.LEASE_READ) == []
     three.node.pump()

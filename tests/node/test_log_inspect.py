@@ -9,7 +9,7 @@ from fastkv.node.log_inspect import describe_entries, page_start_index
 from fastkv.raft_log_types import Segment
 
 
-def test_where_a_page_begins() -> None:
+def test_page_start() -> None:
     assert page_start_index(0, 20, 0, 100) == 81
     assert page_start_index(0, 20, 0, 5) == 1
     assert page_start_index(0, 20, 95, 100) == 96
@@ -18,7 +18,7 @@ def test_where_a_page_begins() -> None:
     assert page_start_index(101, 20, 0, 100) == 101
 
 
-def test_what_is_said_of_each_kind_of_entry() -> None:
+def test_description_of_each_entry_kind() -> None:
     builder = BatchBuilder()
     for kind, body in (
         (Kind.NOOP, b""),

@@ -13,7 +13,7 @@ from tests.node.conftest import Bench
 BOTH = Membership.of([Member("a", disk=1), Member("b", disk=2), Member("c")])
 
 
-def test_members_and_strangers_are_let_in() -> None:
+def test_members_and_unknown_nodes_are_admitted() -> None:
     a = PeerIdentities("a", 1)
     assert a.hello("b", 2, "there:1", BOTH, BOTH) == (Status.OK, "")
     assert a.hello("d", 9, "there:2", BOTH, BOTH) == (Status.OK, "")
@@ -28,13 +28,13 @@ def test_another_disk_is_another_node() -> None:
     assert a.addresses == {}
 
 
-def test_nobody_else_has_our_id() -> None:
+def test_no_other_node_may_use_the_local_id() -> None:
     status, text = PeerIdentities("a", 1).hello("a", 1, "there:1", BOTH, BOTH)
     assert status == Status.WRONG_DISK
     assert "is already the ID of this node" in text
 
 
-def test_who_was_removed_is_told_so_once_that_is_committed() -> None:
+def test_a_removed_member_is_notified_once_the_removal_is_committed() -> None:
     a = PeerIdentities("a", 1)
     after = BOTH.joint(["a", "c"]).final()
     assert a.hello("b", 2, "there:1", after, BOTH)[0] == Status.OK
@@ -42,14 +42,14 @@ def test_who_was_removed_is_told_so_once_that_is_committed() -> None:
     assert a.hello("b", 3, "there:1", after, after)[0] == Status.OK      # a new machine, of the same name
 
 
-def test_a_disk_is_noted_when_its_member_is_met() -> None:
+def test_a_disk_is_recorded_on_first_contact_with_its_member() -> None:
     a = PeerIdentities("a", 1)
     assert a.unrecorded_disk(BOTH) is None
     a.hello("c", 3, "there:3", BOTH, BOTH)
     assert a.unrecorded_disk(BOTH) == RecordDisk("c", 3)
 
 
-def test_the_leader_notes_disks_in_the_log(three: Bench) -> None:
+def test_the_leader_records_disks_in_the_log(three: Bench) -> None:
     three.lead()
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2"))
@@ -64,7 +64,7 @@ def test_the_leader_notes_disks_in_the_log(three: Bench) -> None:
 UNMET = Membership.of([Member("a", "here:1", disk=1), Member("b", "there:1")])
 
 
-def test_one_at_another_address_is_doubtful_until_it_is_known_by_its_disk_or_in_its_place() -> None:
+def test_a_peer_at_another_address_is_unverified_until_its_disk_or_address_matches() -> None:
     a = PeerIdentities("a", 1)
     assert a.hello("b", 2, "elsewhere:1", UNMET, UNMET) == (Status.OK, "")
     assert (a.unverified_ids(UNMET), a.wrong_disk_ids(UNMET), a.unrecorded_disk(UNMET)) == ({"b"}, set(), None)
@@ -73,7 +73,7 @@ def test_one_at_another_address_is_doubtful_until_it_is_known_by_its_disk_or_in_
     assert a.wrong_disk_ids(UNMET.with_member(Member("b", "there:1", disk=3))) == {"b"}
 
 
-def test_one_who_was_met_in_its_place_may_move_and_nobody_else_takes_its_name() -> None:
+def test_a_verified_member_may_move_and_no_other_node_can_take_its_id() -> None:
     a = PeerIdentities("a", 1)
     assert a.hello("b", 2, "there:1", UNMET, UNMET) == (Status.OK, "")
     assert a.hello("b", 2, "elsewhere:1", UNMET, UNMET) == (Status.OK, "")
@@ -84,7 +84,7 @@ def test_one_who_was_met_in_its_place_may_move_and_nobody_else_takes_its_name() 
     assert a.addresses == {"b": "elsewhere:1"}
 
 
-def test_one_who_may_have_moved_is_followed_and_does_not_count(three: Bench) -> None:
+def test_a_member_that_may_have_moved_is_followed_but_not_counted(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2", "there:2"))
     assert three.node.handle_hello("node-2", 22, "elsewhere:2") == (Status.OK, "")
@@ -106,7 +106,7 @@ def test_one_who_may_have_moved_is_followed_and_does_not_count(three: Bench) -> 
     assert raft.term == 4
 
 
-def test_a_wrong_address_is_no_lost_disk(three: Bench) -> None:
+def test_a_wrong_address_is_not_a_lost_disk(three: Bench) -> None:
     three.node.refused_by("node-2", Status.WRONG_ADDRESS, "another address")
     assert three.node.status().refusal
     assert three.node.raft.membership.voters == ("node-1", "node-2", "node-3")
@@ -114,7 +114,7 @@ def test_a_wrong_address_is_no_lost_disk(three: Bench) -> None:
     assert not three.node.raft.membership
 
 
-def test_a_refusal_is_remembered_and_a_removal_told(three: Bench) -> None:
+def test_a_rejection_is_remembered_and_a_removal_is_reported(three: Bench) -> None:
     three.node.refused_by("node-2", Status.WRONG_DISK, "another disk")
     assert three.node.status().refusal == "rejected by node-2: another disk"
     assert three.removed == []
@@ -124,7 +124,7 @@ def test_a_refusal_is_remembered_and_a_removal_told(three: Bench) -> None:
     assert three.node.status().refusal == ""
 
 
-def test_whoever_answers_has_to_be_the_member(three: Bench) -> None:
+def test_the_responding_node_must_be_the_member(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2", disk=22)).with_member(Member("node-3"))
     assert three.node.peer_linked("node-2", 22)
@@ -132,7 +132,7 @@ def test_whoever_answers_has_to_be_the_member(three: Bench) -> None:
     assert three.node.peer_linked("node-3", 33)
 
 
-def test_one_who_was_let_in_before_its_disk_was_known_is_heard_no_longer(three: Bench) -> None:
+def test_a_peer_admitted_before_its_disk_was_known_is_then_ignored(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2"))
     assert three.node.handle_hello("node-2", 23, "there:2") == (Status.OK, "")
@@ -149,7 +149,7 @@ def status(applied: int, **disks: int) -> bytes:
     return orjson.dumps({**said, "hashes": [], "disks": {name.replace("_", "-"): disk for name, disk in disks.items()}})
 
 
-def test_whoever_others_vouch_for_is_let_in_and_followed_and_does_not_count(three: Bench) -> None:
+def test_a_peer_that_others_vouch_for_is_admitted_and_followed_but_not_counted(three: Bench) -> None:
     """This node has missed that node-2 was replaced; node-3, who has applied more, has not."""
     raft = three.node.raft
     assert raft.membership.get("node-2") == Member("node-2", disk=2)
@@ -167,7 +167,7 @@ def test_whoever_others_vouch_for_is_let_in_and_followed_and_does_not_count(thre
     assert (raft.term, raft.leader) == (3, "node-2")
 
 
-def test_nobody_vouches_for_himself(three: Bench) -> None:
+def test_a_peer_cannot_vouch_for_itself(three: Bench) -> None:
     three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
     assert three.node.handle_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK
 
@@ -176,7 +176,7 @@ def without(membership: Membership, gone: str) -> Membership:
     return membership.joint([voter for voter in membership.voters if voter != gone]).final()
 
 
-def test_a_removed_member_is_forgotten_and_not_who_has_taken_its_name(three: Bench) -> None:
+def test_a_removed_member_is_dropped_but_not_a_new_one_with_its_id(three: Bench) -> None:
     """node-2 was removed, and another machine added under its name, before this node hears of either from the log."""
     raft = three.node.raft
     three.node._members.committed(raft.membership)
@@ -191,7 +191,7 @@ def test_a_removed_member_is_forgotten_and_not_who_has_taken_its_name(three: Ben
     assert three.node.handle_hello("node-2", 98, "there:2") == (Status.OK, "")
 
 
-def test_one_whose_disk_nobody_knew_may_have_been_the_new_one(three: Bench) -> None:
+def test_a_peer_with_an_unknown_disk_may_have_been_the_new_member(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2", raft="there:2"))
     three.node._members.committed(raft.membership)

@@ -39,7 +39,7 @@ def test_a_single_node_acknowledges_after_its_sync(single: Bench) -> None:
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
 
 
-def test_nobody_waits_once_the_last_write_is_answered(single: Bench) -> None:
+def test_nothing_is_pending_once_the_last_write_is_answered(single: Bench) -> None:
     """A clean stop waits for whoever still waits: the last write of a quiet node is not to hold it up."""
     single.lead()
     answer = single.put(b"a")
@@ -72,7 +72,7 @@ def test_two_fast_followers_commit_before_a_slow_leader_disk(three: Bench) -> No
     assert three.log.durable_ticket < three.log.submitted_ticket
 
 
-def test_requests_of_a_turn_are_one_batch(three: Bench) -> None:
+def test_requests_of_one_iteration_are_one_batch(three: Bench) -> None:
     three.lead()
     for number in range(50):
         three.put(b"k%d" % number)
@@ -125,7 +125,7 @@ def forwarded(bench: Bench) -> tuple[int, int]:
     return forward_id, decode_forward(body).count
 
 
-def test_a_follower_forwards_a_turn_as_one_batch_and_relays_the_results(three: Bench) -> None:
+def test_a_follower_forwards_an_iteration_as_one_batch_and_relays_the_results(three: Bench) -> None:
     three.follow()
     first, second = three.put(b"a"), three.put(b"b")
     three.node.pump()
@@ -141,7 +141,7 @@ def test_a_follower_forwards_a_turn_as_one_batch_and_relays_the_results(three: B
     assert len(first) == 1, "an answer that comes twice is ignored"
 
 
-def test_results_that_do_not_fit_are_refused_and_nobody_is_answered(three: Bench) -> None:
+def test_mismatched_results_are_rejected_and_answer_no_request(three: Bench) -> None:
     three.follow()
     answer = three.put(b"a")
     three.node.pump()
@@ -171,7 +171,7 @@ def test_results_may_come_in_parts(three: Bench) -> None:
     assert len(first) == len(second) == 1
 
 
-def test_long_answers_are_sent_on_before_the_rest_is_applied(three: Bench) -> None:
+def test_long_responses_are_sent_before_the_rest_is_applied(three: Bench) -> None:
     """Else a thousand clients that each replace a large value would fill the memory, here and at the other node."""
     three.lead()
     keys = (b"a", b"b", b"c", b"d", b"e")
@@ -196,7 +196,7 @@ def test_long_answers_are_sent_on_before_the_rest_is_applied(three: Bench) -> No
     assert three.node.machine.key_count == 0
 
 
-def test_only_the_node_that_was_asked_can_answer(three: Bench) -> None:
+def test_only_the_forward_target_can_answer(three: Bench) -> None:
     three.follow()
     answer = three.put(b"a")
     three.node.pump()
@@ -207,7 +207,7 @@ def test_only_the_node_that_was_asked_can_answer(three: Bench) -> None:
 
 
 @pytest.mark.parametrize("event", ["link lost", "new leader", "no answer"])
-def test_a_forwarded_write_without_an_answer_is_unknown(three: Bench, event: str) -> None:
+def test_a_forwarded_write_without_a_response_has_an_unknown_outcome(three: Bench, event: str) -> None:
     three.follow()
     answer = three.put(b"a")
     three.node.pump()
@@ -224,7 +224,7 @@ def test_a_forwarded_write_without_an_answer_is_unknown(three: Bench, event: str
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
 
 
-def test_a_forward_to_who_leads_no_more_is_given_up_as_soon_as_waiting_for_a_leader_is(three: Bench) -> None:
+def test_a_forward_to_a_deposed_leader_times_out_with_the_leader_wait(three: Bench) -> None:
     """Its links are up, and nothing comes on them: the node must not keep its clients for the whole request timeout."""
     three.follow()
     answer = three.put(b"a")
@@ -237,7 +237,7 @@ def test_a_forward_to_who_leads_no_more_is_given_up_as_soon_as_waiting_for_a_lea
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
 
 
-def test_a_forward_to_who_still_leads_has_all_its_time(three: Bench) -> None:
+def test_a_forward_to_the_current_leader_gets_the_full_timeout(three: Bench) -> None:
     three.follow()
     answer = three.put(b"a")
     three.node.pump()
@@ -248,7 +248,7 @@ def test_a_forward_to_who_still_leads_has_all_its_time(three: Bench) -> None:
     assert answer == []
 
 
-def test_a_refused_forward_is_tried_again(three: Bench) -> None:
+def test_a_rejected_forward_is_retried(three: Bench) -> None:
     three.follow()
     answer = three.put(b"a")
     three.node.pump()
@@ -340,7 +340,7 @@ def test_a_full_disk_refuses_writes_serves_reads_and_recovers(single: Bench) -> 
     assert accepted[0][0] == Status.OK
 
 
-def test_writes_wait_for_a_store_that_is_behind_in_their_order(three: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     three.lead()
     monkeypatch.setattr(StateMachine, "over_limit", True)
     for frame in FrameReader(1 << 20).feed(encode_forward(4, batch_of(b"\x01\x00\x00\x00ax"))):
@@ -359,7 +359,7 @@ def test_writes_wait_for_a_store_that_is_behind_in_their_order(three: Bench, mon
     assert (code, forward_id) == (Status.OK, 4)
 
 
-def test_a_store_that_cannot_keep_up_is_too_much_load_and_not_a_full_disk(
+def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     single.lead()
@@ -383,7 +383,7 @@ def test_a_store_that_cannot_keep_up_is_too_much_load_and_not_a_full_disk(
     assert taken[0][0] == Status.OK
 
 
-def test_a_store_without_space_gets_what_the_log_keeps_for_reuse(
+def test_a_full_store_gets_the_space_that_the_log_keeps_for_reuse(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[bool] = []
@@ -412,7 +412,7 @@ def test_a_follower_with_a_full_disk_acknowledges_nothing(three: Bench) -> None:
     assert (reply.kind, reply.index, reply.reject) == (APPEND_REPLY, 1, False)
 
 
-def test_a_stopping_node_tells_everybody(three: Bench) -> None:
+def test_a_stopping_node_answers_all_requests(three: Bench) -> None:
     three.lead()
     proposed = three.put(b"a")
     three.node.pump()
@@ -426,7 +426,7 @@ def test_a_stopping_node_tells_everybody(three: Bench) -> None:
     assert refused[0][0] == Status.SHUTTING_DOWN
 
 
-def test_a_node_that_cannot_write_checkpoints_keeps_what_is_committed_in_its_log(
+def test_a_node_that_cannot_checkpoint_keeps_committed_entries_in_its_log(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     single.lead()

@@ -24,7 +24,7 @@ def told(bench: Bench) -> None:
     bench.node.pump()
 
 
-def test_a_follower_is_told_and_acknowledges(three: Bench) -> None:
+def test_a_follower_is_notified_and_acknowledges(three: Bench) -> None:
     three.follow()
     three.receive(Message(APPEND, "node-2", "node-1", 1, segments=[run(1, 1, b"a")]))
     assert three.wire.messages() == []
@@ -32,7 +32,7 @@ def test_a_follower_is_told_and_acknowledges(three: Bench) -> None:
     assert [(message.kind, message.index) for message in three.wire.messages()] == [(APPEND_REPLY, 1)]
 
 
-def test_a_leader_without_an_answer_is_not_told(three: Bench) -> None:
+def test_a_leader_without_an_acknowledgement_is_not_notified(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
     three.node.pump()
@@ -41,7 +41,7 @@ def test_a_leader_without_an_answer_is_not_told(three: Bench) -> None:
     assert answer == [CREATED], "counted when the answer came"
 
 
-def test_a_leader_behind_a_follower_is_told(three: Bench) -> None:
+def test_a_leader_that_lags_a_follower_is_notified(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
     three.node.pump()
@@ -51,7 +51,7 @@ def test_a_leader_behind_a_follower_is_told(three: Bench) -> None:
     assert answer == [CREATED]
 
 
-def test_what_became_durable_in_between_is_not_waited_for(three: Bench) -> None:
+def test_writes_that_became_durable_meanwhile_are_not_awaited(three: Bench) -> None:
     """The disk is done between the turn's first look at it and the question: the node takes another turn at once."""
     three.lead()
     answer = three.put(b"a")
@@ -70,7 +70,7 @@ def test_what_became_durable_in_between_is_not_waited_for(three: Bench) -> None:
     assert answer == [CREATED]
 
 
-def test_a_leader_alone_is_told(single: Bench) -> None:
+def test_a_single_leader_is_notified(single: Bench) -> None:
     single.lead()
     answer = single.put(b"a")
     single.node.pump()
@@ -78,7 +78,7 @@ def test_a_leader_alone_is_told(single: Bench) -> None:
     assert answer == [CREATED]
 
 
-def test_a_tick_counts_what_nobody_was_told_of(three: Bench) -> None:
+def test_a_tick_picks_up_writes_without_a_notification(three: Bench) -> None:
     three.lead()
     three.put(b"a")
     three.node.pump()

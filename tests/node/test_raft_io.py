@@ -5,7 +5,7 @@ from fastkv.wire.peer import encode_message
 from tests.node.test_reads_and_time import age_ms
 
 
-def test_a_follower_answers_a_heartbeat_at_once_and_knows_its_age(three):
+def test_a_follower_answers_a_heartbeat_immediately_and_knows_its_age(three):
     three.follow()
     three.clock_ns += 40_000_000
     three.ticks(1)

@@ -21,7 +21,7 @@ def write(bench: Bench, key: bytes, value: bytes) -> None:
     bench.sync()
 
 
-def test_a_single_node_reads_at_once(single: Bench) -> None:
+def test_a_single_node_reads_immediately(single: Bench) -> None:
     single.lead()
     write(single, b"a", b"1")
     answer, missing = single.get(b"a"), single.get(b"b")
@@ -34,7 +34,7 @@ def heartbeats(bench: Bench) -> list[Message]:
     return [message for message in bench.wire.messages() if message.kind == HEARTBEAT]
 
 
-def test_a_leader_confirms_a_turn_s_reads_with_one_round(three: Bench) -> None:
+def test_a_leader_confirms_the_reads_of_an_iteration_with_one_round(three: Bench) -> None:
     three.lead()
     answers = [three.get(b"a") for _ in range(10)]
     three.node.pump()
@@ -62,7 +62,7 @@ def test_a_read_that_comes_during_a_round_waits_for_the_next(three: Bench) -> No
     assert len(second) == 1
 
 
-def test_the_question_of_a_doubtful_member_confirms_nothing(three: Bench) -> None:
+def test_a_read_index_request_of_an_unverified_member_confirms_nothing(three: Bench) -> None:
     three.lead()
     three.node._members.unverified_ids = {"node-2"}
     three.receive(Message(READ_INDEX, "node-2", "node-1", 1, context=7))
@@ -97,7 +97,7 @@ def confirm(bench: Bench, question: Message) -> None:
     bench.receive(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=0, context=question.context))
 
 
-def test_a_lost_question_is_put_again_under_a_fresh_context(three: Bench) -> None:
+def test_a_lost_read_index_request_is_retried_under_a_fresh_context(three: Bench) -> None:
     three.follow()
     answer = three.get(b"a")
     three.node.pump()
@@ -107,7 +107,7 @@ def test_a_lost_question_is_put_again_under_a_fresh_context(three: Bench) -> Non
     assert [status for status, *_ in answer] == [Status.KEY_NOT_FOUND]
 
 
-def test_an_answer_that_takes_longer_than_the_time_between_two_tries_ends_the_read(three: Bench) -> None:
+def test_a_reply_slower_than_the_retry_interval_completes_the_read(three: Bench) -> None:
     three.follow()
     answer = three.get(b"a")
     three.node.pump()
@@ -121,7 +121,7 @@ def test_an_answer_that_takes_longer_than_the_time_between_two_tries_ends_the_re
     assert len(answer) == 1
 
 
-def test_an_answer_to_an_earlier_question_serves_no_later_one(three: Bench) -> None:
+def test_a_reply_to_an_earlier_request_serves_no_later_read(three: Bench) -> None:
     three.follow()
     first = three.get(b"a")
     three.node.pump()
@@ -138,7 +138,7 @@ def test_an_answer_to_an_earlier_question_serves_no_later_one(three: Bench) -> N
     assert len(later) == 1
 
 
-def test_a_leader_whose_followers_are_that_far_away_ends_its_reads(three: Bench) -> None:
+def test_a_leader_with_equally_slow_followers_completes_its_reads(three: Bench) -> None:
     three.lead()
     answer = three.get(b"a")
     three.node.pump()
@@ -158,7 +158,7 @@ def test_without_a_leader_a_read_is_not_served(three: Bench) -> None:
     assert [status for status, *_ in answer] == [Status.NO_LEADER]
 
 
-def test_a_leader_that_is_cut_off_serves_no_read(three: Bench) -> None:
+def test_a_partitioned_leader_serves_no_read(three: Bench) -> None:
     three.lead()
     answer = three.get(b"a")
     three.ticks(101)
@@ -176,7 +176,7 @@ def age_ms(bench: Bench) -> int:
     return int.from_bytes(payload[8:12], "little")
 
 
-def test_a_stale_read_is_answered_at_once_with_its_age(three: Bench) -> None:
+def test_a_stale_read_is_answered_immediately_with_its_age(three: Bench) -> None:
     assert age_ms(three) == UNKNOWN_AGE_MS
     three.follow()
     three.clock_ns += 50_000_000
@@ -187,7 +187,7 @@ def test_a_stale_read_is_answered_at_once_with_its_age(three: Bench) -> None:
     assert age_ms(three) == 0
 
 
-def test_after_a_pause_a_stale_read_is_told_of_it_before_and_after_the_node_has_run(three: Bench) -> None:
+def test_the_age_includes_a_pause_before_and_after_the_node_has_run(three: Bench) -> None:
     three.follow()
     three.clock_ns += 3_600_000_000_000         # hardly a tick has passed: a suspended machine
     assert age_ms(three) == 3_600_000
@@ -203,7 +203,7 @@ def test_after_a_pause_a_stale_read_is_told_of_it_before_and_after_the_node_has_
     assert age_ms(three) == 0
 
 
-def test_a_pause_that_follows_another_at_once_adds_to_it(three: Bench) -> None:
+def test_consecutive_pauses_add_up(three: Bench) -> None:
     three.follow()
     for _ in range(2):
         three.clock_ns += 1_000_000_000
@@ -212,7 +212,7 @@ def test_a_pause_that_follows_another_at_once_adds_to_it(three: Bench) -> None:
     assert age_ms(three) == 2000
 
 
-def test_a_leader_that_slept_is_as_old_as_what_it_last_heard_of_a_majority() -> None:
+def test_the_age_of_a_leader_that_slept_is_that_of_its_last_quorum_contact() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), leader_lease_ns=80_000_000)
     bench.lead()
     bench.ticks(5)
@@ -227,7 +227,7 @@ def test_a_leader_that_slept_is_as_old_as_what_it_last_heard_of_a_majority() -> 
     assert age_ms(bench) == 3_600_070
 
 
-def test_no_checkpoint_of_what_the_own_log_may_lose(three: Bench) -> None:
+def test_no_checkpoint_includes_entries_that_the_local_log_may_lose(three: Bench) -> None:
     """The store must never be ahead of the node's own log: a crash would leave a hole between them."""
     three.follow()
     builder = BatchBuilder()
@@ -245,7 +245,7 @@ def test_no_checkpoint_of_what_the_own_log_may_lose(three: Bench) -> None:
     assert three.machine.durable_applied_index == 1
 
 
-def test_the_log_is_cut_where_no_member_needs_it(single: Bench) -> None:
+def test_the_log_is_compacted_up_to_what_no_member_needs(single: Bench) -> None:
     single.lead()
     for number in range(5):
         write(single, b"k%d" % number, b"v")
@@ -258,7 +258,7 @@ def test_the_log_is_cut_where_no_member_needs_it(single: Bench) -> None:
     assert single.machine.key_count == 6
 
 
-def test_peers_are_told_the_state_and_believed_for_a_while(three: Bench) -> None:
+def test_peer_statuses_are_exchanged_and_expire(three: Bench) -> None:
     three.ticks(1)
     told = three.wire.take(Opcode.PEER_STATUS)
     assert sorted(to for to, _ in told) == ["node-2", "node-3"]
@@ -275,12 +275,12 @@ def test_peers_are_told_the_state_and_believed_for_a_while(three: Bench) -> None
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{", b'{"role": "x"}', b"\xff"])
-def test_a_status_that_is_none_is_refused(three: Bench, body: bytes) -> None:
+def test_an_invalid_status_is_rejected(three: Bench, body: bytes) -> None:
     with pytest.raises(ValueError, match="status"):
         three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, body)
 
 
 @pytest.mark.parametrize("opcode", [Opcode.GET, Opcode.HELLO, 0x7F])
-def test_a_peer_cannot_say_what_only_clients_say(three: Bench, opcode: int) -> None:
+def test_a_peer_cannot_send_client_requests(three: Bench, opcode: int) -> None:
     with pytest.raises(ValueError, match="opcode"):
         three.node.peer_frame("node-2", opcode, 0, 0, b"")

@@ -105,7 +105,7 @@ class Links:
         return self.disk.meta.applied_index
 
 
-def test_it_comes_in_pieces_and_whole() -> None:
+def test_a_snapshot_arrives_intact_in_chunks() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "c", ["b"])
     links.run()
@@ -116,7 +116,7 @@ def test_it_comes_in_pieces_and_whole() -> None:
     assert links.servers["c"].sent_bytes == 0, "the leader comes last"
 
 
-def test_no_more_is_asked_for_than_the_window_allows() -> None:
+def test_requests_stay_within_the_window() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(2)                      # the question, and the first chunk
@@ -125,7 +125,7 @@ def test_no_more_is_asked_for_than_the_window_allows() -> None:
     assert links.asked() == [("b", CHUNK_BYTES * 4)]
 
 
-def test_pieces_may_come_twice_and_in_any_order() -> None:
+def test_chunks_may_arrive_twice_and_in_any_order() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(2)
@@ -137,7 +137,7 @@ def test_pieces_may_come_twice_and_in_any_order() -> None:
     assert links.ready[0].nbytes == links.fetch.received_bytes
 
 
-def test_after_a_break_it_goes_on_where_it_was_also_in_another_life() -> None:
+def test_a_fetch_resumes_after_an_interruption_or_a_restart() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(5)
@@ -154,7 +154,7 @@ def test_after_a_break_it_goes_on_where_it_was_also_in_another_life() -> None:
     assert links.fetch.received_bytes == total - here
 
 
-def test_a_frame_that_was_lost_is_asked_for_again_of_the_same_node() -> None:
+def test_a_lost_frame_is_requested_again_from_the_same_node() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "c", ["b"])
     links.arrive(2)
@@ -170,7 +170,7 @@ def test_a_frame_that_was_lost_is_asked_for_again_of_the_same_node() -> None:
     assert links.installed() == 7
 
 
-def test_a_first_question_that_was_lost_is_asked_again_of_the_same_node_and_does_no_harm_twice() -> None:
+def test_a_lost_first_request_is_retried_at_the_same_node_and_is_idempotent() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "c", ["b"])
     (first,) = links.frames
@@ -186,7 +186,7 @@ def test_a_first_question_that_was_lost_is_asked_again_of_the_same_node_and_does
     assert links.servers["c"].sent_bytes == 0
 
 
-def test_whoever_does_not_answer_at_all_is_passed_over() -> None:
+def test_an_unresponsive_source_is_skipped() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "c", ["b"])
     links.frames.clear()
@@ -200,7 +200,7 @@ def test_whoever_does_not_answer_at_all_is_passed_over() -> None:
     assert links.installed() == 7
 
 
-def test_whoever_cannot_be_reached_is_passed_over_at_once() -> None:
+def test_an_unreachable_source_is_skipped_immediately() -> None:
     links = Links(b=7, c=7)
     links.down.add("b")
     links.fetch.start(5, "c", ["b"])
@@ -208,7 +208,7 @@ def test_whoever_cannot_be_reached_is_passed_over_at_once() -> None:
     assert links.asked() == [("c", 0)]
 
 
-def test_whoever_has_none_that_is_new_enough_is_passed_over() -> None:
+def test_a_source_without_a_recent_enough_snapshot_is_skipped() -> None:
     links = Links(b=4, c=7)
     links.fetch.start(5, "c", ["b"])
     links.arrive(2)
@@ -218,7 +218,7 @@ def test_whoever_has_none_that_is_new_enough_is_passed_over() -> None:
     assert links.fetch.problem == ""
 
 
-def test_one_that_is_gone_at_its_source_is_begun_anew_with_the_next() -> None:
+def test_a_snapshot_gone_at_its_source_is_fetched_from_the_next() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(4)
@@ -228,7 +228,7 @@ def test_one_that_is_gone_at_its_source_is_begun_anew_with_the_next() -> None:
     assert links.installed() == 9
 
 
-def test_a_newer_one_that_is_needed_takes_its_place() -> None:
+def test_a_fetch_is_replaced_if_a_newer_snapshot_is_needed() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(3)
@@ -239,7 +239,7 @@ def test_a_newer_one_that_is_needed_takes_its_place() -> None:
     assert (links.installed(), len(links.ready)) == (12, 1)
 
 
-def test_the_same_wish_again_changes_nothing_and_another_leader_only_who_is_asked() -> None:
+def test_a_repeated_request_changes_nothing_and_a_new_leader_only_the_source() -> None:
     links = Links(b=7, c=7)
     links.fetch.start(5, "b", ["c"])
     links.arrive(2)
@@ -252,7 +252,7 @@ def test_the_same_wish_again_changes_nothing_and_another_leader_only_who_is_aske
     assert links.asked()[0] == ("b", CHUNK_BYTES)
 
 
-def test_bytes_that_were_altered_on_their_way_end_the_link() -> None:
+def test_bytes_corrupted_in_transit_close_the_link() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive()
@@ -277,7 +277,7 @@ class Altering(MemoryStore):
         return snapshot
 
 
-def test_a_snapshot_that_is_not_what_was_announced_is_thrown_away_and_had_from_another() -> None:
+def test_a_snapshot_that_fails_verification_is_discarded_and_fetched_elsewhere() -> None:
     links = Links(b=7, c=7)
     links.stores["b"].__class__ = Altering
     links.fetch.start(5, "c", ["b"])
@@ -287,7 +287,7 @@ def test_a_snapshot_that_is_not_what_was_announced_is_thrown_away_and_had_from_a
     assert links.servers["c"].sent_bytes == links.ready[0].nbytes
 
 
-def test_a_full_disk_is_said_and_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_is_reported_and_recoverable(monkeypatch: pytest.MonkeyPatch) -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(2)
@@ -305,7 +305,7 @@ def test_a_full_disk_is_said_and_passes(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize("status", [Status.KEY_NOT_FOUND, Status.NO_SPACE])
-def test_answers_of_others_and_late_ones_are_nobody_s(status: Status) -> None:
+def test_late_responses_and_those_of_other_nodes_are_ignored(status: Status) -> None:
     links = Links(b=7, c=7)
     links.fetch.handle_chunk("b", status, b"")
     links.fetch.start(5, "c", ["b"])
@@ -316,7 +316,7 @@ def test_answers_of_others_and_late_ones_are_nobody_s(status: Status) -> None:
     assert not links.fetch.active
 
 
-def test_what_is_given_up_stays_for_another_time() -> None:
+def test_a_cancelled_fetch_keeps_its_data_for_later() -> None:
     links = Links(b=7)
     links.fetch.start(5, "b", [])
     links.arrive(5)
@@ -331,7 +331,7 @@ def test_what_is_given_up_stays_for_another_time() -> None:
 # -- the side that serves ----------------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_made_once_for_all_who_ask_and_let_go_when_nobody_does() -> None:
+def test_a_snapshot_is_created_once_for_all_receivers_and_released_when_unused() -> None:
     made: list[str] = []
     store = store_at(7)
     server = SnapshotServer(store, lambda to, frame: bool(made.append(to)) or True, parameters())

@@ -37,7 +37,7 @@ class Machine:
 
 
 @pytest.mark.parametrize(("index", "begins"), [(2, False), (3, False), (4, True)])
-def test_what_is_committed_here_needs_no_snapshot(index: int, begins: bool) -> None:
+def test_locally_committed_entries_need_no_snapshot(index: int, begins: bool) -> None:
     """Though it is not applied yet: the next turn may do that, while the log is being replaced."""
     member = SingleNode(1, 1, 1, commit=3)
     assert member.raft.applied_index < 2

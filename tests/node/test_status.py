@@ -14,7 +14,7 @@ from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, write_step
 from tests.node.conftest import Bench
 
 
-def test_a_leader_knows_who_is_behind(three: Bench) -> None:
+def test_a_leader_reports_lagging_followers(three: Bench) -> None:
     three.lead()
     answers = three.put(b"k")
     three.node.pump()
@@ -28,13 +28,13 @@ def test_a_leader_knows_who_is_behind(three: Bench) -> None:
     assert status.lags == {"node-1": 0, "node-2": 0, "node-3": 1}
 
 
-def test_a_follower_does_not(three: Bench) -> None:
+def test_a_follower_reports_no_lag_of_others(three: Bench) -> None:
     three.follow()
     status = three.node.status()
     assert (status.role, status.leader, status.lags) == (FOLLOWER, "node-2", {})
 
 
-def test_a_status_stays_what_it_was(three: Bench) -> None:
+def test_a_status_is_immutable(three: Bench) -> None:
     before = three.node.status()
     with pytest.raises(dataclasses.FrozenInstanceError):
         before.term = 7  # type: ignore[misc]
@@ -53,7 +53,7 @@ def test_leadership_is_another_object_after_a_change_only(three: Bench) -> None:
     assert three.node.leadership is second
 
 
-def test_what_ends_who_watches_and_how_far_the_past_goes_back() -> None:
+def test_status_shows_expiring_keys_watches_and_the_oldest_revision() -> None:
     bench = Bench(("node-1",), protocol_version=3)
     assert not bench.node.status().time_known, "nobody leads yet"
     bench.lead()

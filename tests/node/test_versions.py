@@ -41,7 +41,7 @@ def leader() -> Bench:
     return bench
 
 
-def test_raised_once_all_members_speak_it(leader: Bench) -> None:
+def test_raised_once_all_members_support_it(leader: Bench) -> None:
     receive_status(leader, "node-2", protocol=2, release="0.2.0")
     leader.ticks(1)
     assert leader.node.versions.in_log == 1, "node-3 was not heard from"
@@ -56,7 +56,7 @@ def test_raised_once_all_members_speak_it(leader: Bench) -> None:
     assert leader.node.raft.log.last_index == index, "once"
 
 
-def test_not_raised_while_a_member_is_of_the_former_release(leader: Bench) -> None:
+def test_not_raised_while_a_member_runs_the_previous_release(leader: Bench) -> None:
     receive_status(leader, "node-2", protocol=2)
     receive_status(leader, "node-3")
     leader.ticks(3)
@@ -72,14 +72,14 @@ def test_not_raised_while_this_node_is_held_back() -> None:
     assert bench.node.versions.in_log == 1
 
 
-def test_not_raised_beyond_what_this_node_speaks(leader: Bench) -> None:
+def test_not_raised_beyond_what_this_node_supports(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
         receive_status(leader, other, protocol=3)
     leader.ticks(1)
     assert leader.node.versions.in_log == 2
 
 
-def test_not_raised_on_what_a_member_said_long_ago(leader: Bench) -> None:
+def test_not_raised_on_an_outdated_status(leader: Bench) -> None:
     receive_status(leader, "node-2", protocol=2)
     leader.ticks(31)        # status_expiry_ticks is 30
     receive_status(leader, "node-3", protocol=2)
@@ -96,7 +96,7 @@ def test_a_learner_counts_too(leader: Bench) -> None:
     assert leader.node.versions.in_log == 1
 
 
-def test_not_raised_into_the_way_of_a_change_that_is_asked_for(leader: Bench) -> None:
+def test_not_raised_while_a_membership_change_is_requested(leader: Bench) -> None:
     answers: list[int] = []
     addition = {"do": "add", "id": "node-4", "raft": "h:1", "vote": False}
     leader.node.admin(addition, lambda status, answer: answers.append(status))
@@ -116,7 +116,7 @@ def test_not_raised_into_the_way_of_a_change_that_is_asked_for(leader: Bench) ->
     assert leader.node.versions.in_log == 2
 
 
-def test_a_single_node_needs_nobody() -> None:
+def test_a_single_node_upgrades_by_itself() -> None:
     bench = Bench(("node-1",), protocol_version=2)
     bench.lead()
     bench.ticks(1)
@@ -124,14 +124,14 @@ def test_a_single_node_needs_nobody() -> None:
     assert bench.node.versions.cluster == 2
 
 
-def test_a_node_tells_what_it_speaks(leader: Bench) -> None:
+def test_a_node_reports_the_version_that_it_supports(leader: Bench) -> None:
     leader.ticks(11)
     said = [orjson.loads(body) for _, (_, _, _, body) in leader.wire.take(Opcode.PEER_STATUS)]
     assert said
     assert all(status["protocol"] == 2 and status["release"] for status in said)
 
 
-def test_a_node_stops_where_its_cluster_goes_beyond_what_it_speaks(leader: Bench) -> None:
+def test_a_node_stops_if_the_cluster_version_exceeds_its_own(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
         receive_status(leader, other, protocol=3)
     leader.node.raft.change(RaiseVersion(3))        # as by a leader of a later release
@@ -140,7 +140,7 @@ def test_a_node_stops_where_its_cluster_goes_beyond_what_it_speaks(leader: Bench
         acknowledge(leader)
 
 
-def test_nor_does_it_start_there() -> None:
+def test_a_node_does_not_start_if_the_cluster_version_exceeds_its_own() -> None:
     check_version_supported(Membership(version=2), 2, "data/node-1")
     with pytest.raises(NewerVersion, match=r"^data/node-1 belongs to a cluster .* version 3, .* up to 2: start it"):
         check_version_supported(Membership(version=3), 2, "data/node-1")
@@ -161,7 +161,7 @@ def young() -> Bench:
     return bench
 
 
-def test_an_operation_waits_until_the_cluster_speaks_it(young: Bench) -> None:
+def test_an_operation_waits_until_the_cluster_supports_it(young: Bench) -> None:
     answers = add(young, 5)
     young.ticks(1)
     assert not answers
@@ -174,14 +174,14 @@ def test_an_operation_waits_until_the_cluster_speaks_it(young: Bench) -> None:
     assert [(status, decode_number(payload)) for status, _, _, payload in answers] == [(Status.OK, 5)]
 
 
-def test_an_operation_that_waited_in_vain_was_not_done(young: Bench) -> None:
+def test_an_operation_that_timed_out_waiting_was_not_done(young: Bench) -> None:
     answers = add(young, 5)
     young.ticks(young.node.parameters.leader_wait_ticks + 1)
     young.sync()
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
 
 
-def test_an_operation_that_has_waited_as_long_as_it_may_is_done_if_it_can_be_now(young: Bench) -> None:
+def test_an_operation_at_its_wait_limit_runs_if_it_is_now_supported(young: Bench) -> None:
     answers = add(young, 5)
     for _ in range(young.node.parameters.leader_wait_ticks - 1):
         young.ticks(1)
@@ -203,7 +203,7 @@ def test_a_comparison_of_a_deletion_needs_a_later_version_than_its_transaction(y
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
 
 
-def test_a_node_that_is_held_back_refuses_at_once(leader: Bench) -> None:
+def test_a_node_that_is_held_back_rejects_immediately(leader: Bench) -> None:
     answers = add(leader, 5)
     leader.sync()
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]

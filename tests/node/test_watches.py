@@ -111,7 +111,7 @@ class Watcher:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_change_arrives_once_and_in_order_across_resumptions(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 150)
     monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 3)
     rng = random.Random(seed)
@@ -158,7 +158,7 @@ def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, m
     assert ended == node.watches.dropped_count
 
 
-def test_a_slow_watcher_costs_its_own_watch_only() -> None:
+def test_a_slow_watcher_loses_only_its_own_watch() -> None:
     node = Node(unread_limit=150)
     slow, quick = Watcher(node), Watcher(node)
     slow.reads = False
@@ -171,7 +171,7 @@ def test_a_slow_watcher_costs_its_own_watch_only() -> None:
     assert (len(node.watches), node.watches.dropped_count) == (1, 1)
 
 
-def test_who_does_not_read_the_past_is_waited_for_without_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_blocked_watcher_that_is_catching_up_causes_no_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 100)
     node = Node()
     for _ in range(20):
@@ -187,7 +187,7 @@ def test_who_does_not_read_the_past_is_waited_for_without_turns(monkeypatch: pyt
     assert len(watcher.events) == 20
 
 
-def test_marks_come_in_time_and_only_where_all_is_told() -> None:
+def test_progress_notifications_are_timely_and_follow_all_events() -> None:
     node = Node(progress_ticks=10)
     watcher = Watcher(node, WatchFilter(b"mine"))
     node.watches.advance()
@@ -201,7 +201,7 @@ def test_marks_come_in_time_and_only_where_all_is_told() -> None:
     assert revisions[-1] > 40
 
 
-def test_nothing_follows_a_cancel_also_where_it_comes_in_the_middle_of_a_turn() -> None:
+def test_nothing_follows_a_cancel_even_in_the_middle_of_an_iteration() -> None:
     node = Node()
     first, second, third = Watcher(node), Watcher(node), Watcher(node, WatchFilter(b"k"))
     node.watches.advance()
@@ -224,7 +224,7 @@ def test_nothing_follows_a_cancel_also_where_it_comes_in_the_middle_of_a_turn() 
     assert [len(one.answers) for one in (second, third)] == told[:2]
 
 
-def test_a_snapshot_ends_them_behind_what_they_know() -> None:
+def test_a_snapshot_ends_watches_after_their_last_revision() -> None:
     node = Node()
     watcher, behind = Watcher(node, WatchFilter(b"mine")), Watcher(node)
     node.watches.advance()
@@ -243,7 +243,7 @@ def test_a_snapshot_ends_them_behind_what_they_know() -> None:
     assert again.heard() == [(1, 5, b"mine")]
 
 
-def test_a_watch_cannot_begin_where_nothing_is_known() -> None:
+def test_a_watch_cannot_begin_outside_the_history() -> None:
     node = Node(limit=1)
     node.put(b"k")
     assert Watcher(node, after=2).answers == [(Status.FUTURE_REVISION, 1)]
@@ -251,7 +251,7 @@ def test_a_watch_cannot_begin_where_nothing_is_known() -> None:
     assert Watcher(node).answers == [(Status.TOO_MANY_WATCHES, 0)]
 
 
-def test_what_is_forgotten_while_a_watcher_catches_up_ends_its_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compaction_during_catch_up_ends_the_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 1)
     monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 1)
     node = Node()
@@ -264,7 +264,7 @@ def test_what_is_forgotten_while_a_watcher_catches_up_ends_its_watch(monkeypatch
     assert watcher.answers == [(Status.OK, 0), (Status.OK, 1), (Status.COMPACTED, 5)]
 
 
-def test_thousands_of_watchers_cost_only_when_something_concerns_them() -> None:
+def test_thousands_of_watchers_cost_only_when_a_change_matches() -> None:
     node = Node()
     watchers = [Watcher(node, WatchFilter(b"key-%d" % (number % 5_000))) for number in range(10_000)]
     node.watches.advance()
@@ -278,7 +278,7 @@ def test_thousands_of_watchers_cost_only_when_something_concerns_them() -> None:
     assert sum(len(watcher.events) for watcher in watchers) == 200
 
 
-def test_thousands_who_come_back_at_once_share_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_thousands_of_watchers_that_resume_together_share_an_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 1000)
     node = Node()
     for _ in range(100):
@@ -295,7 +295,7 @@ def test_thousands_who_come_back_at_once_share_a_turn(monkeypatch: pytest.Monkey
     assert all(len(watcher.events) == 100 for watcher in watchers)
 
 
-def test_a_node_that_has_lost_the_others_hands_its_watches_over(three: Bench) -> None:
+def test_an_isolated_node_ends_its_watches_so_that_clients_move(three: Bench) -> None:
     told: list[tuple[int, int, bytes]] = []
     three.follow()
     three.node.watches.open(WatchFilter(b"", b""), None, lambda *said: told.append(said), lambda: 0)

@@ -27,7 +27,7 @@ def test_writes_are_pending_until_they_are_applied(three: Bench) -> None:
     assert counts(three) == (0, 0)
 
 
-def test_what_is_lost_with_a_leadership_failed(three: Bench) -> None:
+def test_writes_lost_with_leadership_count_as_failed(three: Bench) -> None:
     three.lead()
     for key in (b"a", b"b"):
         three.put(key)
@@ -36,7 +36,7 @@ def test_what_is_lost_with_a_leadership_failed(three: Bench) -> None:
     assert counts(three) == (0, 2)
 
 
-def test_what_waits_for_a_leader_is_pending_and_fails_without_one(three: Bench) -> None:
+def test_writes_that_wait_for_a_leader_are_pending_and_fail_without_one(three: Bench) -> None:
     three.put(b"a")
     three.node.pump()
     assert counts(three) == (1, 0)
@@ -44,7 +44,7 @@ def test_what_waits_for_a_leader_is_pending_and_fails_without_one(three: Bench) 
     assert counts(three) == (0, 1)
 
 
-def test_what_was_forwarded_is_pending_and_fails_with_the_link(three: Bench) -> None:
+def test_forwarded_writes_are_pending_and_fail_with_the_link(three: Bench) -> None:
     three.follow()
     three.put(b"a")
     three.put(b"b")
@@ -54,7 +54,7 @@ def test_what_was_forwarded_is_pending_and_fails_with_the_link(three: Bench) -> 
     assert counts(three) == (0, 2)
 
 
-def test_what_nobody_answers_in_time_failed(three: Bench) -> None:
+def test_timed_out_writes_count_as_failed(three: Bench) -> None:
     three.follow()
     three.put(b"a")
     three.node.pump()
@@ -64,7 +64,7 @@ def test_what_nobody_answers_in_time_failed(three: Bench) -> None:
     assert counts(three) == (0, 1)
 
 
-def test_what_the_leader_refuses_failed(three: Bench) -> None:
+def test_writes_that_the_leader_rejects_count_as_failed(three: Bench) -> None:
     three.follow()
     three.put(b"a")
     three.node.pump()
@@ -73,7 +73,7 @@ def test_what_the_leader_refuses_failed(three: Bench) -> None:
     assert counts(three) == (0, 1)
 
 
-def test_an_overload_fails_what_it_refuses() -> None:
+def test_writes_rejected_for_overload_count_as_failed() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), max_uncommitted_bytes=300)
     bench.lead()
     bench.put(b"a", b"x" * 90)

@@ -15,7 +15,7 @@ def make(directory: Path, made_at: str, revision: int, cluster: str = "shop") ->
     return path
 
 
-def test_the_newest_are_those_with_the_highest_revision_whatever_the_clock_said(tmp_path: Path) -> None:
+def test_the_newest_backups_are_chosen_by_revision_and_not_by_time(tmp_path: Path) -> None:
     ahead = [make(tmp_path, f"2028-01-0{day}T00:00:00Z", day) for day in (1, 2)]
     later = [make(tmp_path, f"2026-12-0{day}T00:00:00Z", 10 + day) for day in (1, 2, 3)]
     other = make(tmp_path, "2026-12-01T00:00:00Z", 1, cluster="books")
@@ -26,7 +26,7 @@ def test_the_newest_are_those_with_the_highest_revision_whatever_the_clock_said(
     assert retain(tmp_path, 3, later[-1]) == []
 
 
-def test_the_one_just_made_stays(tmp_path: Path) -> None:
+def test_the_backup_just_created_is_kept(tmp_path: Path) -> None:
     """With --stale it may be behind one that another node gave."""
     ahead, behind = make(tmp_path, "2026-12-01T00:00:00Z", 20), make(tmp_path, "2026-12-02T00:00:00Z", 10)
     assert retain(tmp_path, 1, behind) == [ahead]

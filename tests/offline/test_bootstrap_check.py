@@ -30,7 +30,7 @@ def look(data_dir: Path, node_id: str, text: str = "", **flags: str) -> str:
     return check_first_start(load_config(file, {}, {"data_dir": data_dir, "node_id": node_id, **flags}))
 
 
-def test_a_first_start_says_what_begins_and_a_later_one_nothing(tmp_path: Path) -> None:
+def test_only_a_first_start_is_announced(tmp_path: Path) -> None:
     data = tmp_path / "data"
     assert look(data, "node-1").endswith(f"in {data}/node-1 yet: node-1 bootstraps cluster 'fastkv' alone")
     assert look(data, "node-2", THREE).endswith("node-2 bootstraps cluster 'shop' with node-1, node-3")
@@ -39,7 +39,7 @@ def test_a_first_start_says_what_begins_and_a_later_one_nothing(tmp_path: Path) 
     assert look(data, "node-1") == ""
 
 
-def test_the_nodes_own_directory_is_not_the_one_above_it(tmp_path: Path) -> None:
+def test_the_node_directory_is_not_mistaken_for_its_parent(tmp_path: Path) -> None:
     found(tmp_path / "data" / "node-1", "fastkv", "node-1")
     with pytest.raises(DataElsewhere, match=f"already contains the data of node-1.* directory to {tmp_path}/data$"):
         look(tmp_path / "data" / "node-1", "node-1")
@@ -47,7 +47,7 @@ def test_the_nodes_own_directory_is_not_the_one_above_it(tmp_path: Path) -> None
         look(tmp_path, "node-1")
 
 
-def test_nobody_founds_a_cluster_beside_the_one_that_is_there(tmp_path: Path) -> None:
+def test_no_cluster_is_bootstrapped_next_to_an_existing_one(tmp_path: Path) -> None:
     found(tmp_path / "node-1", "shop", "node-1")
     with pytest.raises(DataElsewhere, match="next to the data of node-1 of cluster 'shop'"):
         look(tmp_path, "node-2")
@@ -59,7 +59,7 @@ def test_nobody_founds_a_cluster_beside_the_one_that_is_there(tmp_path: Path) ->
     assert look(tmp_path, "node-4", join="true")
 
 
-def test_a_closed_directory_beside_is_nobodys_data(tmp_path: Path) -> None:
+def test_an_unreadable_sibling_directory_is_not_treated_as_data(tmp_path: Path) -> None:
     (tmp_path / "lost+found").mkdir(mode=0)
     script = f"""
 import pathlib
@@ -71,7 +71,7 @@ print(check_first_start(load_config(None, {{}}, {{"data_dir": {str(tmp_path)!r}}
     assert "bootstraps cluster" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
-def test_data_from_before_is_used_wherever_it_is(tmp_path: Path) -> None:
+def test_existing_data_is_used_wherever_it_is(tmp_path: Path) -> None:
     for path in (tmp_path / "node-1", tmp_path / "node-1" / "node-1", tmp_path / "other"):
         found(path, "fastkv", "node-1")
     assert look(tmp_path, "node-1") == ""

@@ -150,17 +150,17 @@ def test_a_backup_alone(old: Old, plan: RestorePlan) -> None:
     assert restored(plan) == old.states[BACKUP_AT]
 
 
-def test_on_to_the_end_of_the_archive(old: Old, plan: RestorePlan) -> None:
+def test_replay_to_the_end_of_the_archive(old: Old, plan: RestorePlan) -> None:
     assert restored(replace(plan, archive=old.archive)) == old.states[LAST]
     assert meta_of(plan).applied_term == 1 + LAST // 50
 
 
 @pytest.mark.parametrize("index", [BACKUP_AT, BACKUP_AT + 1, 49, 50, 77, LAST - 1, LAST])
-def test_on_to_an_entry(old: Old, plan: RestorePlan, index: int) -> None:
+def test_replay_to_an_entry(old: Old, plan: RestorePlan, index: int) -> None:
     assert restored(replace(plan, archive=old.archive, target=RestoreTarget(index=index))) == old.states[index]
 
 
-def test_on_to_a_revision(old: Old, plan: RestorePlan) -> None:
+def test_replay_to_a_revision(old: Old, plan: RestorePlan) -> None:
     first, last = old.states[BACKUP_AT][0], old.states[LAST][0]
     for number, revision in enumerate((first, first + 1, first + 20, last)):
         one = replace(plan, config=config_in(plan.config.data_dir / str(number)))
@@ -169,7 +169,7 @@ def test_on_to_a_revision(old: Old, plan: RestorePlan) -> None:
         assert found[0] == revision
 
 
-def test_on_to_a_time(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
+def test_replay_to_a_time(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
     times = the_run(old.archive) / TIMES_FILE
     before = times.read_text()
     times.write_text("100.000 20\n200.000 40\n300.000 60\n")
@@ -203,7 +203,7 @@ def test_a_target_that_cannot_be_reached(
         restore(replace(plan, target=target))
 
 
-def test_archives_that_do_not_go_on_where_the_backup_ends(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
+def test_archives_that_do_not_continue_where_the_backup_ends(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
     with pytest.raises(BadArchive, match="is not a log archive"):
         restore(replace(plan, archive=tmp_path))
     with archived(tmp_path / "wal", tmp_path / "short") as kept:
@@ -217,7 +217,7 @@ def test_archives_that_do_not_go_on_where_the_backup_ends(old: Old, plan: Restor
     assert_nothing_left(plan)
 
 
-def test_what_is_wrong_with_one_run_does_not_keep_from_another(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
+def test_an_invalid_archive_run_does_not_block_another(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
     both = tmp_path / "archive"
     with archived(tmp_path / "wal", both, disk=1) as kept:
         kept.fill(5)
@@ -226,14 +226,14 @@ def test_what_is_wrong_with_one_run_does_not_keep_from_another(old: Old, plan: R
     assert restored(replace(plan, archive=both)) == old.states[LAST]
 
 
-def test_what_was_done_once_in_a_session_is_remembered(old: Old, plan: RestorePlan) -> None:
+def test_session_results_survive_a_restore(old: Old, plan: RestorePlan) -> None:
     restore(replace(plan, archive=old.archive))
     with reopened(plan) as opened:
         (key, _), = opened.store.system_records()
     assert int.from_bytes(key, "big") == 1
 
 
-def test_nodes_of_one_restore_bear_the_same_mark_and_those_of_another_another(old: Old, plan: RestorePlan) -> None:
+def test_nodes_share_a_marker_only_if_they_come_from_the_same_restore(old: Old, plan: RestorePlan) -> None:
     def said(node_id: str, where: str, **changed: Any) -> dict[str, Any]:
         config = config_in(plan.config.data_dir / where, node_id=node_id)
         return restore(replace(plan, config=config, **changed))
@@ -245,7 +245,7 @@ def test_nodes_of_one_restore_bear_the_same_mark_and_those_of_another_another(ol
     assert said(NODE, "d", archive=old.archive)["restored"] != first["restored"]
 
 
-def test_a_directory_that_is_not_empty_is_left_as_it_is(plan: RestorePlan) -> None:
+def test_a_non_empty_directory_is_left_unchanged(plan: RestorePlan) -> None:
     plan.config.data_dir.mkdir(parents=True)
     (plan.config.data_dir / "mine").write_text("mine")
     with pytest.raises(RestoreRefused, match="is not empty"):
@@ -253,7 +253,7 @@ def test_a_directory_that_is_not_empty_is_left_as_it_is(plan: RestorePlan) -> No
     assert [path.read_text() for path in plan.config.data_dir.iterdir()] == ["mine"]
 
 
-def test_there_is_no_node_within_a_node_s_directory(plan: RestorePlan) -> None:
+def test_a_restore_into_a_node_directory_is_rejected(plan: RestorePlan) -> None:
     restore(plan)
     there = plan.config.data_dir
     with pytest.raises(DataElsewhere, match=f"already contains the data of {NODE}"):
@@ -261,7 +261,7 @@ def test_there_is_no_node_within_a_node_s_directory(plan: RestorePlan) -> None:
     assert not (there / NODE).exists()
 
 
-def test_what_a_killed_restore_has_left_is_removed(old: Old, plan: RestorePlan) -> None:
+def test_leftovers_of_a_killed_restore_are_removed(old: Old, plan: RestorePlan) -> None:
     left = plan.config.data_dir.with_name(f".{NODE}.restoring")
     with DataDirectory.open(left, cluster="new", node_id=NODE):
         with pytest.raises(RestoreRefused, match="another restore is in progress"):

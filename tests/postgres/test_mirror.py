@@ -72,20 +72,20 @@ def test_changes_and_progress_are_one_transaction(server: Server, copy: Postgres
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
 
 
-def test_what_is_missing_is_written_whole(server: Server, copy: PostgresMirror, schema_name: str) -> None:
+def test_an_incomplete_mirror_is_rewritten_in_full(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 5, {b"old": record(1)})
     whole: Items = {b"a": record(6), b"b": record(7)}
     write(copy, 8, 9, {b"b": record(9, b"new")}, whole)         # 6 to 8 never came here
     assert rows(server, schema_name) == {"a": "v", "b": "new"}
 
 
-def test_what_is_there_already_is_not_written_again(server: Server, copy: PostgresMirror, schema_name: str) -> None:
+def test_existing_rows_are_not_written_again(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 9, {b"a": record(9, b"newer")})
     write(copy, 0, 5, {b"a": record(5, b"older")})              # a crash came before the node's own file had entry 9
     assert rows(server, schema_name) == {"a": "newer"}
 
 
-def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: PostgresMirror, schema_name: str) -> None:
+def test_a_lease_that_the_file_never_had_is_removed(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     old, brief = (b"old", b"1"), (b"brief", b"2")
     copy.write(StoreMeta(), NOTHING, Changes(tuple, lambda: [old, brief]), StoreMeta(9))
     # A crash left the file at entry 5. The node applies the beginning of the lease again, and then its end.
@@ -93,12 +93,12 @@ def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: Pos
     assert server.ask(f"SELECT key, record FROM {schema_name}.state") == [old]
 
 
-def test_a_survey_makes_no_tables(server: Server, copy: PostgresMirror, schema_name: str) -> None:
+def test_a_check_creates_no_tables(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     assert copy.verify() == (None, "")
     assert not server.ask("SELECT 1 FROM pg_namespace WHERE nspname = %s", schema_name)
 
 
-def test_all_can_be_read_back(copy: PostgresMirror) -> None:
+def test_everything_can_be_read_back(copy: PostgresMirror) -> None:
     records = {b"key-%04d" % number: record(number, bytes([number % 256]) * 50) for number in range(2500)}
     sessions = {b"\0" * 7 + b"\x01": b"a session"}
     meta = StoreMeta(40, 3, 30, len(records), (1 << 64) - 1, b"members")
@@ -174,7 +174,7 @@ def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresMirror, sc
     assert rows(server, schema_name) == {"a": "v"}
 
 
-def test_an_older_schema_is_brought_up_to_date(
+def test_an_older_schema_is_migrated(
     server: Server, copy: PostgresMirror, schema_name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write(copy, 0, 1, {b"a": record(1)})
@@ -189,7 +189,7 @@ def test_an_older_schema_is_brought_up_to_date(
         write(copy, 1, 2, {})
 
 
-def test_a_table_that_somebody_has_locked_is_no_silence(
+def test_a_locked_table_is_not_treated_as_an_unresponsive_server(
     server: Server, copy: PostgresMirror, schema_name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(postgres_connection, "SERVER_OPTIONS", "-c lock_timeout=50ms")
@@ -202,7 +202,7 @@ def test_a_table_that_somebody_has_locked_is_no_silence(
     assert rows(server, schema_name) == {"a": "v", "b": "v"}
 
 
-def test_a_server_without_room_has_some_later(server: Server, small_disk: Path, schema_name: str) -> None:
+def test_a_full_server_is_retried_until_it_has_space(server: Server, small_disk: Path, schema_name: str) -> None:
     with server.database_on(small_disk / "tablespace", "crowded"):
         crowded = opened(server, schema_name, database="crowded")
         write(crowded, 0, 1, {b"kept": record(1)})

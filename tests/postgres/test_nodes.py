@@ -60,7 +60,7 @@ def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
             connection.execute(f"DROP SCHEMA IF EXISTS node_{number} CASCADE")  # type: ignore[call-overload]
 
 
-def test_the_tables_follow_and_the_server_may_go(server: Server, tmp_path: Path) -> None:
+def test_the_tables_follow_the_store_and_the_server_may_go_down(server: Server, tmp_path: Path) -> None:
     extra = storage(server)
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
         kv.put("user:1", '{"name": "Ada"}')
@@ -127,7 +127,7 @@ def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, t
         until_shown(server, [node], {"saved": "1"})
 
 
-def test_a_node_finds_its_store_there_again(server: Server, tmp_path: Path) -> None:
+def test_a_node_restores_its_store_from_the_tables(server: Server, tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1, extra=storage(server, segment_bytes=65536, checkpoint_wal_bytes=1 << 20))
     node = cluster.nodes["node-1"]
     try:
@@ -156,7 +156,7 @@ def test_a_node_finds_its_store_there_again(server: Server, tmp_path: Path) -> N
         cluster.close()
 
 
-def test_a_server_that_is_away_at_a_start_is_no_hindrance(server: Server, tmp_path: Path) -> None:
+def test_a_node_starts_while_the_server_is_down(server: Server, tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1, extra=storage(server))
     node = cluster.nodes["node-1"]
     server.stop()
@@ -171,7 +171,7 @@ def test_a_server_that_is_away_at_a_start_is_no_hindrance(server: Server, tmp_pa
         cluster.close()
 
 
-def test_a_node_goes_from_one_engine_to_the_other_and_back(server: Server, tmp_path: Path) -> None:
+def test_a_node_switches_engines_and_back(server: Server, tmp_path: Path) -> None:
     extra = "storage: {checkpoint_age_s: 1}\n"
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
         moved = cluster.followers()[0]
@@ -245,7 +245,7 @@ def test_a_replica_that_lags_takes_over(server: Server, tmp_path: Path) -> None:
         cluster.close()
 
 
-def test_the_queries_of_the_page_work(server: Server, tmp_path: Path) -> None:
+def test_the_documented_queries_work(server: Server, tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs" / "postgres.md").read_text()
     listing, view, join = page.partition("```sql\n")[2].partition("```")[0].split(";\n")[:3]
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:

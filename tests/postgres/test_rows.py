@@ -16,7 +16,7 @@ leases = st.one_of(st.just(0), numbers, st.integers(0, 4_000_000_000_000).map(la
 
 
 @given(st.binary(min_size=1), st.binary(), st.tuples(numbers, numbers, numbers, leases))
-def test_a_record_is_the_same_after_it_was_a_row(key: bytes, value: bytes, header: tuple[int, ...]) -> None:
+def test_a_record_round_trips_through_a_row(key: bytes, value: bytes, header: tuple[int, ...]) -> None:
     record = struct.pack("<4Q", *header) + value
     row = to_row(key, record)
     assert from_row(row) == (key, record)

@@ -38,7 +38,7 @@ def test_a_write_that_a_later_one_replaces_makes_nothing_durable() -> None:
     assert raft.log.durable_index == 2
 
 
-def test_what_was_not_replaced_of_a_write_is_durable() -> None:
+def test_the_part_of_a_write_that_was_not_replaced_is_durable() -> None:
     raft = follower(1)
     raft.step(append("a", 2, (1, 1), run_of(2, 2, 4)))
     raft.take_ready()
@@ -50,7 +50,7 @@ def test_what_was_not_replaced_of_a_write_is_durable() -> None:
     assert raft.log.durable_index == 4
 
 
-def test_writes_end_in_their_order() -> None:
+def test_writes_complete_in_order() -> None:
     raft = follower(1)
     with pytest.raises(InvariantViolation, match="the oldest pending write is None"):
         raft.persisted(1, 1)
@@ -69,14 +69,14 @@ def test_the_commit_index_on_disk_is_never_ahead_of_the_entries_there() -> None:
     assert ready.hard_state == HardState(3, "", 1)
 
 
-def test_a_term_behind_the_log_is_refused() -> None:
+def test_a_term_older_than_the_log_is_rejected() -> None:
     disk = Disk(HardState(1), log_of(1, 2))
     log = RaftLog(0, 0, disk.segments, disk)
     with pytest.raises(InvariantViolation, match="the log ends in term 2"):
         Raft(RaftParameters("b"), disk.hard_state, log, random.Random(1), membership=members("a", "b"))
 
 
-def test_a_deposed_leader_tells_before_it_applies_another_s_entries() -> None:
+def test_a_deposed_leader_reports_it_before_it_applies_entries_of_another() -> None:
     """Whoever waits for its entry 2 must not be given the result of the entry that took its place."""
     raft = follower(1)
     raft.campaign()

@@ -38,7 +38,7 @@ def step_down(member: SingleNode, how: str) -> None:
 
 
 @pytest.mark.parametrize("how", ["by itself", "without a majority", "for a later leader"])
-def test_the_next_term_begins_like_that_of_a_member_which_has_never_led(how: str) -> None:
+def test_the_next_term_starts_with_fresh_leader_state(how: str) -> None:
     member = busy_leader()
     assert (member.raft.role, member.raft.transferee, set(member.raft.progress)) == (LEADER, "c", {"b", "c"})
     step_down(member, how)
@@ -58,7 +58,7 @@ def leader_state_of(member: SingleNode) -> Any:
     return state
 
 
-def test_a_leader_that_is_removed_has_none_once_another_one_leads() -> None:
+def test_a_removed_leader_has_no_leader_state_once_another_leads() -> None:
     member = leader()
     member.raft.change(Remove("a"))
     member.act()

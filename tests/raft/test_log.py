@@ -71,7 +71,7 @@ def test_the_last_entry_not_above_skips_whole_terms() -> None:
     assert log.find_conflict_by_term(7, 0) == (0, 0)
 
 
-def test_budgets_bound_a_slice_but_one_entry_always_goes() -> None:
+def test_budgets_bound_a_slice_but_it_has_at_least_one_entry() -> None:
     log = RaftLog(0, 0, [run_of(1, 1, 10), run_of(11, 2, 10)], NothingEvicted())
     assert terms_of(log.slice(9, 8 * 4, 100)) == [(9, 1), (10, 1), (11, 2), (12, 2)]
     assert terms_of(log.slice(9, 1000, 3)) == [(9, 1), (10, 1), (11, 2)]
@@ -79,7 +79,7 @@ def test_budgets_bound_a_slice_but_one_entry_always_goes() -> None:
     assert log.slice(21, 100, 100) == []
 
 
-def test_what_is_not_durable_is_neither_evicted_nor_cut() -> None:
+def test_unstable_entries_are_neither_evicted_nor_compacted() -> None:
     log = RaftLog(0, 0, log_of(1, 1), NothingEvicted())
     log.append(run_of(3, 1))
     log.evict(3)
@@ -92,7 +92,7 @@ def test_what_is_not_durable_is_neither_evicted_nor_cut() -> None:
     assert (log.base_index, log.nbytes_in_memory) == (3, 0)
 
 
-def test_a_truncation_takes_what_was_durable() -> None:
+def test_a_truncation_lowers_the_durable_index() -> None:
     log = RaftLog(0, 0, log_of(1, 1, 2), NothingEvicted())
     log.truncate(2)
     assert log.durable_index == 1
@@ -112,7 +112,7 @@ def test_terms_of_a_long_evicted_log_are_found_by_bisection() -> None:
     assert len(looked_at) <= 21
 
 
-def test_a_cut_moves_the_base() -> None:
+def test_compaction_moves_the_base() -> None:
     log = RaftLog(0, 0, log_of(1, 1, 2, 2), NothingEvicted())
     log.compact(2, 1)
     assert (log.base_index, log.base_term, log.term(1), log.term(2), log.term(3)) == (2, 1, None, 1, 2)
@@ -121,7 +121,7 @@ def test_a_cut_moves_the_base() -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_random_life_against_a_list(seed: int) -> None:
+def test_random_operations_match_a_list(seed: int) -> None:
     rng = random.Random(seed)
     terms: list[int] = []
     log = RaftLog(0, 0, [], ListReader(terms))

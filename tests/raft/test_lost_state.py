@@ -44,7 +44,7 @@ def heartbeat(raft: Raft, *, index: int = LAST, commit: int = LAST) -> None:
     raft.step(Message(HEARTBEAT, "b", "a", TERM, index=index, commit=commit))
 
 
-def test_without_leave_such_a_member_does_not_start() -> None:
+def test_a_member_without_its_state_starts_only_if_that_is_allowed() -> None:
     with pytest.raises(InvariantViolation):
         lost(awaits_snapshot=False)
 
@@ -61,7 +61,7 @@ def test_its_vote_counts_and_is_remembered(membership: Membership) -> None:
     assert [(m.kind, m.reject) for m in ready.send_after_persist] == [(VOTE_REPLY, False)]
 
 
-def test_a_vote_that_it_gave_is_not_given_again() -> None:
+def test_a_vote_already_granted_is_not_granted_again() -> None:
     raft = lost(vote="c")
     raft.step(Message(VOTE, "b", "a", TERM, index=LAST, log_term=TERM))
     assert [m.reject for m in raft.take_ready().send_after_persist] == [True]
@@ -103,7 +103,7 @@ def test_it_never_campaigns() -> None:
 
 
 @pytest.mark.parametrize("index", [BASE, BASE + 2, LAST])
-def test_with_a_snapshot_within_its_log_it_goes_on_behind_it(index: int) -> None:
+def test_it_resumes_after_a_snapshot_within_its_log(index: int) -> None:
     raft = lost()
     heartbeat(raft)
     raft.take_ready()
@@ -115,7 +115,7 @@ def test_with_a_snapshot_within_its_log_it_goes_on_behind_it(index: int) -> None
     assert raft.take_ready().snapshot_wanted == 0
 
 
-def test_with_a_snapshot_beyond_its_log_it_goes_on_there() -> None:
+def test_it_resumes_at_a_snapshot_beyond_its_log() -> None:
     raft = lost()
     heartbeat(raft)
     raft.take_ready()
@@ -125,7 +125,7 @@ def test_with_a_snapshot_beyond_its_log_it_goes_on_there() -> None:
     assert raft.restoring == 0
 
 
-def test_a_state_that_is_there_is_not_waited_for() -> None:
+def test_an_existing_state_needs_no_snapshot() -> None:
     """The leave alone changes nothing."""
     raft = Raft(
         RaftParameters("a"), HardState(TERM, "", BASE), RaftLog(BASE, TERM, [], Disk(HardState())), random.Random(1),

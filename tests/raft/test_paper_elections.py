@@ -49,7 +49,7 @@ def in_role(role: int) -> SingleNode:
 
 @pytest.mark.parametrize("role", [FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER])
 @pytest.mark.parametrize("kind", [k for k in KIND_NAMES if k not in (PRE_VOTE, PRE_VOTE_REPLY)], ids=KIND_NAMES.get)
-def test_5_1_whoever_hears_of_a_later_term_moves_to_it_and_follows(role: int, kind: int) -> None:
+def test_5_1_a_server_that_sees_a_later_term_adopts_it_and_follows(role: int, kind: int) -> None:
     member = in_role(role)
     member.receive(kind, "c", 7, index=9, log_term=6)
     if kind == TIMEOUT_NOW:         # the leader of term 7 says: campaign
@@ -63,7 +63,7 @@ def test_5_1_whoever_hears_of_a_later_term_moves_to_it_and_follows(role: int, ki
 
 @pytest.mark.parametrize("role", [FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER])
 @pytest.mark.parametrize("kind", KIND_NAMES, ids=KIND_NAMES.get)
-def test_5_1_what_comes_from_an_earlier_term_is_refused(role: int, kind: int) -> None:
+def test_5_1_messages_from_an_earlier_term_are_rejected(role: int, kind: int) -> None:
     member = in_role(role)
     member.raft.term = 3
     before = (member.raft.role, member.raft.vote, member.raft.leader, member.terms, member.raft.commit_index)
@@ -82,7 +82,7 @@ def test_5_1_what_comes_from_an_earlier_term_is_refused(role: int, kind: int) ->
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_5_1_terms_never_fall(seed: int) -> None:
+def test_5_1_terms_never_decrease(seed: int) -> None:
     rng = random.Random(seed)
     member = SingleNode(1, 2, seed=seed)
     for _ in range(200):
@@ -95,7 +95,7 @@ def test_5_1_terms_never_fall(seed: int) -> None:
         assert member.disk.hard_state.term == member.raft.term
 
 
-def test_5_1_a_message_for_somebody_else_or_of_no_known_kind_changes_nothing() -> None:
+def test_5_1_a_misaddressed_message_or_an_unknown_kind_changes_nothing() -> None:
     member = SingleNode(1)
     member.name = "b"               # the envelope says b
     assert member.receive(APPEND, "c", 9) == []
@@ -113,7 +113,7 @@ def test_5_2_servers_start_as_followers() -> None:
 
 
 @pytest.mark.parametrize("kind", LEADERS_WORDS, ids=KIND_NAMES.get)
-def test_5_2_a_follower_stays_one_while_it_hears_its_leader(kind: int) -> None:
+def test_5_2_a_follower_stays_one_while_it_receives_heartbeats(kind: int) -> None:
     member = SingleNode(1, pre_vote=False)
     for _ in range(30):
         member.receive(kind, "b", 1, index=1, log_term=1)
@@ -142,7 +142,7 @@ def test_5_2_a_leader_never_campaigns() -> None:
 
 
 @pytest.mark.parametrize("count", range(1, 8))
-def test_5_2_it_wins_with_the_votes_of_a_majority_and_loses_without_hope(count: int) -> None:
+def test_5_2_a_candidate_wins_with_a_majority_and_loses_if_none_is_possible(count: int) -> None:
     others = "bcdefgh"[: count - 1]
     for votes in itertools.product((True, False, None), repeat=count - 1):
         member = SingleNode(1, others=others, pre_vote=False)
@@ -156,7 +156,7 @@ def test_5_2_it_wins_with_the_votes_of_a_majority_and_loses_without_hope(count: 
         assert (member.raft.role, member.raft.term) == (role, 2)
 
 
-def test_5_2_a_voter_counts_once_and_a_stranger_not_at_all() -> None:
+def test_5_2_a_voter_counts_once_and_a_non_member_not_at_all() -> None:
     member = SingleNode(others="bcde", pre_vote=False)
     member.campaign()
     for frm in "bbbxyz":
@@ -186,14 +186,14 @@ def test_5_2_a_candidate_follows_a_leader_of_its_term(role: int, kind: int) -> N
     assert (member.raft.role, member.raft.leader) == (FOLLOWER, "c")
 
 
-def test_5_2_a_candidate_goes_on_when_a_leader_of_an_earlier_term_speaks() -> None:
+def test_5_2_a_candidate_ignores_a_leader_of_an_earlier_term() -> None:
     member = in_role(CANDIDATE)
     sent = member.receive(APPEND, "c", 0)
     assert (member.raft.role, member.raft.leader) == (CANDIDATE, "")
     assert [message.term for message in sent] == [1]
 
 
-def test_5_2_after_a_split_vote_it_tries_again_in_a_later_term() -> None:
+def test_5_2_after_a_split_vote_a_candidate_retries_in_a_later_term() -> None:
     member = SingleNode(others="bcd", pre_vote=False)
     member.campaign()
     member.receive(VOTE_REPLY, "b", 1)
@@ -207,7 +207,7 @@ def test_5_2_after_a_split_vote_it_tries_again_in_a_later_term() -> None:
     assert member.raft.role == CANDIDATE, "votes of the term before are none"
 
 
-def test_5_2_two_votes_of_one_term_for_a_leader_that_has_been_heard_of_elsewhere() -> None:
+def test_5_2_two_votes_of_one_term_for_a_leader_that_is_already_known() -> None:
     """Who follows the leader of its term cannot help another one of that term."""
     member = SingleNode(1)
     member.receive_heartbeat("b", 1)
@@ -216,7 +216,7 @@ def test_5_2_two_votes_of_one_term_for_a_leader_that_has_been_heard_of_elsewhere
     assert member.raft.vote == ""
 
 
-def test_5_2_whoever_wins_says_so_at_once_and_every_heartbeat_interval() -> None:
+def test_5_2_a_new_leader_sends_heartbeats_immediately_and_every_interval() -> None:
     member = SingleNode(1, pre_vote=False)
     member.campaign()
     sent = member.receive(VOTE_REPLY, "b", 2)
@@ -296,7 +296,7 @@ def test_5_6_broadcasts_well_below_the_election_timeout_keep_one_leader() -> Non
     assert min(raft.commit_index for raft in again.rafts.values()) >= 1
 
 
-def test_5_6_broadcasts_above_it_make_no_progress_and_no_harm() -> None:
+def test_5_6_broadcasts_above_the_election_timeout_are_safe_but_make_no_progress() -> None:
     cluster = run(delay=50, ticks=2000)
     assert max(raft.term for raft in cluster.rafts.values()) > 10
     assert len({raft.term for raft in cluster.rafts.values() if raft.role == LEADER}) == sum(

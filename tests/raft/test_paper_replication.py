@@ -25,7 +25,7 @@ def leader(*terms: int, others: str = "bc", **parameters: int | bool) -> SingleN
 # -- 5.3: log replication ----------------------------------------------------------------------------------------------
 
 
-def test_5_3_the_leader_appends_a_command_and_sends_it_to_everybody_in_parallel() -> None:
+def test_5_3_the_leader_appends_a_command_and_sends_it_to_all_in_parallel() -> None:
     member = leader()
     member.acknowledge("b", 1)
     member.acknowledge("c", 1)
@@ -48,14 +48,14 @@ def test_5_3_an_entry_is_committed_once_a_majority_has_it(count: int) -> None:
     assert member.raft.commit_index == 2
 
 
-def test_5_3_what_is_committed_commits_all_that_precedes_it_also_of_earlier_leaders() -> None:
+def test_5_3_a_commit_covers_all_preceding_entries_even_of_earlier_leaders() -> None:
     member = leader(1, 2, 2)
     member.acknowledge("b", 4)
     assert member.raft.commit_index == 4
     assert [s.term for s in member.applied] == [1, 2, 2, 3]
 
 
-def test_5_3_followers_hear_of_the_commit_index_and_apply_in_log_order() -> None:
+def test_5_3_followers_learn_the_commit_index_and_apply_in_log_order() -> None:
     member = SingleNode(1)
     member.receive_append("b", 1, 1, 1, 1, 1, commit=1)
     assert [s.first_index for s in member.applied] == [1]
@@ -63,7 +63,7 @@ def test_5_3_followers_hear_of_the_commit_index_and_apply_in_log_order() -> None
     assert [s.first_index for s in member.applied] == [1, 2, 3]
 
 
-def test_5_3_the_leader_retries_for_ever_also_after_it_has_answered_the_client() -> None:
+def test_5_3_the_leader_retries_forever_even_after_answering_the_client() -> None:
     member = leader()
     member.acknowledge("b", 1)
     assert member.raft.commit_index == 1
@@ -241,7 +241,7 @@ def test_5_4_2_figure_8_d_it_may_still_be_overwritten() -> None:
         assert cluster.rafts[name].log.term(2) == 3
 
 
-def test_5_4_2_figure_8_e_with_one_of_the_own_term_behind_it_it_is_committed_for_good() -> None:
+def test_5_4_2_figure_8_e_an_entry_of_the_current_term_after_it_commits_it_for_good() -> None:
     cluster = figure_8()
     s1, s5 = cluster.rafts["s1"], cluster.rafts["s5"]
     cluster.ticks("s1", s1.parameters.heartbeat_ticks)
@@ -257,7 +257,7 @@ def test_5_4_2_figure_8_e_with_one_of_the_own_term_behind_it_it_is_committed_for
 
 
 @pytest.mark.parametrize("times", [2, 3])
-def test_5_5_a_request_that_arrives_again_does_no_harm(times: int) -> None:
+def test_5_5_a_duplicate_request_is_harmless(times: int) -> None:
     member = SingleNode(1)
     for _ in range(times):
         [answer] = member.receive_append("b", 1, 1, 1, 1, 1)
@@ -268,7 +268,7 @@ def test_5_5_a_request_that_arrives_again_does_no_harm(times: int) -> None:
         assert answer.reject, "it follows b"
 
 
-def test_5_5_a_follower_that_crashes_before_it_answers_takes_the_same_again_after_the_restart() -> None:
+def test_5_5_a_follower_that_crashes_before_it_replies_accepts_the_retry() -> None:
     member = SingleNode(1)
     member.receive_append("b", 1, 1, 1, 1)
     member.start()
@@ -299,7 +299,7 @@ def test_5_5_a_candidate_that_crashes_remembers_that_it_voted_for_itself() -> No
     assert member.raft.role == FOLLOWER, "votes for a candidacy that a crash has ended are none"
 
 
-def test_5_5_members_that_were_away_are_sent_what_they_missed() -> None:
+def test_5_5_members_that_were_down_are_sent_what_they_missed() -> None:
     cluster = Cluster("a", "b", "c", pre_vote=False)
     raft = cluster.elect("a")
     for number in range(50):

@@ -12,7 +12,7 @@ def replicating(match: int = 5) -> Progress:
     return progress
 
 
-def test_a_probe_waits_for_its_answer() -> None:
+def test_a_probe_waits_for_its_reply() -> None:
     progress = Progress(10, 0)
     progress.sent(12, 100)
     assert (progress.state, progress.probing, progress.next) == (PROBE, True, 10)
@@ -20,7 +20,7 @@ def test_a_probe_waits_for_its_answer() -> None:
     assert (progress.state, progress.match, progress.next, progress.inflight_bytes) == (REPLICATE, 12, 13, 0)
 
 
-def test_a_pipeline_moves_next_before_any_answer() -> None:
+def test_a_pipeline_advances_next_before_any_reply() -> None:
     progress = replicating(5)
     progress.sent(7, 100)
     progress.sent(9, 50)
@@ -31,14 +31,14 @@ def test_a_pipeline_moves_next_before_any_answer() -> None:
     assert progress.inflight_bytes == 0
 
 
-def test_a_late_acknowledgement_is_no_news() -> None:
+def test_a_late_acknowledgement_changes_nothing() -> None:
     progress = replicating(5)
     assert not progress.acknowledged(5)
     assert not progress.acknowledged(3)
     assert (progress.match, progress.next) == (5, 6)
 
 
-def test_a_refusal_while_replicating_goes_back_to_what_is_certain() -> None:
+def test_a_rejection_while_replicating_falls_back_to_the_match_index() -> None:
     progress = replicating(5)
     progress.sent(7, 100)
     progress.sent(9, 100)
@@ -68,7 +68,7 @@ def test_a_refused_probe_follows_the_hint_but_never_below_the_match() -> None:
     assert progress.next == 3
 
 
-def test_a_broken_link_forgets_what_was_under_way_and_nothing_else() -> None:
+def test_a_broken_link_discards_only_in_flight_state() -> None:
     progress = replicating(5)
     progress.sent(9, 100)
     progress.become_probe()

@@ -178,7 +178,7 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
     assert len({tuple(disk.terms()) for disk in life.disks.values()}) == 1
 
 
-def test_lives_are_eventful() -> None:
+def test_runs_are_eventful() -> None:
     lives = [live(seed, 3, 8000) for seed in range(6)]
     assert sum(len(life.leaders) for life in lives) > 20
     assert sum(len(life.truth) for life in lives) > 200
@@ -203,7 +203,7 @@ def test_an_acknowledgement_before_the_disk_is_caught(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.interpreted
-def test_a_vote_for_everybody_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_voting_for_every_candidate_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     heard = election.handle_vote_request
 
     def generous(raft: Raft, message: Message) -> None:
@@ -247,7 +247,7 @@ def test_a_read_without_a_round_is_caught(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.interpreted
-def test_an_eviction_of_what_is_not_durable_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_evicting_unstable_entries_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     evict = RaftLog.evict
 
     def careless(self: RaftLog, index: int) -> None:

@@ -165,7 +165,7 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
     raise AssertionError({raft.node_id: (raft.role, raft.commit_index, raft.membership) for raft in belongs(life)})
 
 
-def test_lives_are_eventful() -> None:
+def test_runs_are_eventful() -> None:
     lives = [live(seed) for seed in range(12)]
     assert sum(life.changed for life in lives) > 40
     assert sum(life.restored for life in lives) > 20
@@ -188,7 +188,7 @@ def caught(first_seed: int = 0, seeds: int = 150, size: int = 3) -> bool:
 
 @pytest.mark.long
 @pytest.mark.interpreted
-def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ignoring_the_old_voters_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the joint majority, old and new voters can decide apart."""
     live(37, 1)
     reached, tally = quorum.reached, quorum.tally
@@ -198,7 +198,7 @@ def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.interpreted
-def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_concurrent_changes_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     propose = conf_change.propose
 
     def hasty(raft: Raft, change: Change, since: int | None = None) -> int:
@@ -214,6 +214,6 @@ def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.long
 @pytest.mark.interpreted
-def test_a_suffix_kept_behind_another_log_s_snapshot_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_suffix_kept_after_a_conflicting_snapshot_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MembershipRun, "keeps_log", lambda self, raft, index, term: raft.log.last_index >= index)
     assert caught(first_seed=151)       # few lives show it, and this is one

@@ -25,7 +25,7 @@ def test_there_is_a_script_for_each_behaviour() -> None:
 
 @pytest.mark.parametrize("name", ["figure_8", "old_term_waits"])
 @pytest.mark.interpreted
-def test_a_commit_of_an_old_term_shows(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_commit_of_an_old_term_is_detected(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug of the paper's figure 8, brought back: the scripts that are there for it come out differently."""
 
     def maybe_commit(raft: Raft, state: LeaderState) -> None:

@@ -46,7 +46,7 @@ def test_6_2_a_leader_steps_down_once_an_election_timeout_has_passed_without_a_m
     assert (member.raft.role, member.raft.term, member.raft.leader) == (FOLLOWER, 1, "")
 
 
-def test_6_2_without_that_rule_it_leads_for_ever() -> None:
+def test_6_2_without_check_quorum_it_leads_forever() -> None:
     assert ticks_until_it_steps_down(leader(check_quorum=False), 0) == 0
     assert ticks_until_it_steps_down(leader(""), 0) == 0, "and a single voter is its own majority"
 
@@ -90,7 +90,7 @@ def test_6_4_a_read_waits_until_an_entry_of_the_leader_s_term_is_committed() -> 
     assert member.reads == [ReadState(7, 3)]
 
 
-def test_6_4_reads_need_a_majority_s_answers_to_a_round_that_began_after_they_were_asked_for() -> None:
+def test_6_4_reads_need_a_majority_in_a_round_that_began_after_them() -> None:
     """Of five members, for all rounds that each of the others may have answered last (0 is none), and with late answers
     behind that.
     """
@@ -105,7 +105,7 @@ def test_6_4_reads_need_a_majority_s_answers_to_a_round_that_began_after_they_we
         assert [read.context for read in member.reads] == expected, answered
 
 
-def test_6_4_answers_to_heartbeats_from_before_confirm_nothing() -> None:
+def test_6_4_replies_to_earlier_heartbeats_confirm_nothing() -> None:
     member = leader()
     before = [beat.context for beat in of_kind(member.tick(10), HEARTBEAT)]
     begin(member, 1)
@@ -114,7 +114,7 @@ def test_6_4_answers_to_heartbeats_from_before_confirm_nothing() -> None:
     assert member.reads == []
 
 
-def test_6_4_an_answer_counts_once_and_a_stranger_s_not_at_all() -> None:
+def test_6_4_a_reply_counts_once_and_that_of_a_non_member_not_at_all() -> None:
     member = leader("bcde")
     number = begin(member, 1)
     for peer in ("b", "b", "b", "x", "y"):
@@ -124,7 +124,7 @@ def test_6_4_an_answer_counts_once_and_a_stranger_s_not_at_all() -> None:
     assert member.reads == [ReadState(1, 1)]
 
 
-def test_6_4_all_reads_that_wait_share_one_round_and_those_behind_it_the_next() -> None:
+def test_6_4_waiting_reads_share_one_round_and_later_ones_the_next() -> None:
     member = leader()
     first = begin(member, 1, 2, 3)
     member.raft.read(4)
@@ -146,7 +146,7 @@ def test_6_4_the_read_index_is_what_was_committed_when_the_round_began() -> None
     assert later > number
 
 
-def test_6_4_a_single_voter_needs_nobody() -> None:
+def test_6_4_a_single_voter_needs_no_round() -> None:
     member = leader("")
     member.raft.read(1)
     member.act()
@@ -163,7 +163,7 @@ def follower() -> SingleNode:
     return member
 
 
-def test_6_4_a_follower_asks_the_leader_and_hears_what_is_committed() -> None:
+def test_6_4_a_follower_gets_the_read_index_from_the_leader() -> None:
     member = follower()
     member.raft.read(7)
     [question] = member.act()
@@ -174,7 +174,7 @@ def test_6_4_a_follower_asks_the_leader_and_hears_what_is_committed() -> None:
     assert member.raft.commit_index == 3, "it need not wait to be told"
 
 
-def test_6_4_it_takes_for_committed_only_what_it_knows_to_be_the_leader_s() -> None:
+def test_6_4_a_follower_commits_only_entries_known_to_match_the_leader() -> None:
     member = SingleNode(1, 1, 1, commit=1)
     member.receive_append("b", 1, 2, 1, commit=1)
     member.raft.read(7)
@@ -192,7 +192,7 @@ def test_6_4_the_leader_confirms_a_follower_s_read_as_its_own() -> None:
     assert member.reads == []
 
 
-def test_6_4_an_answer_confirms_the_questions_before_it_too_whose_answers_may_be_lost() -> None:
+def test_6_4_a_reply_also_confirms_earlier_requests_whose_replies_may_be_lost() -> None:
     member = follower()
     for context in (4, 5, 6, 7):
         member.raft.read(context)
@@ -204,14 +204,14 @@ def test_6_4_an_answer_confirms_the_questions_before_it_too_whose_answers_may_be
     assert len(member.reads) == 3, "nobody asked, or not c"
 
 
-def test_6_4_who_does_not_lead_answers_no_question() -> None:
+def test_6_4_a_non_leader_answers_no_read_index_request() -> None:
     member = follower()
     before = state_of(member.raft)
     assert member.receive(READ_INDEX, "c", 1, context=7) == []
     assert state_of(member.raft) == before
 
 
-def test_6_4_questions_that_wait_are_bounded() -> None:
+def test_6_4_waiting_read_index_requests_are_bounded() -> None:
     member = follower()
     for context in range(MAX_PENDING_READS + 3):
         member.raft.read(context)
@@ -230,7 +230,7 @@ def test_6_4_questions_that_wait_are_bounded() -> None:
 
 
 @pytest.mark.parametrize("how", ["later term", "no majority", "stepped down"])
-def test_6_4_a_deposed_leader_gives_back_its_own_reads_and_answers_no_others(how: str) -> None:
+def test_6_4_a_deposed_leader_fails_its_own_reads_and_answers_no_others(how: str) -> None:
     member = leader()
     number = begin(member, 1)
     member.receive(READ_INDEX, "b", 1, context=2)
@@ -254,7 +254,7 @@ def test_6_4_a_deposed_leader_gives_back_its_own_reads_and_answers_no_others(how
     assert of_kind(output, READ_INDEX_REPLY) == []
 
 
-def test_6_4_a_leader_that_had_committed_nothing_gives_them_back_too() -> None:
+def test_6_4_a_leader_that_had_committed_nothing_fails_its_reads_too() -> None:
     member = SingleNode(pre_vote=False)
     member.lead()
     member.raft.read(1)
@@ -264,7 +264,7 @@ def test_6_4_a_leader_that_had_committed_nothing_gives_them_back_too() -> None:
 
 
 @pytest.mark.parametrize("how", ["later term", "timeout", "asked to vote"])
-def test_6_4_a_follower_gives_its_reads_back_when_it_follows_that_leader_no_more(how: str) -> None:
+def test_6_4_a_follower_fails_its_reads_when_its_leader_changes(how: str) -> None:
     member = follower()
     member.raft.read(7)
     member.act()
@@ -284,7 +284,7 @@ def test_6_4_a_follower_gives_its_reads_back_when_it_follows_that_leader_no_more
 # -- 6.4.1: using clocks to reduce messaging ---------------------------------------------------------------------------
 
 
-def test_6_4_1_a_lease_is_counted_from_when_the_heartbeats_were_sent_and_holds_once_a_majority_has_answered() -> None:
+def test_6_4_1_a_lease_starts_when_heartbeats_are_sent_and_holds_once_a_majority_replies() -> None:
     """Of three rounds, for all that each of the four others may have answered last."""
     sent = (0, 1000, 1300, 1900)
     for answered in itertools.product(range(4), repeat=4):
@@ -302,7 +302,7 @@ def test_6_4_1_a_lease_is_counted_from_when_the_heartbeats_were_sent_and_holds_o
         assert [holds(now) for now in (until - 1, until, until + 1)] == [confirmed > 0, False, False]
 
 
-def test_6_4_1_regular_heartbeats_extend_it() -> None:
+def test_6_4_1_regular_heartbeats_extend_the_lease() -> None:
     member = leader(leader_lease_ns=500)
     for now in range(1000, 5000, 300):
         member.raft.now_ns = now
@@ -311,7 +311,7 @@ def test_6_4_1_regular_heartbeats_extend_it() -> None:
         assert (member.raft.has_leader_lease(now + 499), member.raft.has_leader_lease(now + 500)) == (True, False)
 
 
-def test_6_4_1_it_is_no_use_before_an_entry_of_the_own_term_is_committed() -> None:
+def test_6_4_1_a_lease_is_unusable_before_an_entry_of_the_current_term_is_committed() -> None:
     member = SingleNode(1, commit=1, pre_vote=False, leader_lease_ns=500)
     member.lead()
     [*_, beat] = of_kind(member.tick(5), HEARTBEAT)
@@ -321,7 +321,7 @@ def test_6_4_1_it_is_no_use_before_an_entry_of_the_own_term_is_committed() -> No
     assert member.raft.has_leader_lease(1)
 
 
-def test_6_4_1_it_ends_with_the_term_of_office_and_another_one_begins_without() -> None:
+def test_6_4_1_a_lease_ends_with_leadership_and_the_next_term_starts_without_one() -> None:
     member = leader(leader_lease_ns=500)
     number = begin(member, 1)
     begin(member, 2)
@@ -340,7 +340,7 @@ def test_6_4_1_it_ends_with_the_term_of_office_and_another_one_begins_without() 
     assert member.raft.has_leader_lease(1)
 
 
-def test_6_4_1_followers_have_none_and_a_length_of_zero_means_none() -> None:
+def test_6_4_1_followers_have_no_lease_and_a_zero_duration_disables_it() -> None:
     assert not follower().raft.has_leader_lease(0)
     member = leader(leader_lease_ns=0)
     before = state_of(member.raft)["leader_state"]["leader_lease"]  # type: ignore[index]
@@ -350,7 +350,7 @@ def test_6_4_1_followers_have_none_and_a_length_of_zero_means_none() -> None:
     assert after == before, "and nothing is noted down for it"
 
 
-def test_6_4_1_a_single_voter_holds_it_by_itself() -> None:
+def test_6_4_1_a_single_voter_holds_the_lease_by_itself() -> None:
     member = leader("", leader_lease_ns=500)
     member.raft.now_ns = 1000
     begin_alone = member.tick(5)

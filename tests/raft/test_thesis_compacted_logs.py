@@ -36,7 +36,7 @@ def cut_leader() -> SingleNode:
 # -- what it says ------------------------------------------------------------------------------------------------------
 
 
-def test_5_3_a_follower_that_needs_what_was_cut_is_told_from_where_on_there_is_a_log() -> None:
+def test_5_3_a_follower_that_needs_compacted_entries_is_sent_the_log_base() -> None:
     member = cut_leader()
     [told] = member.act()
     assert (told.kind, told.to, told.term) == (SNAPSHOT, "c", 1)
@@ -45,7 +45,7 @@ def test_5_3_a_follower_that_needs_what_was_cut_is_told_from_where_on_there_is_a
 
 
 @pytest.mark.parametrize("has", range(1, 7))
-def test_5_3_only_one_that_needs_what_was_cut_is_told(has: int) -> None:
+def test_5_3_only_a_follower_that_needs_compacted_entries_is_notified(has: int) -> None:
     member = cut_leader()
     member.act()
     sent = member.acknowledge("c", has)
@@ -55,7 +55,7 @@ def test_5_3_only_one_that_needs_what_was_cut_is_told(has: int) -> None:
         assert [(m.kind, m.index, m.segments[-1].last_index) for m in sent] == [(APPEND, has, 7)]
 
 
-def test_5_3_it_is_told_too_where_its_refusal_shows_what_it_lacks() -> None:
+def test_5_3_it_is_also_notified_if_its_rejection_shows_what_it_lacks() -> None:
     """What was sent ahead is lost; the leader asks with an empty APPEND, and learns of it."""
     member = leader()
     for index in range(2, 8):
@@ -70,7 +70,7 @@ def test_5_3_it_is_told_too_where_its_refusal_shows_what_it_lacks() -> None:
     assert (told.kind, told.to, told.index) == (SNAPSHOT, "c", 5)
 
 
-def test_5_3_it_is_sent_heartbeats_and_no_entries_and_told_again_with_every_answer() -> None:
+def test_5_3_it_gets_heartbeats_but_no_entries_and_is_notified_after_every_reply() -> None:
     member = cut_leader()
     member.act()
     for _ in range(10):
@@ -83,7 +83,7 @@ def test_5_3_it_is_sent_heartbeats_and_no_entries_and_told_again_with_every_answ
         assert member.receive(HEARTBEAT_REPLY, "c", 1, index=1, context=beats[0].context) == [], "once an interval"
 
 
-def test_5_3_its_answers_confirm_reads_and_the_leader_s_quorum_as_those_of_any_other() -> None:
+def test_5_3_its_replies_confirm_reads_and_the_quorum_like_any_others() -> None:
     member = leader()
     member.propose("x", "y")
     member.acknowledge("b", 3)
@@ -98,7 +98,7 @@ def test_5_3_its_answers_confirm_reads_and_the_leader_s_quorum_as_those_of_any_o
     assert member.raft.progress["c"].state == NEEDS_SNAPSHOT
 
 
-def test_5_3_once_it_has_restored_a_snapshot_replication_goes_on_from_there() -> None:
+def test_5_3_replication_resumes_once_it_has_restored_a_snapshot() -> None:
     member = cut_leader()
     member.act()
     sent = member.acknowledge("c", 6)
@@ -107,7 +107,7 @@ def test_5_3_once_it_has_restored_a_snapshot_replication_goes_on_from_there() ->
     assert [(m.to, m.index) for m in member.propose("x")] == [("b", 7), ("c", 7)]
 
 
-def test_5_3_if_the_log_was_cut_again_meanwhile_it_is_told_again() -> None:
+def test_5_3_it_is_notified_again_if_the_log_was_compacted_meanwhile() -> None:
     member = cut_leader()
     member.act()
     cut(member, 7)
@@ -117,7 +117,7 @@ def test_5_3_if_the_log_was_cut_again_meanwhile_it_is_told_again() -> None:
     assert [(m.to, m.index) for m in member.propose("x")] == [("b", 7), ("c", 7)]
 
 
-def test_5_3_the_log_is_kept_for_a_member_that_is_there_until_it_has_caught_up() -> None:
+def test_5_3_the_log_is_kept_for_a_live_member_until_it_has_caught_up() -> None:
     member = cut_leader()
     member.act()
     assert member.raft.has_lagging_follower
@@ -129,7 +129,7 @@ def test_5_3_the_log_is_kept_for_a_member_that_is_there_until_it_has_caught_up()
     assert not member.raft.has_lagging_follower
 
 
-def test_5_3_a_leader_whose_log_begins_with_a_snapshot_tells_whoever_has_less() -> None:
+def test_5_3_a_leader_whose_log_begins_with_a_snapshot_notifies_shorter_followers() -> None:
     member = SingleNode(1, pre_vote=False)
     restore(member, 9, 4)
     member.lead()
@@ -143,7 +143,7 @@ def test_5_3_a_leader_whose_log_begins_with_a_snapshot_tells_whoever_has_less() 
 
 
 @pytest.mark.parametrize("crash", ["never", "before it fetches", "after it has restored"])
-def test_5_3_a_follower_that_was_away_for_long_catches_up_by_two_snapshots_in_quick_succession(crash: str) -> None:
+def test_5_3_a_follower_that_was_down_for_long_catches_up_by_two_snapshots(crash: str) -> None:
     cluster = Cluster("a", "b", "c", check_quorum=False)
     raft = cluster.elect("a")
 

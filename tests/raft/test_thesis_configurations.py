@@ -125,7 +125,7 @@ def test_4_1_the_next_change_begins_only_when_the_one_before_is_committed(
 
 
 @pytest.mark.parametrize("own", ["voter", "learner", "not a member"])
-def test_4_1_servers_vote_for_candidates_and_take_entries_of_leaders_that_are_in_no_configuration_of_theirs(
+def test_4_1_servers_accept_candidates_and_leaders_outside_their_configuration(
     own: str,
 ) -> None:
     member = SingleNode(1)
@@ -142,7 +142,7 @@ def test_4_1_servers_vote_for_candidates_and_take_entries_of_leaders_that_are_in
     assert (member.raft.leader, member.terms) == ("x", [1, 2])
 
 
-def test_4_1_a_server_that_knows_of_no_configuration_takes_entries_and_gives_no_vote() -> None:
+def test_4_1_a_server_without_a_configuration_accepts_entries_but_does_not_vote() -> None:
     """It waits to be added, and may be a member's machine whose disk was lost: nobody can rightly count on its vote."""
     member = SingleNode(others="")
     member.disk.membership = Membership()
@@ -158,7 +158,7 @@ def test_4_1_a_server_that_knows_of_no_configuration_takes_entries_and_gives_no_
     assert member.raft.role == FOLLOWER
 
 
-def test_4_1_a_founder_whom_the_cluster_does_not_know_waits_to_be_added() -> None:
+def test_4_1_an_initial_member_unknown_to_the_cluster_waits_to_be_added() -> None:
     member = SingleNode(pre_vote=False)
     member.campaign()
     assert member.raft.role == CANDIDATE
@@ -194,7 +194,7 @@ A, B, C, D = (Member(name, f"{name}:1", f"{name}:2", disk) for disk, name in enu
     ],
     ids=str,
 )  # fmt: skip
-def test_4_1_what_each_change_makes_of_a_configuration(change: Change, steps: list[Membership]) -> None:
+def test_4_1_the_result_of_each_configuration_change(change: Change, steps: list[Membership]) -> None:
     now = plan(Membership((A, B, C, D), ("a", "b", "c")), change)
     assert now == steps[0]
     assert Membership.decode(now.encode()) == now, "and it is the same behind a log"
@@ -202,7 +202,7 @@ def test_4_1_what_each_change_makes_of_a_configuration(change: Change, steps: li
         assert now.final() == steps[1]
 
 
-def test_4_1_a_member_is_bound_to_the_disk_with_which_it_was_first_met() -> None:
+def test_4_1_a_member_is_bound_to_the_first_disk_seen_for_it() -> None:
     member = leader()
     member.raft.change(RecordDisk("b", 77))
     sent = member.act()
@@ -214,7 +214,7 @@ def test_4_1_a_member_is_bound_to_the_disk_with_which_it_was_first_met() -> None
 
 
 @pytest.mark.parametrize("body", [b"{", b"[]", b"{}", b'{"members":[{}],"voters":[],"outgoing":[],"removed":[]}', b"7"])
-def test_4_1_an_entry_that_is_no_configuration_is_refused(body: bytes) -> None:
+def test_4_1_an_invalid_configuration_entry_is_rejected(body: bytes) -> None:
     with pytest.raises(ValueError, match="invalid membership"):
         Membership.decode(body)
     assert (Membership.decode(b""), bool(Membership.decode(b""))) == (Membership(), False)
@@ -227,6 +227,6 @@ def test_a_configuration_keeps_its_version_whatever_changes() -> None:
         assert (after.version, after.final().version) == (7, 7)
 
 
-def test_a_configuration_of_version_1_is_written_as_the_release_did_that_knew_no_other() -> None:
+def test_a_version_1_configuration_is_encoded_as_in_the_first_release() -> None:
     assert b"version" not in Membership((A,), ("a",)).encode()
     assert b'"version":2' in Membership((A,), ("a",), version=2).encode()

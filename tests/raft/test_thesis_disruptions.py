@@ -32,7 +32,7 @@ REQUESTS = pytest.mark.parametrize("kind", [PRE_VOTE, VOTE], ids=KIND_NAMES.get)
 
 @REQUESTS
 @pytest.mark.parametrize("silent", range(14))
-def test_4_2_3_within_an_election_timeout_of_hearing_a_leader_a_server_neither_votes_nor_moves_to_a_later_term(
+def test_4_2_3_a_server_with_a_recent_leader_neither_votes_nor_changes_its_term(
     kind: int, silent: int
 ) -> None:
     member = SingleNode(1, election_ticks=7, heartbeat_ticks=2)
@@ -50,7 +50,7 @@ def test_4_2_3_within_an_election_timeout_of_hearing_a_leader_a_server_neither_v
 
 
 @pytest.mark.parametrize("heard", [APPEND, HEARTBEAT, SNAPSHOT], ids=KIND_NAMES.get)
-def test_4_2_3_every_word_of_a_leader_counts(heard: int) -> None:
+def test_4_2_3_every_message_of_a_leader_counts(heard: int) -> None:
     member = SingleNode(1)
     member.tick(19)
     member.receive(heard, "b", 1, index=1, log_term=1)
@@ -59,7 +59,7 @@ def test_4_2_3_every_word_of_a_leader_counts(heard: int) -> None:
     assert member.raft.term == 1
 
 
-def test_4_2_3_only_a_leader_s_words_count() -> None:
+def test_4_2_3_only_messages_of_a_leader_count() -> None:
     member = SingleNode(1)
     for kind in (PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY):
         member.receive(kind, "b", 1, index=1, log_term=1, reject=True)
@@ -68,14 +68,14 @@ def test_4_2_3_only_a_leader_s_words_count() -> None:
 
 
 @REQUESTS
-def test_4_2_3_a_leader_that_has_its_quorum_is_not_disturbed(kind: int) -> None:
+def test_4_2_3_a_leader_with_a_quorum_is_not_disrupted(kind: int) -> None:
     member = leader()
     before = state_of(member.raft)
     assert member.receive(kind, "c", 5, index=9, log_term=4) == []
     assert state_of(member.raft) == before
 
 
-def test_4_2_3_a_leader_that_has_stepped_down_votes_at_once() -> None:
+def test_4_2_3_a_leader_that_has_stepped_down_votes_immediately() -> None:
     """Also where it has been in office for less than an election timeout: nobody waits for its silence."""
     member = SingleNode(1)
     member.receive_heartbeat("b", 1)
@@ -88,7 +88,7 @@ def test_4_2_3_a_leader_that_has_stepped_down_votes_at_once() -> None:
 
 
 @pytest.mark.parametrize("role", [FOLLOWER, LEADER])
-def test_4_2_3_a_candidate_that_the_leader_itself_asked_to_campaign_is_heard(role: int) -> None:
+def test_4_2_3_a_transfer_target_may_disrupt(role: int) -> None:
     member = leader() if role == LEADER else SingleNode(1)
     if role == FOLLOWER:
         member.receive_heartbeat("b", 1)
@@ -98,7 +98,7 @@ def test_4_2_3_a_candidate_that_the_leader_itself_asked_to_campaign_is_heard(rol
     assert (member.raft.role, member.raft.term, member.raft.vote) == (FOLLOWER, 2, "c")
 
 
-def test_4_2_3_leave_to_disturb_is_no_leave_to_win_without_the_log() -> None:
+def test_4_2_3_a_transfer_target_still_needs_an_up_to_date_log() -> None:
     member = SingleNode(1, 1)
     member.receive_heartbeat("b", 1)
     [answer] = member.receive(VOTE, "c", 2, index=1, log_term=1, context=TRANSFERRED)
@@ -106,7 +106,7 @@ def test_4_2_3_leave_to_disturb_is_no_leave_to_win_without_the_log() -> None:
 
 
 @REQUESTS
-def test_4_2_3_a_server_that_has_just_started_may_have_answered_a_leader_and_waits_as_long(kind: int) -> None:
+def test_4_2_3_a_server_that_has_just_started_waits_an_election_timeout_too(kind: int) -> None:
     cluster = Cluster("a", "b", "c")
     assert cluster.rafts["a"].since_leader == 20, "not so one that has never been in any term"
     cluster.elect("b")
@@ -131,7 +131,7 @@ def test_4_2_3_without_check_quorum_there_is_no_such_rule() -> None:
 
 
 @pytest.mark.parametrize("pre_vote", [False, True])
-def test_4_2_3_a_removed_server_that_never_heard_of_it_cannot_depose_anybody(pre_vote: bool) -> None:
+def test_4_2_3_a_server_unaware_of_its_removal_cannot_depose_a_leader(pre_vote: bool) -> None:
     cluster = Cluster("a", "b", "c", pre_vote=pre_vote)
     raft = cluster.elect("a")
     raft.change(Remove("c"))
@@ -150,7 +150,7 @@ def test_4_2_3_a_removed_server_that_never_heard_of_it_cannot_depose_anybody(pre
 # -- 9.6: preventing disruptions when a server rejoins the cluster -----------------------------------------------------
 
 
-def test_9_6_a_pre_candidate_asks_for_the_next_term_and_enters_none() -> None:
+def test_9_6_a_pre_candidate_asks_for_the_next_term_without_entering_it() -> None:
     member = SingleNode(1, 2)
     hard_state = member.disk.hard_state
     member.raft.campaign()
@@ -165,7 +165,7 @@ def test_9_6_a_pre_candidate_asks_for_the_next_term_and_enters_none() -> None:
 
 
 @pytest.mark.parametrize("own", [log for n in range(4) for log in itertools.combinations_with_replacement((1, 2), n)])
-def test_9_6_a_server_would_vote_for_logs_that_are_as_up_to_date_and_in_terms_that_are_later(
+def test_9_6_pre_votes_go_to_up_to_date_logs_and_later_terms(
     own: tuple[int, ...],
 ) -> None:
     """For all candidates' logs, and terms before, at and behind its own: no answer changes anything."""
@@ -180,7 +180,7 @@ def test_9_6_a_server_would_vote_for_logs_that_are_as_up_to_date_and_in_terms_th
 
 
 @pytest.mark.parametrize("count", range(1, 6))
-def test_9_6_with_a_majority_s_promises_it_campaigns_and_else_changes_nobody_s_term(count: int) -> None:
+def test_9_6_a_pre_candidate_campaigns_only_with_a_majority_and_else_changes_no_term(count: int) -> None:
     others = "bcde"[: count - 1]
     for answers in itertools.product((True, False, None), repeat=count - 1):
         member = SingleNode(1, others=others)
@@ -197,7 +197,7 @@ def test_9_6_with_a_majority_s_promises_it_campaigns_and_else_changes_nobody_s_t
             assert (member.raft.role, member.raft.term) == (FOLLOWER if lost else PRE_CANDIDATE, 1)
 
 
-def test_9_6_promises_are_not_votes_and_votes_no_promises() -> None:
+def test_9_6_pre_votes_and_votes_are_not_interchangeable() -> None:
     member = SingleNode(1, others="bcde")
     member.raft.campaign()
     member.act()
@@ -212,7 +212,7 @@ def test_9_6_promises_are_not_votes_and_votes_no_promises() -> None:
     assert member.raft.role == CANDIDATE
 
 
-def test_9_6_promises_for_an_earlier_campaign_are_none() -> None:
+def test_9_6_pre_votes_for_an_earlier_campaign_do_not_count() -> None:
     member = SingleNode(1, others="bcde", term=4)
     member.raft.campaign()
     member.act()
@@ -232,7 +232,7 @@ def test_9_6_a_pre_candidate_that_is_refused_from_a_later_term_moves_to_it() -> 
     assert (member.raft.role, member.raft.term) == (FOLLOWER, 9)
 
 
-def test_9_6_a_pre_candidate_that_hears_its_leader_again_follows_it_in_the_same_term() -> None:
+def test_9_6_a_pre_candidate_returns_to_its_leader_in_the_same_term() -> None:
     member = SingleNode(1)
     member.tick(40)
     assert member.raft.role == PRE_CANDIDATE
@@ -244,7 +244,7 @@ def test_9_6_a_pre_candidate_that_hears_its_leader_again_follows_it_in_the_same_
 
 
 @pytest.mark.parametrize("wrote", [False, True])
-def test_9_6_a_server_that_was_cut_off_and_rejoins_does_not_raise_the_term(wrote: bool) -> None:
+def test_9_6_a_partitioned_server_that_rejoins_does_not_raise_the_term(wrote: bool) -> None:
     cluster = Cluster("a", "b", "c")
     raft = cluster.elect("a")
     for _ in range(100):

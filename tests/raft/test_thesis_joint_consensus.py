@@ -85,7 +85,7 @@ def test_4_3_an_election(now: Membership) -> None:
 
 
 @each_configuration
-def test_4_3_an_election_is_lost_only_without_any_hope(now: Membership) -> None:
+def test_4_3_an_election_is_lost_only_if_no_majority_is_possible(now: Membership) -> None:
     for no in subsets(now.peers_of("a")):
         member = candidate_under(now)
         for voter in sorted(no):
@@ -122,7 +122,7 @@ def test_4_3_confirming_a_read_and_a_lease(now: Membership) -> None:
 
 
 @each_configuration
-def test_4_3_leading_on(now: Membership) -> None:
+def test_4_3_keeping_leadership(now: Membership) -> None:
     """Check-quorum: the leader goes on leading where enough have been heard from within an election timeout."""
     for yes in subsets(now.peers_of("a")):
         member = leader_under(now)
@@ -139,7 +139,7 @@ def test_4_3_leading_on(now: Membership) -> None:
 
 
 @each_configuration
-def test_4_3_at_no_moment_of_a_change_can_two_sets_of_members_decide_apart(now: Membership) -> None:
+def test_4_3_two_disjoint_sets_of_members_can_never_both_decide(now: Membership) -> None:
     """Two that decide share a member, under one configuration and under one and the next."""
     everybody = tuple(member.node_id for member in now.members)
     stages = [Membership(now.members, now.outgoing), now, now.final()] if now.outgoing else [now]
@@ -186,7 +186,7 @@ def test_4_3_once_the_joint_entry_is_committed_the_leader_appends_the_new_config
 
 
 @each_change
-def test_4_3_it_goes_on_only_when_the_joint_entry_itself_is_committed(which: str) -> None:
+def test_4_3_the_change_proceeds_only_when_the_joint_entry_itself_is_committed(which: str) -> None:
     change, joint, _ = CHANGES[which]
     member = leader()
     member.raft.change(AddMember(Member("d")))
@@ -199,7 +199,7 @@ def test_4_3_it_goes_on_only_when_the_joint_entry_itself_is_committed(which: str
     assert (member.raft.membership, member.raft.commit_index, member.raft.log.last_index) == (joint, 3, 4)
 
 
-def test_4_3_what_only_the_old_majority_was_missing_for_is_committed_with_the_step_to_the_new_one() -> None:
+def test_4_3_entries_that_lacked_only_the_old_majority_commit_with_the_new_configuration() -> None:
     """Of four, d leaves. Entry 3 is on two disks: enough for three voters, and not for four."""
     member = leader("bcd")
     member.raft.change(Remove("d"))
@@ -211,7 +211,7 @@ def test_4_3_what_only_the_old_majority_was_missing_for_is_committed_with_the_st
 
 
 @each_change
-def test_4_3_the_next_leader_goes_on_with_a_change_that_it_finds_in_its_log(which: str) -> None:
+def test_4_3_the_next_leader_continues_a_change_that_it_finds_in_its_log(which: str) -> None:
     """It is one of an earlier term: it is committed together with the new leader's first entry, and then goes on."""
     _, joint, new = CHANGES[which]
     member = SingleNode(1, pre_vote=False)

@@ -31,7 +31,7 @@ PERIODS = [(proposed, answered) for proposed in (0, 2) for answered in ("all", "
 
 
 @pytest.mark.parametrize("first", PERIODS, ids=str)
-def test_4_2_1_a_new_server_votes_once_it_has_what_was_the_log_a_round_before(first: tuple[int, str]) -> None:
+def test_4_2_1_a_new_server_is_promoted_once_it_has_the_log_of_the_previous_round(first: tuple[int, str]) -> None:
     """Rounds last an election timeout. The new one keeps up where it has, at the end of a round, all that its beginning
     saw: what is left then takes less than another one.
     """
@@ -75,7 +75,7 @@ def test_4_2_1_a_server_that_never_answers_is_never_promoted() -> None:
     assert (member.raft.role, member.raft.log.last_index, member.raft.commit_index) == (LEADER, 2, 2)
 
 
-def test_4_2_1_one_whose_link_is_broken_is_not_promoted_until_it_answers_again() -> None:
+def test_4_2_1_a_server_with_a_broken_link_is_not_promoted_until_it_replies_again() -> None:
     member = leader()
     member.raft.change(AddMember(Member("d", promote=True)))
     all_acknowledge(member)
@@ -157,7 +157,7 @@ def test_4_2_2_a_leader_that_is_removed_leads_until_the_change_is_committed_and_
     assert member.tick(200) == [], "and never campaigns again"
 
 
-def test_4_2_2_it_has_no_lease_from_when_it_asks_another_one_to_campaign() -> None:
+def test_4_2_2_a_removed_leader_has_no_lease_once_it_starts_the_transfer() -> None:
     member = removed_leader(leader_lease_ns=500)
     [*_, beat] = member.tick(5)
     for peer in "bc":
@@ -169,7 +169,7 @@ def test_4_2_2_it_has_no_lease_from_when_it_asks_another_one_to_campaign() -> No
     assert (member.raft.role, member.raft.has_leader_lease(1)) == (LEADER, False)
 
 
-def test_4_2_2_it_steps_down_also_when_nobody_takes_over() -> None:
+def test_4_2_2_a_removed_leader_steps_down_even_without_a_successor() -> None:
     member = removed_leader()
     member.acknowledge("b", 3)
     member.acknowledge("c", 3)
@@ -180,7 +180,7 @@ def test_4_2_2_it_steps_down_also_when_nobody_takes_over() -> None:
 
 
 @pytest.mark.parametrize("have", [(), "b", "c", "bc"], ids=str)
-def test_4_2_2_it_does_not_count_itself_in_majorities(have: str) -> None:
+def test_4_2_2_a_removed_leader_does_not_count_itself_in_majorities(have: str) -> None:
     member = removed_leader()
     assert member.raft.log.durable_index == 3
     for peer in have:
@@ -188,7 +188,7 @@ def test_4_2_2_it_does_not_count_itself_in_majorities(have: str) -> None:
     assert member.raft.commit_index == (3 if len(have) == 2 else 2)
 
 
-def test_4_2_2_it_hands_over_to_whoever_it_was_handing_over_to_already() -> None:
+def test_4_2_2_a_removed_leader_keeps_its_current_transfer_target() -> None:
     member = leader()
     member.raft.change(Remove("a"))
     member.act()

@@ -35,7 +35,7 @@ def test_10_2_1_entries_go_to_the_followers_before_they_are_on_the_leader_s_disk
 
 
 @pytest.mark.parametrize("names", ["a", "ab", "abc", "abcd", "abcde"])
-def test_10_2_1_the_leader_s_copy_counts_from_when_its_disk_has_it_and_as_any_other(names: str) -> None:
+def test_10_2_1_the_leader_s_copy_counts_like_any_other_once_it_is_durable(names: str) -> None:
     """Whatever the order in which the disks end: the entry is committed by the one that makes a majority."""
     for order in itertools.permutations(names):
         member = leader(names[1:])
@@ -62,7 +62,7 @@ def test_10_2_1_entries_may_be_committed_and_applied_by_the_followers_disks_alon
     assert (member.raft.commit_index, member.raft.log.durable_index) == (2, 2)
 
 
-def test_10_2_1_of_several_writes_under_way_those_that_have_ended_count() -> None:
+def test_10_2_1_only_completed_writes_count_among_several_in_flight() -> None:
     member = leader()
     for key in "xyz":
         member.raft.propose(batch(key))
@@ -74,7 +74,7 @@ def test_10_2_1_of_several_writes_under_way_those_that_have_ended_count() -> Non
         assert (member.raft.log.durable_index, member.raft.commit_index) == (index, index)
 
 
-def test_10_2_1_what_is_applied_was_committed_and_once() -> None:
+def test_10_2_1_only_committed_entries_are_applied_and_only_once() -> None:
     member = leader()
     member.propose("x")
     for index in (0, 2):
@@ -85,7 +85,7 @@ def test_10_2_1_what_is_applied_was_committed_and_once() -> None:
 # -- 3.8: persisted state ----------------------------------------------------------------------------------------------
 
 
-def test_3_8_what_another_leader_replaces_before_it_was_handed_out_is_never_written() -> None:
+def test_3_8_entries_replaced_before_they_were_handed_out_are_never_written() -> None:
     member = SingleNode(1)
     member.raft.step(Message(APPEND, "b", "a", 2, index=1, log_term=1, segments=[run_of(2, 2, 4), run_of(6, 2)]))
     member.raft.step(Message(APPEND, "c", "a", 3, index=3, log_term=2, segments=[run_of(4, 3)]))
@@ -108,7 +108,7 @@ def test_3_8_a_member_whose_disk_lacks_what_it_has_acknowledged_stops() -> None:
 # -- 10.2.1: pipelining ------------------------------------------------------------------------------------------------
 
 
-def test_10_2_1_the_next_index_moves_on_with_what_is_sent() -> None:
+def test_10_2_1_the_next_index_advances_as_entries_are_sent() -> None:
     member = leader()
     for number in range(2, 12):
         output = member.propose("x")
@@ -123,7 +123,7 @@ ENTRY_BYTES = batch("k").nbytes
 
 
 @pytest.mark.parametrize("window", [1, ENTRY_BYTES, ENTRY_BYTES + 1, 3 * ENTRY_BYTES, 7 * ENTRY_BYTES - 1])
-def test_10_2_1_what_is_under_way_is_bounded_in_bytes_and_each_answer_makes_room(window: int) -> None:
+def test_10_2_1_in_flight_bytes_are_bounded_and_each_reply_frees_capacity(window: int) -> None:
     """A window that is open takes one message more, so that an entry of any size gets through."""
     limit = -(-window // ENTRY_BYTES)
     member = leader(max_inflight_bytes=window, max_append_entries=1)
@@ -191,7 +191,7 @@ def probing(state: str) -> SingleNode:
 
 
 @pytest.mark.parametrize("state", ["refused", "unreachable"])
-def test_10_2_1_after_a_refusal_or_a_lost_link_it_goes_back_to_what_is_certain_and_waits_for_an_answer(
+def test_10_2_1_after_a_rejection_or_a_lost_link_the_leader_falls_back_to_probing(
     state: str,
 ) -> None:
     member = probing(state)
@@ -206,7 +206,7 @@ def test_10_2_1_after_a_refusal_or_a_lost_link_it_goes_back_to_what_is_certain_a
 
 
 @pytest.mark.parametrize("state", ["refused", "unreachable"])
-def test_10_2_1_answers_to_what_was_sent_before_that_say_nothing_new(state: str) -> None:
+def test_10_2_1_replies_to_messages_from_before_the_fallback_change_nothing(state: str) -> None:
     member = probing(state)
     before = state_of(member.raft)
     for index in (3, 5, 6):
@@ -215,7 +215,7 @@ def test_10_2_1_answers_to_what_was_sent_before_that_say_nothing_new(state: str)
     assert state_of(member.raft) == before
 
 
-def test_10_2_1_a_refusal_of_what_is_known_to_match_is_late() -> None:
+def test_10_2_1_a_rejection_below_the_match_index_is_stale() -> None:
     member = leader()
     member.propose("x", "y")
     member.acknowledge("b", 3)
@@ -225,7 +225,7 @@ def test_10_2_1_a_refusal_of_what_is_known_to_match_is_late() -> None:
     assert state_of(member.raft) == before
 
 
-def test_10_2_1_a_probe_whose_answer_is_lost_is_followed_by_a_question_once_an_interval() -> None:
+def test_10_2_1_a_probe_with_a_lost_reply_is_repeated_once_per_interval() -> None:
     member = probing("unreachable")
     for _ in range(3):
         member.tick(5)
@@ -238,7 +238,7 @@ def test_10_2_1_a_probe_whose_answer_is_lost_is_followed_by_a_question_once_an_i
 
 
 @pytest.mark.parametrize("index", [7, 8, 1 << 40])
-def test_10_2_1_an_acknowledgement_of_what_the_leader_does_not_have_is_none(index: int) -> None:
+def test_10_2_1_an_acknowledgement_beyond_the_leader_s_log_is_ignored(index: int) -> None:
     member = leader()
     member.propose(*"uvxyz")
     before = state_of(member.raft)
@@ -248,7 +248,7 @@ def test_10_2_1_an_acknowledgement_of_what_the_leader_does_not_have_is_none(inde
 
 @pytest.mark.parametrize("kind", [APPEND_REPLY, HEARTBEAT_REPLY, READ_INDEX_REPLY], ids=KIND_NAMES.get)
 @pytest.mark.parametrize("role", [FOLLOWER, LEADER])
-def test_10_2_1_answers_of_strangers_and_to_somebody_who_leads_no_more_change_nothing(kind: int, role: int) -> None:
+def test_10_2_1_replies_from_non_members_or_to_a_former_leader_change_nothing(kind: int, role: int) -> None:
     member = leader() if role == LEADER else SingleNode(1)
     member.propose("x") if role == LEADER else member.receive_heartbeat("b", 1)
     before = state_of(member.raft)
@@ -258,7 +258,7 @@ def test_10_2_1_answers_of_strangers_and_to_somebody_who_leads_no_more_change_no
     assert state_of(member.raft) == before
 
 
-def test_10_2_1_a_leader_that_would_send_what_follows_an_entry_it_does_not_have_stops() -> None:
+def test_10_2_1_a_leader_that_lacks_the_preceding_entry_stops() -> None:
     member = leader()
     member.raft.progress["b"].next = 9
     member.tick(5)
@@ -266,7 +266,7 @@ def test_10_2_1_a_leader_that_would_send_what_follows_an_entry_it_does_not_have_
         member.receive(HEARTBEAT_REPLY, "b", 1)
 
 
-def test_10_2_1_a_broken_link_matters_to_a_leader_and_to_members_that_it_knows() -> None:
+def test_10_2_1_a_broken_link_matters_only_to_a_leader_and_for_known_members() -> None:
     for member in (leader(), SingleNode(1)):
         before = state_of(member.raft)
         member.raft.unreachable("x")

@@ -77,7 +77,7 @@ def well_known() -> SingleNode:
     ],
     ids=str,
 )
-def test_4_1_a_change_that_makes_no_sense(change: Change, why: str) -> None:
+def test_4_1_an_invalid_change(change: Change, why: str) -> None:
     refused(well_known(), change, why)
 
 
@@ -97,7 +97,7 @@ def test_4_1_a_member_may_keep_its_own_address() -> None:
     assert member.raft.membership == before
 
 
-def test_4_1_there_are_not_more_members_than_the_limit() -> None:
+def test_4_1_the_number_of_members_is_limited() -> None:
     full = members(*(f"m{number:02}" for number in range(MAX_MEMBERS)))
     with pytest.raises(ChangeRefused, match="too many members: the limit is 64"):
         plan(full, AddMember(Member("x")))
@@ -105,7 +105,7 @@ def test_4_1_there_are_not_more_members_than_the_limit() -> None:
     assert len(plan(room, AddMember(Member("x"))).members) == MAX_MEMBERS
 
 
-def test_4_1_of_former_members_the_newest_disks_are_remembered() -> None:
+def test_4_1_the_newest_disks_of_removed_members_are_remembered() -> None:
     now = members("a")
     for disk in range(1, MAX_REMOVED_DISKS + 3):
         now = plan(plan(now, AddMember(Member("x", disk=disk))), Remove("x"))
@@ -119,7 +119,7 @@ def test_4_1_of_former_members_the_newest_disks_are_remembered() -> None:
     [AddMember(Member("x")), Promote("d"), Remove("b"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9)],
     ids=str,
 )
-def test_4_3_nothing_follows_from_a_joint_configuration_but_its_end(change: Change) -> None:
+def test_4_3_a_joint_configuration_can_only_be_finalized(change: Change) -> None:
     with pytest.raises(ChangeRefused, match="another membership change is in progress"):
         plan(voters("ab", "abc", learners="d"), change)
 
@@ -178,7 +178,7 @@ def test_4_1_not_before_the_leader_has_committed_an_entry_of_its_term(change: Ch
 
 @each_change
 @pytest.mark.parametrize("first", [AddMember(Member("y")), Promote("d"), Remove("c"), Remove("a")], ids=str)
-def test_4_1_not_while_another_one_is_under_way(first: Change, change: Change) -> None:
+def test_4_1_not_while_another_change_is_in_progress(first: Change, change: Change) -> None:
     member = with_learner()
     member.raft.change(first)
     member.act()
@@ -191,7 +191,7 @@ def test_4_1_not_while_another_one_is_under_way(first: Change, change: Change) -
 
 
 @each_change
-def test_3_10_not_while_leadership_is_handed_over(change: Change) -> None:
+def test_3_10_not_during_a_leadership_transfer(change: Change) -> None:
     member = with_learner()
     member.raft.transfer("c")
     member.act()
@@ -240,7 +240,7 @@ def where_only_these_are_there(there: set[str], names: str, *, asked: bool) -> t
 
 @pytest.mark.parametrize("names", ["ab", "abc", "abcd", "abcde"])
 @pytest.mark.parametrize("asked", [False, True])
-def test_4_2_no_change_leaves_the_decision_to_members_that_are_not_there(names: str, asked: bool) -> None:
+def test_4_2_no_change_makes_the_quorum_depend_on_unreachable_members(names: str, asked: bool) -> None:
     """For every set of members that were heard from: a change needs both its majorities among them."""
     outcomes = set()
     for there in (set(s) for n in range(len(names)) for s in itertools.combinations(names[1:], n)):
@@ -260,7 +260,7 @@ def test_4_2_no_change_leaves_the_decision_to_members_that_are_not_there(names: 
     assert outcomes == {False, True}
 
 
-def test_4_2_a_refusal_says_who_is_there() -> None:
+def test_4_2_a_rejection_names_the_reachable_members() -> None:
     member = leader("bcd", check_quorum=False)
     member.tick(30)
     member.receive(HEARTBEAT_REPLY, "b", 1)
@@ -269,7 +269,7 @@ def test_4_2_a_refusal_says_who_is_there() -> None:
     refused(member, Remove("a"), "voters: b, c, d; reachable: none")
 
 
-def test_4_2_1_a_promotion_that_is_refused_is_tried_again() -> None:
+def test_4_2_1_a_rejected_promotion_is_retried() -> None:
     """Learner d has all of the log when its round ends, and that meets another change; then d and c fall silent."""
     member = leader()
     raft = member.raft

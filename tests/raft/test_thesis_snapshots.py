@@ -56,7 +56,7 @@ def restore(member: SingleNode, index: int, term: int, membership: Membership | 
 # -- 5.3: the follower -------------------------------------------------------------------------------------------------
 
 
-def test_5_3_a_follower_that_is_told_wants_a_snapshot_that_is_as_new() -> None:
+def test_5_3_a_notified_follower_requests_a_snapshot_at_least_that_recent() -> None:
     member = SingleNode(1, 1, commit=1)
     member.act()
     member.raft.step(Message(SNAPSHOT, "b", "a", 1, index=5, log_term=1))
@@ -66,7 +66,7 @@ def test_5_3_a_follower_that_is_told_wants_a_snapshot_that_is_as_new() -> None:
 
 
 @pytest.mark.parametrize("index", range(4))
-def test_5_3_a_stale_word_of_a_snapshot_is_answered_with_what_is_committed_and_changes_nothing(index: int) -> None:
+def test_5_3_a_stale_snapshot_notice_is_answered_with_the_commit_index(index: int) -> None:
     member = SingleNode(1, 1, 1, 1, commit=3)
     member.receive_heartbeat("b", 1)
     before = state_of(member.raft)
@@ -76,7 +76,7 @@ def test_5_3_a_stale_word_of_a_snapshot_is_answered_with_what_is_committed_and_c
     assert state_of(member.raft) == before
 
 
-def test_5_3_said_twice_it_changes_nothing_more() -> None:
+def test_5_3_a_duplicate_notice_changes_nothing() -> None:
     member = SingleNode(1)
     seen = []
     for _ in range(3):
@@ -88,7 +88,7 @@ def test_5_3_said_twice_it_changes_nothing_more() -> None:
 
 
 @pytest.mark.parametrize("own", LOGS, ids=str)
-def test_5_3_a_log_that_has_the_snapshot_s_last_entry_keeps_what_follows_and_any_other_is_discarded_whole(
+def test_5_3_a_log_with_the_snapshot_s_last_entry_keeps_its_suffix_and_any_other_is_discarded(
     own: tuple[int, ...],
 ) -> None:
     """Against figure 5.3, for all logs, commit indexes and snapshots; and a restart finds the same."""
@@ -121,12 +121,12 @@ def test_5_3_a_snapshot_that_is_older_than_the_state_stops_the_node(index: int) 
         member.raft.restored(index, 1, members(*"abc"), log_kept=True)
 
 
-def test_5_3_a_leader_restores_none() -> None:
+def test_5_3_a_leader_restores_no_snapshot() -> None:
     with pytest.raises(InvariantViolation, match="a leader cannot restore a snapshot"):
         leader().raft.restored(9, 1, members(*"abc"), log_kept=False)
 
 
-def test_5_3_the_leader_hears_how_far_the_snapshot_reaches() -> None:
+def test_5_3_the_leader_learns_the_snapshot_index() -> None:
     member = SingleNode(1)
     member.receive_heartbeat("b", 1)
     [answer] = restore(member, 7, 1)
@@ -139,7 +139,7 @@ def test_5_3_the_leader_hears_how_far_the_snapshot_reaches() -> None:
     assert restore(silent, 7, 1) == [], "no leader is known"
 
 
-def test_5_3_a_snapshot_of_a_later_term_than_the_own_brings_that_term() -> None:
+def test_5_3_a_snapshot_of_a_later_term_advances_the_term() -> None:
     member = SingleNode(1, vote="a")
     member.receive_heartbeat("b", 1)
     assert restore(member, 7, 4) == []
@@ -147,7 +147,7 @@ def test_5_3_a_snapshot_of_a_later_term_than_the_own_brings_that_term() -> None:
     assert member.disk.hard_state[:2] == (4, "")
 
 
-def test_5_3_what_was_on_its_way_to_the_disk_of_a_discarded_log_makes_nothing_durable() -> None:
+def test_5_3_in_flight_writes_of_a_discarded_log_make_nothing_durable() -> None:
     member = SingleNode(1)
     member.raft.step(Message(APPEND, "b", "a", 2, index=1, log_term=1, segments=[entry(i, 2) for i in range(2, 9)]))
     member.decide()
@@ -160,7 +160,7 @@ def test_5_3_what_was_on_its_way_to_the_disk_of_a_discarded_log_makes_nothing_du
         hasty.raft.restored(5, 3, members(*"abc"), log_kept=False)
 
 
-def test_5_3_what_the_snapshot_covers_is_durable_though_the_own_write_of_it_has_not_ended() -> None:
+def test_5_3_entries_in_the_snapshot_are_durable_despite_an_unfinished_local_write() -> None:
     member = SingleNode(1)
     member.raft.step(Message(APPEND, "b", "a", 1, index=1, log_term=1, segments=[entry(i, 1) for i in range(2, 9)]))
     member.decide()
@@ -171,7 +171,7 @@ def test_5_3_what_the_snapshot_covers_is_durable_though_the_own_write_of_it_has_
 
 
 @pytest.mark.parametrize("index", range(8))
-def test_5_3_late_entries_from_before_the_snapshot_are_acknowledged_and_not_taken(index: int) -> None:
+def test_5_3_late_entries_from_before_the_snapshot_are_acknowledged_but_not_stored(index: int) -> None:
     member = SingleNode(1)
     member.receive_heartbeat("b", 1)
     restore(member, 5, 1)
@@ -200,7 +200,7 @@ def test_5_3_it_votes_by_the_snapshot_s_last_entry() -> None:
 
 
 @pytest.mark.parametrize("which", [w for n in range(4) for w in itertools.combinations(range(1, 5), n)], ids=str)
-def test_5_1_the_configuration_is_the_snapshot_s_or_what_the_log_behind_it_says(which: tuple[int, ...]) -> None:
+def test_5_1_the_configuration_comes_from_the_snapshot_or_the_log_after_it(which: tuple[int, ...]) -> None:
     """For logs of four entries, those of them `which` say who the members are."""
     found = {index: voters("abc" + "defg"[:index]) for index in which}
     log = [config_entry(i, 1, found[i]) if i in which else entry(i, 1) for i in range(1, 5)]
@@ -224,7 +224,7 @@ def test_5_1_the_configuration_is_the_snapshot_s_or_what_the_log_behind_it_says(
     [voters("bc"), voters("bc", learners="a"), voters("ab"), voters("bc", "abc")],
     ids=["removed", "learner", "voter", "leaving"],
 )
-def test_5_1_whoever_is_no_voter_of_the_snapshot_s_configuration_campaigns_no_more(
+def test_5_1_a_non_voter_in_the_snapshot_s_configuration_stops_campaigning(
     snapshot: Membership, role: int
 ) -> None:
     member = SingleNode(1, pre_vote=False)
@@ -239,7 +239,7 @@ def test_5_1_whoever_is_no_voter_of_the_snapshot_s_configuration_campaigns_no_mo
 
 @pytest.mark.parametrize("term", [1, 2], ids=["log kept", "log discarded"])
 @pytest.mark.parametrize("founders", [voters("abc"), Membership()], ids=["founder", "newcomer"])
-def test_5_1_a_snapshot_from_before_the_first_change_leaves_the_founders_in_place(
+def test_5_1_a_snapshot_from_before_the_first_change_keeps_the_initial_members(
     founders: Membership, term: int
 ) -> None:
     member = SingleNode(term=1)
@@ -253,7 +253,7 @@ def test_5_1_a_snapshot_from_before_the_first_change_leaves_the_founders_in_plac
     assert member.raft.membership == founders
 
 
-def test_5_1_of_what_the_log_says_only_what_is_behind_the_snapshot_counts() -> None:
+def test_5_1_only_configurations_after_the_snapshot_count() -> None:
     disk = Disk(HardState(1), log_of(1, 1, 1, 1))
     said = [(index, voters("ab" + "cdef"[:index]).encode()) for index in range(1, 5)]
     for applied, name in itertools.product(range(5), "ab"):
@@ -271,7 +271,7 @@ def test_5_1_of_what_the_log_says_only_what_is_behind_the_snapshot_counts() -> N
 
 
 @pytest.mark.parametrize("own", [(1,), (1, 1, 1, 1, 1), (1, 1, 1, 1, 3, 3, 3)], ids=str)
-def test_5_3_a_crash_after_the_snapshot_is_on_the_disk_and_before_anybody_was_told(own: tuple[int, ...]) -> None:
+def test_5_3_a_crash_after_the_snapshot_is_durable_and_before_it_is_reported(own: tuple[int, ...]) -> None:
     told, crashed = SingleNode(*own, vote="c"), SingleNode(*own, vote="c")
     restore(told, 5, 3, voters("abcd"))
     install(crashed, 5, 3, voters("abcd"))
@@ -292,7 +292,7 @@ def test_5_3_a_store_that_is_not_within_the_log_stops_the_node() -> None:
             Raft(RaftParameters("a"), disk.hard_state, log, random.Random(1), membership=members("a"), applied=applied)
 
 
-def test_5_1_a_start_hands_out_what_is_committed_and_not_in_the_snapshot_in_pieces() -> None:
+def test_5_1_a_start_hands_out_committed_entries_after_the_snapshot_in_parts() -> None:
     cluster = Cluster("a", "b", "c")
     raft = cluster.elect("a")
     for number in range(20):

@@ -37,7 +37,7 @@ def refuses_proposals(member: SingleNode, target: str) -> None:
 # -- the leader --------------------------------------------------------------------------------------------------------
 
 
-def test_3_10_the_leader_takes_no_proposals_while_it_hands_over() -> None:
+def test_3_10_the_leader_accepts_no_proposals_during_a_transfer() -> None:
     member = leader()
     assert member.raft.transfer("b") == "b"
     member.act()
@@ -60,7 +60,7 @@ def test_3_10_it_waits_until_the_target_has_the_whole_log(outstanding: int) -> N
     assert {(m.to, m.term) for m in of_kind(sent, TIMEOUT_NOW)} == {("b", 1)}
 
 
-def test_3_10_it_waits_too_until_all_is_committed_so_that_the_clients_hear_of_it() -> None:
+def test_3_10_it_also_waits_until_everything_is_committed_so_that_clients_get_replies() -> None:
     member = leader("bcde")
     member.propose("x")
     member.raft.transfer("b")
@@ -70,14 +70,14 @@ def test_3_10_it_waits_too_until_all_is_committed_so_that_the_clients_hear_of_it
     assert member.applied[-1].last_index == 2
 
 
-def test_3_10_the_word_is_said_again_with_every_heartbeat_as_it_may_be_lost() -> None:
+def test_3_10_timeout_now_is_repeated_with_every_heartbeat() -> None:
     member = leader()
     member.raft.transfer("b")
     assert [m.to for m in of_kind(member.act(), TIMEOUT_NOW)] == ["b"]
     assert [len(of_kind(member.tick(), TIMEOUT_NOW)) for _ in range(25)] == [*3 * [0, 0, 0, 0, 1], *10 * [0]]
 
 
-def test_3_10_if_the_transfer_does_not_come_about_within_an_election_timeout_the_leader_goes_on() -> None:
+def test_3_10_the_leader_aborts_a_transfer_after_an_election_timeout() -> None:
     member = leader()
     member.raft.transfer("b")
     member.tick(19)
@@ -90,7 +90,7 @@ def test_3_10_if_the_transfer_does_not_come_about_within_an_election_timeout_the
     assert member.raft.transfer("c") == "c", "and may try again"
 
 
-def test_3_10_and_it_may_still_be_deposed_by_a_target_that_heard_of_it_late() -> None:
+def test_3_10_a_late_target_may_still_depose_the_leader_after_an_abort() -> None:
     member = leader()
     member.raft.transfer("b")
     member.tick(20)
@@ -98,7 +98,7 @@ def test_3_10_and_it_may_still_be_deposed_by_a_target_that_heard_of_it_late() ->
     assert (answer.reject, member.raft.role, member.raft.term) == (False, FOLLOWER, 2)
 
 
-def test_3_10_a_leader_that_is_elected_anew_has_forgotten_whom_it_was_handing_over_to() -> None:
+def test_3_10_a_reelected_leader_has_no_transfer_target() -> None:
     member = leader()
     member.raft.transfer("b")
     member.receive_heartbeat("b", 2)
@@ -107,7 +107,7 @@ def test_3_10_a_leader_that_is_elected_anew_has_forgotten_whom_it_was_handing_ov
     assert member.raft.propose(batch("x")) == (3, 3)
 
 
-def test_3_10_reads_go_on_meanwhile() -> None:
+def test_3_10_reads_continue_during_a_transfer() -> None:
     member = leader()
     member.raft.transfer("b")
     member.act()
@@ -161,7 +161,7 @@ def test_3_10_a_target_that_is_still_a_voter_stays_the_target_while_members_chan
 
 
 @pytest.mark.parametrize("has", [*itertools.permutations((2, 3, 4))], ids=str)
-def test_3_10_if_nobody_is_named_it_is_the_voter_with_most_of_the_log(has: tuple[int, ...]) -> None:
+def test_3_10_the_default_target_is_the_voter_with_the_longest_log(has: tuple[int, ...]) -> None:
     member = leader("bcd")
     member.raft.propose(config_batch(voters("abcd", learners="e")))
     for _ in range(3):
@@ -171,7 +171,7 @@ def test_3_10_if_nobody_is_named_it_is_the_voter_with_most_of_the_log(has: tuple
     assert member.raft.transfer() == "bcd"[has.index(4)], "never the learner"
 
 
-def test_3_10_it_is_none_that_is_silent_or_whose_link_is_broken() -> None:
+def test_3_10_the_default_target_is_never_silent_or_unreachable() -> None:
     member = leader("bcd", check_quorum=False)
     member.propose("x")
     for peer, index in (("b", 2), ("c", 2), ("d", 1)):
@@ -259,7 +259,7 @@ def test_3_10_a_transfer_that_is_refused_changes_nothing(
 
 
 @pytest.mark.parametrize("pre_vote", [False, True])
-def test_3_10_the_target_campaigns_at_once_without_asking_first_and_with_leave_to_disturb(pre_vote: bool) -> None:
+def test_3_10_the_target_campaigns_immediately_without_pre_vote_and_may_disrupt(pre_vote: bool) -> None:
     member = SingleNode(1, 1, pre_vote=pre_vote)
     member.receive_heartbeat("b", 1)
     sent = of_kind(member.receive(TIMEOUT_NOW, "b", 1), VOTE)
@@ -270,7 +270,7 @@ def test_3_10_the_target_campaigns_at_once_without_asking_first_and_with_leave_t
     assert member.disk.hard_state[:2] == (2, "a"), "its vote is on its disk as any other"
 
 
-def test_3_10_if_that_campaign_fails_the_next_one_has_no_leave() -> None:
+def test_3_10_if_that_campaign_fails_the_next_one_may_not_disrupt() -> None:
     member = SingleNode(1, pre_vote=False)
     member.receive_heartbeat("b", 1)
     member.receive(TIMEOUT_NOW, "b", 1)
@@ -278,7 +278,7 @@ def test_3_10_if_that_campaign_fails_the_next_one_has_no_leave() -> None:
     assert [(m.kind, m.term, m.context) for m in sent[:2]] == [(VOTE, 3, 0), (VOTE, 3, 0)]
 
 
-def test_3_10_only_the_leader_s_word_makes_it_campaign() -> None:
+def test_3_10_only_the_leader_can_trigger_the_campaign() -> None:
     member = SingleNode(1)
     before = state_of(member.raft)
     assert member.receive(TIMEOUT_NOW, "b", 1) == []
@@ -318,7 +318,7 @@ def test_3_10_leadership_moves_to_the_target_within_one_election_and_with_the_wh
 # -- stepping down -----------------------------------------------------------------------------------------------------
 
 
-def test_3_10_a_leader_that_shuts_down_hands_over_to_the_best_and_waits_for_nothing() -> None:
+def test_3_10_a_leader_that_shuts_down_transfers_to_the_best_target_without_waiting() -> None:
     member = leader("bcd", leader_lease_ns=1000)
     member.propose("x")
     member.acknowledge("c", 2)
@@ -333,7 +333,7 @@ def test_3_10_a_leader_that_shuts_down_hands_over_to_the_best_and_waits_for_noth
         member.raft.propose(batch("y"))
 
 
-def test_3_10_without_anybody_to_hand_over_to_it_steps_down_all_the_same() -> None:
+def test_3_10_without_a_target_the_leader_still_steps_down() -> None:
     member = alone()
     member.raft.step_down()
     assert member.act() == []
@@ -341,7 +341,7 @@ def test_3_10_without_anybody_to_hand_over_to_it_steps_down_all_the_same() -> No
 
 
 @pytest.mark.parametrize("role", [FOLLOWER, CANDIDATE])
-def test_3_10_who_does_not_lead_has_nothing_to_hand_over(role: int) -> None:
+def test_3_10_a_non_leader_has_nothing_to_transfer(role: int) -> None:
     member = SingleNode(1, pre_vote=False)
     if role == CANDIDATE:
         member.campaign()
@@ -350,7 +350,7 @@ def test_3_10_who_does_not_lead_has_nothing_to_hand_over(role: int) -> None:
     assert (member.raft.role, state_of(member.raft)) == (role, before)
 
 
-def test_3_10_the_heir_wins_though_the_others_have_just_heard_the_old_leader() -> None:
+def test_3_10_the_target_wins_despite_recent_heartbeats_of_the_old_leader() -> None:
     successor = SingleNode(1)
     successor.receive_heartbeat("b", 1)
     [vote, _] = of_kind(successor.receive(TIMEOUT_NOW, "b", 1), VOTE)

@@ -25,14 +25,14 @@ def busy():
     return member
 
 
-def test_a_spare_gets_what_it_missed_in_one_message_at_the_next_tick(busy):
+def test_a_deferred_follower_gets_what_it_missed_in_one_message_at_the_next_tick(busy):
     assert busy.raft.skippable_ticks() == 1
     assert appends(busy.tick()) == [("c", 3, 4)]
     assert busy.raft.skippable_ticks() > 1
     assert appends(busy.propose("x")) == [("b", 5, 5), ("c", 5, 5)]
 
 
-def test_it_takes_the_place_of_a_follower_that_stalls(busy):
+def test_a_deferred_follower_replaces_one_that_stalls(busy):
     busy.propose("x")
     busy.tick()
     busy.acknowledge("c", 5)
@@ -49,16 +49,16 @@ def test_it_takes_the_place_of_a_follower_that_stalls(busy):
     ],
     ids=["a link breaks", "a handover", "a change of members"],
 )
-def test_it_does_not_wait_where_it_may_be_needed(busy, event):
+def test_a_follower_is_not_deferred_if_it_may_be_needed(busy, event):
     event(busy.raft)
     assert ("c", 3, busy.raft.log.last_index) in appends(busy.act())
 
 
-def test_it_does_not_wait_where_its_own_clients_read(busy):
+def test_a_follower_is_not_deferred_while_its_clients_read(busy):
     assert appends(busy.receive(READ_INDEX, "c", 1, context=7)) == [("c", 3, 4)]
 
 
-def test_a_follower_that_catches_up_is_no_spare():
+def test_a_follower_that_is_catching_up_is_not_deferred():
     member = leader(max_inflight_bytes=1, max_append_entries=1)
     for index in (2, 3, 4):
         member.tick()
@@ -67,14 +67,14 @@ def test_a_follower_that_catches_up_is_no_spare():
     assert appends(member.acknowledge("c", 2)) == [("c", 3, 3)]
 
 
-def test_there_are_none_where_that_is_set():
+def test_deferring_can_be_disabled():
     member = leader(spares=False)
     member.propose("x")
     member.acknowledge("b", 2)
     assert appends(member.propose("x")) == [("b", 3, 3), ("c", 3, 3)]
 
 
-def test_a_round_goes_to_who_answered_first_and_at_the_next_tick_to_the_others():
+def test_a_round_goes_to_the_fastest_followers_and_at_the_next_tick_to_the_others():
     member = leader()
     member.raft.read(1)
     assert [m.to for m in member.act()] == ["b", "c"]
@@ -87,7 +87,7 @@ def test_a_round_goes_to_who_answered_first_and_at_the_next_tick_to_the_others()
 
 
 @pytest.mark.parametrize(("silent_ticks", "role"), [(19, FOLLOWER), (20, PRE_CANDIDATE)])
-def test_who_misses_the_leader_too_campaigns_in_the_place_of_a_spare(silent_ticks, role):
+def test_a_follower_that_also_misses_the_leader_campaigns_instead_of_a_deferred_one(silent_ticks, role):
     member = SingleNode(1, 1)
     member.receive_heartbeat("b", 1)
     member.raft.election_timeout = 39
@@ -105,11 +105,11 @@ def test_who_misses_the_leader_too_campaigns_in_the_place_of_a_spare(silent_tick
         ("bcd", "b", False, HEARTBEAT),
     ],
 )
-def test_a_read_needs_no_round_only_where_asker_and_leader_are_a_majority(others, asker, doubtful, kind):
+def test_a_read_skips_the_round_only_if_requester_and_leader_are_a_majority(others, asker, doubtful, kind):
     assert {m.kind for m in leader(others).receive(READ_INDEX, asker, 1, context=7, reject=doubtful)} == {kind}
 
 
-def test_nor_before_the_leader_knows_what_is_committed():
+def test_a_read_needs_a_round_before_the_leader_knows_the_commit_index():
     member = SingleNode(pre_vote=False)
     member.lead()
     assert member.receive(READ_INDEX, "b", 1, context=7) == []

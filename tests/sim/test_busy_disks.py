@@ -58,7 +58,7 @@ def test_disks_that_are_busy_a_third_of_the_time_move_no_leader(seed: int) -> No
 
 
 @pytest.mark.parametrize("seed", seeds(4, quick=2))
-def test_bursts_on_all_disks_at_once_move_no_leader(seed: int) -> None:
+def test_bursts_on_all_disks_together_move_no_leader(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     for _ in range(5):
         for machine in lab.all:
@@ -70,7 +70,7 @@ def test_bursts_on_all_disks_at_once_move_no_leader(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(4, quick=2))
-def test_a_disk_that_does_not_answer_is_not_the_leaders_for_long_and_stops_no_writes(seed: int) -> None:
+def test_a_leader_with_a_stalled_disk_is_soon_replaced_and_writes_continue(seed: int) -> None:
     lab, leader = busy_cluster(seed)
     leader.stall_until = lab.events.now + 3600 * SECOND
     began = lab.events.now

@@ -2,15 +2,15 @@
 
 | lab test | here |
 |---|---|
-| `TestBasicAgree3B` | `test_commands_are_decided_one_after_the_other` |
+| `TestBasicAgree3B` | `test_commands_are_committed_in_order` |
 | `TestRPCBytes3B` | `test_each_command_is_sent_to_each_follower_once` |
-| `TestFollowerFailure3B`, `TestLeaderFailure3B` | `test_a_majority_goes_on_and_less_than_that_decides_nothing` |
-| `TestFailAgree3B` | `test_a_follower_that_was_away_gets_what_it_has_missed` |
-| `TestFailNoAgree3B` | `test_what_no_majority_has_is_decided_anew_once_there_is_one` |
-| `TestConcurrentStarts3B` | `test_commands_that_are_submitted_at_once_are_all_decided_in_one_term` |
-| `TestRejoin3B` | `test_a_leader_that_was_away_gives_up_what_it_alone_has` |
+| `TestFollowerFailure3B`, `TestLeaderFailure3B` | `test_a_majority_makes_progress_and_a_minority_commits_nothing` |
+| `TestFailAgree3B` | `test_a_disconnected_follower_catches_up` |
+| `TestFailNoAgree3B` | `test_agreement_resumes_once_there_is_a_majority` |
+| `TestConcurrentStarts3B` | `test_concurrent_commands_are_all_committed_in_one_term` |
+| `TestRejoin3B` | `test_a_rejoining_leader_discards_its_uncommitted_entries` |
 | `TestBackup3B` | `test_a_leader_backs_up_quickly_over_wrong_entries_of_many_terms` |
-| `TestCount3B` | `test_an_election_takes_few_frames`, `test_commands_that_are_submitted_at_once_take_few_frames`, |
+| `TestCount3B` | `test_an_election_takes_few_frames`, `test_concurrent_commands_take_few_frames`, |
 | | `test_an_idle_cluster_sends_heartbeats_and_little_else` |
 """
 
@@ -32,7 +32,7 @@ STEP_US = 40
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_commands_are_decided_one_after_the_other(seed: int) -> None:
+def test_commands_are_committed_in_order(seed: int) -> None:
     lab = Lab(seed, nodes=5)
     leader = lab.ready()
     assert leader.process is not None
@@ -43,7 +43,7 @@ def test_commands_are_decided_one_after_the_other(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_majority_goes_on_and_less_than_that_decides_nothing(seed: int) -> None:
+def test_a_majority_makes_progress_and_a_minority_commits_nothing(seed: int) -> None:
     lab = Lab(seed)
     leader = lab.ready()
     first, second = lab.rng.sample(lab.all, 2)      # either, or none of them, may lead
@@ -62,7 +62,7 @@ def test_a_majority_goes_on_and_less_than_that_decides_nothing(seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_follower_that_was_away_gets_what_it_has_missed(seed: int) -> None:
+def test_a_disconnected_follower_catches_up(seed: int) -> None:
     lab = Lab(seed)
     follower = lab.others(lab.ready())[0]
     lab.agree()
@@ -77,7 +77,7 @@ def test_a_follower_that_was_away_gets_what_it_has_missed(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_no_majority_has_is_decided_anew_once_there_is_one(seed: int) -> None:
+def test_agreement_resumes_once_there_is_a_majority(seed: int) -> None:
     lab = Lab(seed, nodes=5)
     leader = lab.ready()
     [last] = lab.agree()
@@ -96,7 +96,7 @@ def test_what_no_majority_has_is_decided_anew_once_there_is_one(seed: int) -> No
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_commands_that_are_submitted_at_once_are_all_decided_in_one_term(seed: int) -> None:
+def test_concurrent_commands_are_all_committed_in_one_term(seed: int) -> None:
     lab = Lab(seed, **ORDERLY)
     leader = lab.ready()
     puts = [lab.put(machine) for _ in range(20) for machine in lab.all]
@@ -109,7 +109,7 @@ def test_commands_that_are_submitted_at_once_are_all_decided_in_one_term(seed: i
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_leader_that_was_away_gives_up_what_it_alone_has(seed: int) -> None:
+def test_a_rejoining_leader_discards_its_uncommitted_entries(seed: int) -> None:
     lab = Lab(seed)
     first = lab.ready()
     lab.agree()
@@ -212,7 +212,7 @@ def test_an_election_takes_few_frames(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_commands_that_are_submitted_at_once_take_few_frames(seed: int) -> None:
+def test_concurrent_commands_take_few_frames(seed: int) -> None:
     lab = Lab(seed, **ORDERLY)
     leader = lab.ready()
     lab.network.reset_counts()

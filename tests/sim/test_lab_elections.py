@@ -3,9 +3,9 @@
 | lab test | here |
 |---|---|
 | `TestInitialElection3A` | `test_a_leader_is_elected_and_stays_while_nothing_fails` |
-| `TestReElection3A` | `test_a_leader_that_is_cut_off_is_replaced_and_does_not_disturb_when_it_is_back`, |
-| | `test_without_a_quorum_nobody_leads` |
-| `TestManyElections3A` | `test_whichever_minority_is_cut_off_the_others_have_a_leader` |
+| `TestReElection3A` | `test_a_partitioned_leader_is_replaced_and_does_not_disrupt_on_return`, |
+| | `test_without_a_quorum_there_is_no_leader` |
+| `TestManyElections3A` | `test_a_majority_has_a_leader_whichever_minority_is_partitioned` |
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def test_a_leader_is_elected_and_stays_while_nothing_fails(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_leader_that_is_cut_off_is_replaced_and_does_not_disturb_when_it_is_back(seed: int) -> None:
+def test_a_partitioned_leader_is_replaced_and_does_not_disrupt_on_return(seed: int) -> None:
     lab = Lab(seed)
     first = lab.one_leader()
     lab.cut(first)
@@ -47,7 +47,7 @@ def test_a_leader_that_is_cut_off_is_replaced_and_does_not_disturb_when_it_is_ba
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_without_a_quorum_nobody_leads(seed: int) -> None:
+def test_without_a_quorum_there_is_no_leader(seed: int) -> None:
     lab = Lab(seed)
     leader = lab.one_leader()
     alone, last = lab.others(leader)
@@ -63,7 +63,7 @@ def test_without_a_quorum_nobody_leads(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_whichever_minority_is_cut_off_the_others_have_a_leader(seed: int) -> None:
+def test_a_majority_has_a_leader_whichever_minority_is_partitioned(seed: int) -> None:
     lab = Lab(seed, nodes=7)
     lab.one_leader()
     for _ in range(10):
@@ -76,7 +76,7 @@ def test_whichever_minority_is_cut_off_the_others_have_a_leader(seed: int) -> No
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_leader_keeps_its_office_when_the_whole_machine_stood_still(seed: int) -> None:
+def test_a_leader_stays_leader_after_the_whole_machine_was_paused(seed: int) -> None:
     """The followers' answers wait in its inbox, and are read before it counts itself as left alone."""
     lab = Lab(seed)
     term = lab.one_leader().term

@@ -2,13 +2,13 @@
 
 | lab test | here |
 |---|---|
-| `TestPersist13C` | `test_agreement_goes_on_after_crashes_of_all_of_the_leader_and_of_a_follower` |
-| `TestPersist23C` | `test_agreement_goes_on_while_ever_other_nodes_are_away_and_crash` |
-| `TestPersist33C` | `test_a_follower_that_lags_does_not_lead_those_who_crashed` |
+| `TestPersist13C` | `test_agreement_continues_after_crashes_of_all_nodes_the_leader_or_a_follower` |
+| `TestPersist23C` | `test_agreement_continues_while_changing_nodes_disconnect_and_crash` |
+| `TestPersist33C` | `test_a_lagging_follower_does_not_lead_restarted_nodes` |
 | `TestFigure83C` | `test_figure_8_leaders_crash_soon_after_they_append` |
-| `TestUnreliableAgree3C` | `test_many_commands_at_once_are_agreed_on_over_an_unreliable_network` |
-| `TestFigure8Unreliable3C` | `test_figure_8_leaders_are_cut_off_on_a_network_that_delays_for_long` |
-| `TestReliableChurn3C`, `TestUnreliableChurn3C` | `test_what_clients_were_told_is_there_after_crashes_and_partitions` |
+| `TestUnreliableAgree3C` | `test_concurrent_commands_are_agreed_on_over_an_unreliable_network` |
+| `TestFigure8Unreliable3C` | `test_figure_8_leaders_are_partitioned_on_a_network_with_long_delays` |
+| `TestReliableChurn3C`, `TestUnreliableChurn3C` | `test_acknowledged_writes_survive_crashes_and_partitions` |
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SEEDS = seeds(10)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_agreement_goes_on_after_crashes_of_all_of_the_leader_and_of_a_follower(seed: int) -> None:
+def test_agreement_continues_after_crashes_of_all_nodes_the_leader_or_a_follower(seed: int) -> None:
     lab = Lab(seed)
     lab.ready()
     before = lab.agree()
@@ -51,7 +51,7 @@ def test_agreement_goes_on_after_crashes_of_all_of_the_leader_and_of_a_follower(
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_agreement_goes_on_while_ever_other_nodes_are_away_and_crash(seed: int) -> None:
+def test_agreement_continues_while_changing_nodes_disconnect_and_crash(seed: int) -> None:
     lab = Lab(seed, nodes=5)
     lab.ready()
     for _ in range(5):
@@ -76,7 +76,7 @@ def test_agreement_goes_on_while_ever_other_nodes_are_away_and_crash(seed: int) 
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_follower_that_lags_does_not_lead_those_who_crashed(seed: int) -> None:
+def test_a_lagging_follower_does_not_lead_restarted_nodes(seed: int) -> None:
     lab = Lab(seed)
     leader = lab.ready()
     other, behind = lab.others(leader)
@@ -118,7 +118,7 @@ def test_figure_8_leaders_crash_soon_after_they_append(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_many_commands_at_once_are_agreed_on_over_an_unreliable_network(seed: int) -> None:
+def test_concurrent_commands_are_agreed_on_over_an_unreliable_network(seed: int) -> None:
     lab = Lab(seed, nodes=5)
     lab.network.conditions = UNRELIABLE
     for _ in range(20):
@@ -130,7 +130,7 @@ def test_many_commands_at_once_are_agreed_on_over_an_unreliable_network(seed: in
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_figure_8_leaders_are_cut_off_on_a_network_that_delays_for_long(seed: int) -> None:
+def test_figure_8_leaders_are_partitioned_on_a_network_with_long_delays(seed: int) -> None:
     lab = Lab(seed, nodes=5)
     lab.ready()
     puts: list[Put] = []
@@ -155,7 +155,7 @@ def test_figure_8_leaders_are_cut_off_on_a_network_that_delays_for_long(seed: in
 
 @pytest.mark.parametrize("conditions", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_clients_were_told_is_there_after_crashes_and_partitions(seed: int, conditions: Conditions) -> None:
+def test_acknowledged_writes_survive_crashes_and_partitions(seed: int, conditions: Conditions) -> None:
     lab = Lab(seed, nodes=5, operations=(("put", 1),))
     lab.ready()
     lab.network.conditions = conditions

@@ -8,10 +8,10 @@ that the log makes.
 | `TestBasic4A`, `TestConcurrent4A`, `TestUnreliable…4A`, `TestManyPartitions…4A`, | `test_the_service`: |
 | `TestPersist…4A`, `TestSnapshotRecover…4B`, `TestSnapshotUnreliable…4B` | see `SERVICES`, by the same names |
 | `TestSpeed4A`, `TestSpeed4B` | `test_an_operation_does_not_wait_for_a_heartbeat` |
-| `TestOnePartition4A` | `test_a_majority_makes_progress_and_a_minority_goes_on_once_all_heals` |
+| `TestOnePartition4A` | `test_a_majority_makes_progress_and_a_minority_resumes_after_healing` |
 | `TestSnapshotRPC4B` | `test_a_node_whose_log_is_gone_catches_up_and_serves` |
 | `TestSnapshotSize4B` | `test_log_and_snapshot_stay_small_while_few_keys_are_overwritten` |
-| what each of the labs looks for among appended values | `test_each_write_is_done_once` |
+| what each of the labs looks for among appended values | `test_each_write_is_applied_once` |
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ def test_an_operation_does_not_wait_for_a_heartbeat(seed: int, tuning: dict[str,
 
 
 @pytest.mark.parametrize("seed", seeds(6))
-def test_a_majority_makes_progress_and_a_minority_goes_on_once_all_heals(seed: int) -> None:
+def test_a_majority_makes_progress_and_a_minority_resumes_after_healing(seed: int) -> None:
     lab = Lab(seed, nodes=5, operations=(("get", 1), ("put", 1)), session_limit=1000)
     leader = lab.ready()
     lab.serve(2)
@@ -196,7 +196,7 @@ def changes(lab: Lab) -> Counter[tuple[int, int]]:
     "service", [Service(5, unreliable=True), Service(5, True, True, True, True)], ids=["unreliable", "everything"]
 )
 @pytest.mark.parametrize("seed", SEEDS)
-def test_each_write_is_done_once(seed: int, service: Service) -> None:
+def test_each_write_is_applied_once(seed: int, service: Service) -> None:
     """The log has some of them twice, where an answer was lost; the second time nothing happens."""
     tuning = SMALL if service.snapshots else {}
     lab = Lab(seed + 1, nodes=5, operations=(("put", 1),), session_limit=1000, **tuning)    # in 0 nobody lags enough

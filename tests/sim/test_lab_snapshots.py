@@ -3,14 +3,14 @@
 | lab test | here |
 |---|---|
 | `TestSnapshotBasic3D` | `test_the_log_stays_short_while_commands_are_agreed_on` |
-| `TestSnapshotInstall3D`, `TestSnapshotInstallUnreliable3D`, | `test_a_follower_that_was_away_gets_a_snapshot`: |
+| `TestSnapshotInstall3D`, `TestSnapshotInstallUnreliable3D`, | `test_a_follower_that_was_down_gets_a_snapshot`: |
 | `TestSnapshotInstallCrash3D`, `TestSnapshotInstallUnCrash3D` | "disconnect" and "crash", each on both networks |
 | `TestSnapshotAllCrash3D` | `test_all_nodes_come_back_from_their_snapshots` |
 | `TestSnapshotInit3D` | `test_a_node_that_comes_back_from_a_snapshot_alone_has_its_state` |
 | the labs' limit on the size of a log | in all of these |
 
 The last two tests are none of the labs'. Seed 169 of
-`test_whichever_minority_is_cut_off_the_others_have_a_leader` found what the last one is about.
+`test_a_majority_has_a_leader_whichever_minority_is_partitioned` found what the last one is about.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def test_the_log_stays_short_while_commands_are_agreed_on(seed: int) -> None:
 @pytest.mark.parametrize("conditions", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("crashes", [False, True], ids=["disconnect", "crash"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_follower_that_was_away_gets_a_snapshot(seed: int, crashes: bool, conditions: Conditions) -> None:
+def test_a_follower_that_was_down_gets_a_snapshot(seed: int, crashes: bool, conditions: Conditions) -> None:
     lab = Lab(seed, **SNAPSHOTS)
     lab.ready()
     lab.network.conditions = conditions
@@ -122,7 +122,7 @@ def test_a_member_catches_up_though_more_is_written_meanwhile_than_the_log_keeps
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_who_got_a_snapshot_from_before_the_first_note_of_members_still_votes(seed: int) -> None:
+def test_a_node_with_a_snapshot_from_before_the_first_configuration_entry_still_votes(seed: int) -> None:
     """Two nodes cut their logs behind the leader's first entry; what it notes of the members' disks is undecided.
 
     The snapshot names no members then. Who forgot the founders over it would not vote, and here its vote is needed.

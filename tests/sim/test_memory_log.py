@@ -12,7 +12,7 @@ from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.storage.logs import entries_of, run
 
 
-def test_nothing_is_durable_before_the_simulator_says_so() -> None:
+def test_nothing_is_durable_before_the_simulator_completes_it() -> None:
     store = MemoryLogStore(MemoryDisk())
     first = store.append(None, [run(1, 1, b"a")])
     second = store.append(HardState(1, "n", 0), [run(2, 1, b"b")])
@@ -24,7 +24,7 @@ def test_nothing_is_durable_before_the_simulator_says_so() -> None:
     assert store.append(HardState(1, "n", 2), []) == second
 
 
-def test_a_signal_comes_once_and_only_where_it_is_asked_for() -> None:
+def test_a_signal_comes_once_and_only_on_request() -> None:
     store = MemoryLogStore(MemoryDisk())
     first, second, third = (store.append(None, [run(index, 1, b"x")]) for index in (1, 2, 3))
     store.complete(first)
@@ -38,7 +38,7 @@ def test_a_signal_comes_once_and_only_where_it_is_asked_for() -> None:
     assert not store.take_signal(), "the lowest counts, once"
 
 
-def test_a_crash_keeps_what_was_synced_and_some_first_records_of_the_rest() -> None:
+def test_a_crash_keeps_synced_records_and_a_prefix_of_the_rest() -> None:
     outcomes = set()
     for seed in range(60):
         disk = MemoryDisk()
@@ -51,7 +51,7 @@ def test_a_crash_keeps_what_was_synced_and_some_first_records_of_the_rest() -> N
     assert outcomes == {(1, (b"synced",)), (2, (b"synced",)), (2, (b"replaced",)), (2, (b"replaced", b"new"))}
 
 
-def test_the_same_seed_keeps_the_same() -> None:
+def test_the_same_seed_keeps_the_same_records() -> None:
     def life(seed: int) -> int:
         disk = MemoryDisk()
         MemoryLogStore(disk).append(None, [run(index, 1, b"x") for index in range(1, 100)])
@@ -68,7 +68,7 @@ def test_opening_again_without_a_crash_loses_what_was_not_synced() -> None:
     assert MemoryLogStore(disk).recovered.last_index == 0
 
 
-def test_a_store_of_a_life_before_is_dead() -> None:
+def test_a_store_from_an_earlier_process_is_unusable() -> None:
     disk = MemoryDisk()
     store = MemoryLogStore(disk)
     ticket = store.append(None, [run(1, 1, b"x")])
@@ -109,7 +109,7 @@ def test_a_full_disk() -> None:
     assert not store.has_space(1)
 
 
-def test_compaction_waits_for_what_is_under_way() -> None:
+def test_compaction_waits_for_in_flight_writes() -> None:
     disk = MemoryDisk()
     store = MemoryLogStore(disk)
     store.complete(store.append(None, [run(1, 1, b"a"), run(2, 1, b"b")]))

@@ -32,7 +32,7 @@ def test_a_failure_changes_nothing() -> None:
     assert (store.get(b"a"), store.meta, answers, store.pending) == (b"1", StoreMeta(), [full], False)
 
 
-def test_a_crash_loses_a_checkpoint_whole() -> None:
+def test_a_crash_loses_the_whole_checkpoint() -> None:
     store = MemoryStore(disk := StoredState({b"a": b"1"}))
     answers = checkpoint(store, {b"a": b"2", b"b": b"2"}, META)
     store.close()

@@ -73,7 +73,7 @@ def the_run(root: Path) -> Path:
     return found
 
 
-def test_the_archive_has_what_the_log_has(tmp_path: Path) -> None:
+def test_the_archive_matches_the_log(tmp_path: Path) -> None:
     log, root = tmp_path / "wal", tmp_path / "archive"
     with archived(log, root) as kept:
         kept.fill(90)
@@ -100,7 +100,7 @@ def test_the_segment_that_grows_is_archived_too(tmp_path: Path) -> None:
             eventually(lambda last=last: ArchivedLog(the_run(root), 0).last == last, f"entry {last} in the archive")  # type: ignore[misc]
 
 
-def test_only_what_was_committed_is_read(tmp_path: Path) -> None:
+def test_only_committed_entries_are_read(tmp_path: Path) -> None:
     log, root = tmp_path / "wal", tmp_path / "archive"
     with archived(log, root) as kept:
         kept.fill(5)
@@ -110,7 +110,7 @@ def test_only_what_was_committed_is_read(tmp_path: Path) -> None:
         list(ArchivedLog(the_run(root), 0).entries(1, 6))
 
 
-def test_what_was_cut_off_and_written_anew_is_read_as_it_is_now(tmp_path: Path) -> None:
+def test_entries_rewritten_after_a_truncation_are_read_in_their_final_form(tmp_path: Path) -> None:
     log, root = tmp_path / "wal", tmp_path / "archive"
     with archived(log, root) as kept:
         kept.fill(30)
@@ -137,7 +137,7 @@ def test_nothing_leaves_the_log_before_it_is_archived(tmp_path: Path) -> None:
     assert ArchivedLog(the_run(root), 0).first == 1
 
 
-def test_an_archive_that_cannot_be_written_is_said_and_the_log_is_kept(tmp_path: Path) -> None:
+def test_an_unwritable_archive_is_reported_and_the_log_is_kept(tmp_path: Path) -> None:
     log, root = tmp_path / "wal", tmp_path / "archive"
     with archived(log, root) as kept:
         kept.fill(30)
@@ -158,7 +158,7 @@ def test_an_archive_that_cannot_be_written_is_said_and_the_log_is_kept(tmp_path:
     assert sorted(entries_of(read.entries(1, read.last))) == list(range(1, 91))
 
 
-def test_the_next_start_goes_on_with_the_run(tmp_path: Path) -> None:
+def test_the_next_start_continues_the_run(tmp_path: Path) -> None:
     log, root = tmp_path / "wal", tmp_path / "archive"
     for _ in range(3):
         with archived(log, root) as kept:
@@ -201,7 +201,7 @@ def test_another_data_directory_begins_another_run(tmp_path: Path) -> None:
     assert sorted(ArchivedLog(found, 0).last for found in find_runs(root)) == [5, 6]
 
 
-def test_times_say_what_was_committed_when(tmp_path: Path) -> None:
+def test_timestamps_record_when_entries_were_committed(tmp_path: Path) -> None:
     log, root = tmp_path / "wal", tmp_path / "archive"
     with archived(log, root) as kept:
         kept.fill(90)
@@ -229,7 +229,7 @@ def test_only_the_segments_that_are_needed_are_read(whole: Path, tmp_path: Path)
     assert sorted(entries_of(read.entries(61, 90))) == list(range(61, 91))
 
 
-def test_damage_is_refused(whole: Path, tmp_path: Path) -> None:
+def test_corruption_is_rejected(whole: Path, tmp_path: Path) -> None:
     spoilt = {
         "bit": lambda files: patch(files[1], 300, b"damage"),
         "gap": lambda files: files[1].unlink(),
@@ -245,7 +245,7 @@ def test_damage_is_refused(whole: Path, tmp_path: Path) -> None:
             ArchivedLog(copy, 0)
 
 
-def test_what_no_backup_needs_goes(whole: Path, tmp_path: Path) -> None:
+def test_segments_that_no_backup_needs_are_removed(whole: Path, tmp_path: Path) -> None:
     copy = Path(shutil.copytree(whole, tmp_path / "run"))
     segments = len(find_segments(copy))
     removed = prune(copy, 60)

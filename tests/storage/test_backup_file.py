@@ -73,7 +73,7 @@ def names(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir())
 
 
-def test_a_backup_says_what_it_is(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
+def test_a_backup_describes_itself(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
     info, content = sent
     path, backup = save(tmp_path, info, content)
     assert backup == read_backup(path) == verify_backup(path)
@@ -85,14 +85,14 @@ def test_a_backup_says_what_it_is(tmp_path: Path, sent: tuple[StreamInfo, bytes]
 
 
 @pytest.mark.parametrize("left", [0, 1, TRAILER_BYTES - 1, TRAILER_BYTES, TRAILER_BYTES + 1, 100_000, -4096, -1])
-def test_a_file_that_was_cut_is_none(tmp_path: Path, made: bytes, left: int) -> None:
+def test_a_truncated_file_is_invalid(tmp_path: Path, made: bytes, left: int) -> None:
     path = tmp_path / "cut"
     path.write_bytes(made[:left] if left >= 0 else made[: len(made) + left])
     with pytest.raises(BadBackup):
         verify_backup(path)
 
 
-def test_a_file_with_more_behind_it_is_none(tmp_path: Path, made: bytes) -> None:
+def test_a_file_with_trailing_bytes_is_invalid(tmp_path: Path, made: bytes) -> None:
     path = tmp_path / "longer"
     for behind in (b"\0", bytes(4096), made):
         path.write_bytes(made + behind)
@@ -103,7 +103,7 @@ def test_a_file_with_more_behind_it_is_none(tmp_path: Path, made: bytes) -> None
             verify_backup(path)
 
 
-def test_a_flipped_bit_is_noticed_wherever_it_is(tmp_path: Path, made: bytes) -> None:
+def test_a_flipped_bit_is_detected_anywhere(tmp_path: Path, made: bytes) -> None:
     path = tmp_path / "flipped"
     path.write_bytes(made)
     step = len(made) // 61
@@ -118,7 +118,7 @@ def test_a_flipped_bit_is_noticed_wherever_it_is(tmp_path: Path, made: bytes) ->
 @pytest.mark.parametrize(
     "changed", [{"revision": 91}, {"index": 701}, {"cluster": "till"}, {"keys": 3}, {"node": "node-1"}]
 )
-def test_a_description_of_another_state_is_not_believed(
+def test_a_description_of_another_state_is_not_trusted(
     tmp_path: Path, made: bytes, changed: dict[str, object]
 ) -> None:
     path = tmp_path / "lies"
@@ -148,7 +148,7 @@ def test_no_other_file_is_overwritten(tmp_path: Path, sent: tuple[StreamInfo, by
     assert names(tmp_path) == ["b"]
 
 
-def test_what_did_not_arrive_whole_is_not_kept(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
+def test_an_incomplete_transfer_is_not_kept(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
     info, content = sent
     for wrong in (content[:-1], content + b"\0", b""):
         with pytest.raises(BadBackup, match="backup size mismatch"):
@@ -161,7 +161,7 @@ def test_what_did_not_arrive_whole_is_not_kept(tmp_path: Path, sent: tuple[Strea
     assert names(tmp_path) == []
 
 
-def test_a_store_that_is_not_whole_is_not_kept(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
+def test_a_corrupt_store_is_not_kept(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
     """What a node sends may have been altered on its disk: the state's hash is computed again."""
     info, content = sent
     at = content.index(b"0 of 1500")
@@ -189,7 +189,7 @@ def test_a_full_disk_leaves_nothing(tmp_path: Path, sent: tuple[StreamInfo, byte
     assert names(tmp_path) == []
 
 
-def test_what_a_killed_backup_left_goes_with_the_next(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
+def test_leftovers_of_a_killed_backup_are_removed_by_the_next(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
     info, content = sent
     killed = tmp_path / ".0123.fkvpart"
     killed.write_bytes(b"half")

@@ -45,13 +45,13 @@ def is_cached(path: Path) -> bool:
 
 @pytest.mark.parametrize("nbytes", [0, 1, 4095, 4096, CHUNK_BYTES, CHUNK_BYTES + 4096, 3 * CHUNK_BYTES + 4097])
 @pytest.mark.parametrize("step", [1000, 4096, CHUNK_BYTES + 1, 10 * CHUNK_BYTES])
-def test_what_is_written_is_there(tmp_path: Path, nbytes: int, step: int) -> None:
+def test_written_data_can_be_read_back(tmp_path: Path, nbytes: int, step: int) -> None:
     content = random.Random(nbytes).randbytes(nbytes)
     written(tmp_path / "file", content, max(step, nbytes // 1000))
     assert (tmp_path / "file").read_bytes() == content
 
 
-def test_it_goes_on_behind_a_flush(tmp_path: Path) -> None:
+def test_writing_continues_after_a_flush(tmp_path: Path) -> None:
     fd = os.open(tmp_path / "file", os.O_RDWR | os.O_CREAT)
     writer = DirectWriter(fd)
     parts = [b"a" * 4096, b"b" * 100, b"c" * 9000]
@@ -95,7 +95,7 @@ def refusing(monkeypatch: pytest.MonkeyPatch, call: str) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("calls", [("fcntl", "fcntl"), ("pwrite", "preadv")])
-def test_a_file_system_without_it_is_written_and_synced_piece_by_piece(
+def test_a_file_system_without_direct_io_is_written_and_synced_in_parts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, calls: tuple[str, str]
 ) -> None:
     content = random.Random(2).randbytes(3 * CHUNK_BYTES)
@@ -123,7 +123,7 @@ def test_a_file_system_in_memory() -> None:
         path.unlink(missing_ok=True)
 
 
-def test_a_disk_that_is_full_is_said(tmp_path: Path) -> None:
+def test_a_full_disk_is_reported(tmp_path: Path) -> None:
     _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     fd = os.open(tmp_path / "file", os.O_RDWR | os.O_CREAT)
     writer = DirectWriter(fd)

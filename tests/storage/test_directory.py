@@ -19,7 +19,7 @@ def take(path: Path, cluster: str = "c", node_id: str = "node-1") -> DataDirecto
     return DataDirectory.open(path, cluster=cluster, node_id=node_id)
 
 
-def test_a_new_directory_is_made_with_all_above_it(tmp_path: Path) -> None:
+def test_a_new_directory_is_created_with_its_parents(tmp_path: Path) -> None:
     with take(tmp_path / "a" / "b") as directory:
         assert directory.wal_path == tmp_path / "a" / "b" / "wal"
         assert directory.wal_path.is_dir()
@@ -47,7 +47,7 @@ def test_one_user_at_a_time(tmp_path: Path) -> None:
     take(tmp_path).close()
 
 
-def test_the_lock_goes_with_its_process(tmp_path: Path) -> None:
+def test_the_lock_is_released_with_its_process(tmp_path: Path) -> None:
     script = f"""
 import os, pathlib, sys
 from fastkv.storage.directory import DataDirectory
@@ -84,7 +84,7 @@ def test_another_nodes_directory(tmp_path: Path) -> None:
         ('{"format": 2, "cluster": "c", "node_id": "node-1"}', "has format 2, .* supports formats up to 1"),
     ],
 )
-def test_an_identity_that_says_nothing_useful(tmp_path: Path, content: str, says: str) -> None:
+def test_an_invalid_identity_file(tmp_path: Path, content: str, says: str) -> None:
     take(tmp_path).close()
     (tmp_path / "identity.json").write_text(content)
     with pytest.raises(StorageError, match=says):
@@ -93,7 +93,7 @@ def test_an_identity_that_says_nothing_useful(tmp_path: Path, content: str, says
         take(tmp_path)      # and the lock was given back in between
 
 
-def test_data_without_an_identity_is_nobodys(tmp_path: Path) -> None:
+def test_data_without_an_identity_is_rejected(tmp_path: Path) -> None:
     take(tmp_path).close()
     (tmp_path / "identity.json").unlink()
     with pytest.raises(StorageError, match="no identity"):
@@ -116,7 +116,7 @@ def test_a_crash_before_the_identity_is_there_leaves_a_new_directory(tmp_path: P
 # -- the directory's own number ----------------------------------------------------------------------------------------
 
 
-def test_each_directory_has_a_number_of_its_own_for_ever(tmp_path: Path) -> None:
+def test_each_directory_has_a_unique_permanent_number(tmp_path: Path) -> None:
     drawn = set()
     for name in ("a", "b"):
         for _ in range(2):
@@ -126,7 +126,7 @@ def test_each_directory_has_a_number_of_its_own_for_ever(tmp_path: Path) -> None
     assert all(0 < disk < 1 << 63 for _, disk in drawn)
 
 
-def test_a_directory_of_an_older_version_gets_one(tmp_path: Path) -> None:
+def test_a_directory_of_an_older_version_gets_a_number(tmp_path: Path) -> None:
     (tmp_path / "identity.json").write_text('{"format": 1, "cluster": "c", "node_id": "n"}\n')
     with DataDirectory.open(tmp_path, cluster="c", node_id="n") as directory:
         disk = directory.disk
@@ -136,13 +136,13 @@ def test_a_directory_of_an_older_version_gets_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("disk", ['"x"', "0", "-1", "null", "1.5"])
-def test_a_number_that_is_none_is_refused(tmp_path: Path, disk: str) -> None:
+def test_an_invalid_number_is_rejected(tmp_path: Path, disk: str) -> None:
     (tmp_path / "identity.json").write_text(f'{{"format": 1, "cluster": "c", "node_id": "n", "disk": {disk}}}\n')
     with pytest.raises(StorageError, match="disk"):
         DataDirectory.open(tmp_path, cluster="c", node_id="n")
 
 
-def test_another_number_than_was_written_is_not_believed(tmp_path: Path) -> None:
+def test_an_altered_number_is_not_trusted(tmp_path: Path) -> None:
     """Another disk is another node: a flipped bit must not make it one."""
     take(tmp_path).close()
     path = tmp_path / "identity.json"
@@ -156,7 +156,7 @@ def test_another_number_than_was_written_is_not_believed(tmp_path: Path) -> None
         assert found["format"] != 1, "another version's is not ours to judge, and is refused for its format"
 
 
-def test_an_identity_without_a_checksum_is_one_of_an_older_version(tmp_path: Path) -> None:
+def test_an_identity_without_a_checksum_is_from_an_older_version(tmp_path: Path) -> None:
     take(tmp_path).close()
     path = tmp_path / "identity.json"
     said = json.loads(path.read_text())

@@ -142,7 +142,7 @@ def everything(data: Path) -> dict[str, bytes]:
 
 
 @kinds
-def test_a_start_a_check_and_a_look_refuse_it(data: Path, make: Callable[[Path], Path], says: str) -> None:
+def test_start_check_and_inspect_reject_newer_data(data: Path, make: Callable[[Path], Path], says: str) -> None:
     path = make(data)
     (data / "left.tmp").touch()         # what a start would have tidied up
     before = everything(data)
@@ -160,7 +160,7 @@ def test_a_start_a_check_and_a_look_refuse_it(data: Path, make: Callable[[Path],
 
 
 @pytest.mark.e2e
-def test_a_node_does_not_start_with_it(data: Path, tmp_path: Path) -> None:
+def test_a_node_does_not_start_with_newer_data(data: Path, tmp_path: Path) -> None:
     path = newer_segment(data)
     before = everything(data)
     config = tmp_path / "cluster.yaml"
@@ -189,7 +189,7 @@ def flip(path: Path, at: int) -> None:
     overwrite(path, at, bytes([path.read_bytes()[at] ^ 0x02]))
 
 
-def test_a_version_that_its_checksum_does_not_vouch_for_is_damage(data: Path) -> None:
+def test_a_version_with_a_bad_checksum_is_corruption(data: Path) -> None:
     segment = min((data / "wal").glob("*.wal"))
     flip(segment, 8)
     check_format_versions(data)
@@ -208,7 +208,7 @@ def test_a_version_that_its_checksum_does_not_vouch_for_is_damage(data: Path) ->
     assert {damage.part for damage in look(data).corruptions} == {"store"}
 
 
-def test_a_meta_record_that_its_checksum_does_not_vouch_for_is_damage(data: Path) -> None:
+def test_a_meta_record_with_a_bad_checksum_is_corruption(data: Path) -> None:
     put_meta(data / "store" / lmdb_format.DATA_FILE, whole=False)
     check_format_versions(data)
     with pytest.raises(DamagedStore, match=r"a record cannot be read: .* has format 4"):

@@ -30,7 +30,7 @@ def wait_for_end(opened: OpenStore, client: StreamClient) -> BaseException | Non
     return error
 
 
-def test_a_stream_is_the_snapshot(tmp_path: Path) -> None:
+def test_a_stream_equals_the_snapshot(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 7)
         snapshot = snapshot_of(opened)
@@ -43,7 +43,7 @@ def test_a_stream_is_the_snapshot(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_what_is_announced_comes(tmp_path: Path, seed: int) -> None:
+def test_a_stream_matches_its_announcement(tmp_path: Path, seed: int) -> None:
     """Whatever the store has been through: free pages, large values, empty trees."""
     rng = random.Random(seed)
     with OpenStore(tmp_path / "store") as opened:
@@ -71,7 +71,7 @@ def test_a_stream_is_of_one_checkpoint_and_does_not_stop_the_next(tmp_path: Path
         client.socket.close()
 
 
-def test_the_store_ends_it_where_its_map_has_to_grow(tmp_path: Path) -> None:
+def test_the_store_aborts_a_stream_if_its_map_has_to_grow(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store", map_bytes=6 << 20) as opened:
         opened.write(LARGE, 1)
         client = StreamClient(begin(opened))
@@ -88,7 +88,7 @@ def test_the_store_ends_it_where_its_map_has_to_grow(tmp_path: Path) -> None:
         assert opened.contents() == {**LARGE, **more}
 
 
-def test_the_store_ends_it_where_the_disk_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_store_aborts_a_stream_if_the_disk_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It keeps old pages from being written again, and the failed transaction from its end."""
     with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
@@ -105,7 +105,7 @@ def test_the_store_ends_it_where_the_disk_is_full(tmp_path: Path, monkeypatch: p
         opened.write({b"k": b"v"}, 2)
 
 
-def test_one_that_is_begun_where_the_map_has_to_grow_is_ended_too(tmp_path: Path) -> None:
+def test_a_stream_started_while_the_map_has_to_grow_is_aborted_too(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store", map_bytes=6 << 20) as opened:
         opened.write(LARGE, 1)
         more: Items = {b"more %06d" % number: bytes(1000) for number in range(4000)}
@@ -122,7 +122,7 @@ def test_one_that_is_begun_where_the_map_has_to_grow_is_ended_too(tmp_path: Path
 
 
 @pytest.mark.parametrize("taken", [None, 0, 1000, 2_000_000])
-def test_closing_it_ends_its_thread_and_keeps_nothing_open(tmp_path: Path, taken: int | None) -> None:
+def test_closing_a_stream_stops_its_thread_and_leaks_nothing(tmp_path: Path, taken: int | None) -> None:
     """Whether it was sent to nobody, or not all of it was taken."""
     with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
@@ -147,7 +147,7 @@ def test_closing_it_ends_its_thread_and_keeps_nothing_open(tmp_path: Path, taken
         assert len(take_all(opened, begin(opened))) > 2_000_000        # another one begins anew
 
 
-def test_a_taker_that_goes_ends_it(tmp_path: Path) -> None:
+def test_a_disconnecting_client_aborts_the_stream(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         stream = begin(opened)
@@ -159,7 +159,7 @@ def test_a_taker_that_goes_ends_it(tmp_path: Path) -> None:
         stream.join()
 
 
-def test_one_that_nobody_takes_is_let_go_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unclaimed_stream_is_released(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_stream, "IDLE_TIMEOUT_S", 0.05)
     with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
@@ -175,7 +175,7 @@ def test_one_that_nobody_takes_is_let_go_of(tmp_path: Path, monkeypatch: pytest.
         late.socket.close()
 
 
-def test_closing_the_store_ends_it(tmp_path: Path) -> None:
+def test_closing_the_store_aborts_the_stream(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         stream = begin(opened)
@@ -188,7 +188,7 @@ def test_closing_the_store_ends_it(tmp_path: Path) -> None:
     client.socket.close()
 
 
-def test_a_store_that_is_not_whole_is_not_sent(tmp_path: Path) -> None:
+def test_a_corrupt_store_is_not_sent(tmp_path: Path) -> None:
     with OpenStore(tmp_path / "store") as opened:
         opened.write(numbered(400), 1)
         data = tmp_path / "store" / "data.mdb"

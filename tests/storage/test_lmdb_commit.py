@@ -53,7 +53,7 @@ def interrupted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Path, 
         pytest.param(lambda before, after: before[:META_BYTES] + after[META_BYTES:], id="the-meta-page"),
     ],
 )
-def test_a_commit_that_was_not_settled_is_taken_back(
+def test_an_interrupted_commit_is_rolled_back(
     interrupted: tuple[Path, bytes, bytes], lost: Callable[[bytes, bytes], bytes]
 ) -> None:
     data, before, after = interrupted
@@ -68,7 +68,7 @@ def test_a_commit_that_was_not_settled_is_taken_back(
             assert checkpoint(opened, applied + 1) is None
 
 
-def test_without_the_note_a_power_loss_would_damage_the_store(interrupted: tuple[Path, bytes, bytes]) -> None:
+def test_without_the_marker_a_power_loss_would_corrupt_the_store(interrupted: tuple[Path, bytes, bytes]) -> None:
     """What shows that the test above could fail."""
     data, before, after = interrupted
     metas = bytearray(after[:META_BYTES])
@@ -91,7 +91,7 @@ opened.checkpoint(changes_of(4), meta_at(4))
 """
 
 
-def test_who_still_has_the_store_open_does_not_bring_the_commit_back(tmp_path: Path) -> None:
+def test_another_open_handle_does_not_bring_the_commit_back(tmp_path: Path) -> None:
     """LMDB's lock file says which transaction is the newest, and lives as long as anybody reads."""
     store = tmp_path / "store"
     with OpenStore(store) as opened:
@@ -113,7 +113,7 @@ def test_who_still_has_the_store_open_does_not_bring_the_commit_back(tmp_path: P
     assert (store / LOCK_FILE).exists()
 
 
-def test_pages_that_cannot_be_written_back_are_no_checkpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_write_back_fails_the_checkpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*arguments: object) -> None:
         raise SyncFailed(5, "sync_file_range failed")
 

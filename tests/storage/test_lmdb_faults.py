@@ -107,7 +107,7 @@ def test_stale_readers_are_cleared(tmp_path: Path, caplog: pytest.LogCaptureFixt
     assert "cleared 1 stale readers" in caplog.text
 
 
-def test_an_input_output_error_is_not_taken_for_a_full_disk(tmp_path: Path) -> None:
+def test_an_io_error_is_not_treated_as_a_full_disk(tmp_path: Path) -> None:
     """LMDB calls a short write EIO: where there is room, it was something else, and the node has to stop."""
     error = lmdb.Error("mdb_txn_commit: Input/output error")
 
@@ -197,7 +197,7 @@ def test_a_map_that_cannot_grow_is_kept(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_a_full_disk_is_reported_and_passes(small_disk: Path) -> None:
+def test_a_full_disk_is_reported_and_recoverable(small_disk: Path) -> None:
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(1500)}
     ballast = small_disk / "ballast"
     with OpenStore(small_disk / "store") as opened:
@@ -228,5 +228,5 @@ def test_a_full_disk_is_reported_and_passes(small_disk: Path) -> None:
         (lmdb.CorruptedError("mdb_get: MDB_CORRUPTED"), False),
     ],
 )
-def test_only_a_want_of_room_passes(error: Exception, expected: bool) -> None:
+def test_only_lack_of_space_is_recoverable(error: Exception, expected: bool) -> None:
     assert is_no_space(error) is expected

@@ -27,7 +27,7 @@ def evict(path: Path) -> None:
 
 
 @pytest.mark.parametrize(("count", "value_bytes"), [(9000, 100), (100, 300_000)])
-def test_what_is_on_the_disk_is_fetched(tmp_path: Path, count: int, value_bytes: int) -> None:
+def test_uncached_records_are_fetched(tmp_path: Path, count: int, value_bytes: int) -> None:
     keys = [b"%05d" % number for number in range(count)]
     wanted = [keys[0], keys[count // 2], keys[-1]]
     builder = BatchBuilder()

@@ -18,7 +18,7 @@ from fastkv.storage.lmdb.prepare import BROKEN_VERSIONS
 PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
 
 
-def test_an_installer_is_told_of_every_unfit_release() -> None:
+def test_the_requirements_exclude_every_unsupported_release() -> None:
     wanted = next(one for one in map(Requirement, PROJECT["dependencies"]) if one.name == "lmdb")
     assert not any(wanted.specifier.contains(release) for release in BROKEN_VERSIONS)
     assert all(wanted.specifier.contains(release) for release in ("1.6.2", "2.1.1", "2.3.0", "3.0.0"))
@@ -26,7 +26,7 @@ def test_an_installer_is_told_of_every_unfit_release() -> None:
 
 
 @pytest.mark.parametrize("release", BROKEN_VERSIONS)
-def test_a_start_with_an_unfit_release_touches_nothing(
+def test_a_start_with_an_unsupported_release_touches_nothing(
     release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lmdb, "__version__", release)

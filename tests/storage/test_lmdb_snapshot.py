@@ -111,7 +111,7 @@ def test_a_snapshot_is_of_one_checkpoint_and_does_not_stop_the_next(tmp_path: Pa
         assert len(list((tmp_path / "snapshots").iterdir())) == 1
 
 
-def test_what_is_copied_is_what_was_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_copy_is_what_was_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A checkpoint that ends between the two is not in the snapshot."""
     with OpenStore(tmp_path / "store") as opened:
         opened.checkpoint(numbered(400), META)
@@ -133,7 +133,7 @@ def test_what_is_copied_is_what_was_verified(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.parametrize(("number", "kind"), [(errno.EIO, SyncFailed), (errno.ENOSPC, lmdb.Error)])
-def test_a_disk_that_fails_under_a_copy_is_told_from_a_full_one(
+def test_a_disk_error_during_a_copy_is_distinguished_from_a_full_disk(
     tmp_path: Path, number: int, kind: type[Exception]
 ) -> None:
     """LMDB passes on the system's text only; the first ends the node, the second passes."""
@@ -156,7 +156,7 @@ def test_a_disk_that_fails_under_a_copy_is_told_from_a_full_one(
     ],
     ids=["cut", "longer", "altered", "swapped"],
 )
-def test_what_is_not_as_announced_is_refused(
+def test_a_snapshot_that_differs_from_its_announcement_is_rejected(
     tmp_path: Path, sent: tuple[SnapshotInfo, bytes], change: Callable[[bytes], bytes], says: str
 ) -> None:
     info, content = sent
@@ -178,7 +178,7 @@ def test_another_index_than_announced_is_refused(tmp_path: Path, sent: tuple[Sna
         assert "ends with entry 700 of term 3, but entry 701 of term 3 was announced" in str(error)
 
 
-def test_another_cluster_s_is_refused(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_a_snapshot_of_another_cluster_is_rejected(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     info, content = sent
     with OpenStore(tmp_path / "receiver" / "store", cluster="other") as opened:
         error = finish(opened, info, content)
@@ -186,7 +186,7 @@ def test_another_cluster_s_is_refused(tmp_path: Path, sent: tuple[SnapshotInfo, 
         assert "is from cluster 'c', but this node is in 'other'" in str(error)
 
 
-def test_older_snapshots_and_other_kinds_are_refused_at_once(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_older_snapshots_and_other_kinds_are_rejected_immediately(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     info, _ = sent
     with receiver(tmp_path) as opened:
         with pytest.raises(SnapshotRefused, match="ends at entry 5, and the store at 5"):
@@ -195,7 +195,7 @@ def test_older_snapshots_and_other_kinds_are_refused_at_once(tmp_path: Path, sen
             opened.store.receive(dataclasses.replace(info, kind="lmdb-7"))
 
 
-def test_bytes_that_are_no_store_are_refused(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_an_invalid_store_file_is_rejected(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     content = b"no store at all" * 1000
     info = dataclasses.replace(
         sent[0], nbytes=len(content), checksum=lmdb_snapshot.xxh3_64(content).intdigest()
@@ -204,7 +204,7 @@ def test_bytes_that_are_no_store_are_refused(tmp_path: Path, sent: tuple[Snapsho
         assert "is corrupt: at byte 0 there is no meta page" in str(finish(opened, info, content))
 
 
-def test_it_goes_on_after_a_break_and_after_a_restart(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_receiving_resumes_after_an_interruption_and_a_restart(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     info, content = sent
     for _ in range(3):
         with receiver(tmp_path) as opened:
@@ -220,7 +220,7 @@ def test_it_goes_on_after_a_break_and_after_a_restart(tmp_path: Path, sent: tupl
         assert opened.contents() == numbered(400)
 
 
-def test_another_snapshot_begins_anew(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_a_different_snapshot_starts_from_scratch(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     info, content = sent
     with receiver(tmp_path) as opened:
         opened.store.receive(info).write(content[:5000])
@@ -281,7 +281,7 @@ def test_a_crash_at_any_step_of_an_installation(
     assert not (tmp_path / "receiver" / "store.old").exists()
 
 
-def test_no_room_for_a_snapshot_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lack_of_space_for_a_snapshot_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
@@ -317,7 +317,7 @@ def test_a_snapshot_that_the_log_has_overtaken_is_not_installed(
     assert sorted(path.name for path in (tmp_path / "receiver").iterdir()) == ["store"]
 
 
-def test_what_is_left_of_a_snapshot_that_was_half_removed_stops_nobody(tmp_path: Path) -> None:
+def test_a_half_removed_snapshot_does_not_block_a_start(tmp_path: Path) -> None:
     """By versions that removed it under its own name."""
     with receiver(tmp_path):
         pass

@@ -19,7 +19,7 @@ def damage(path: Path) -> None:
     path.write_bytes(path.read_bytes().replace(RECORD, RECORD.upper()))
 
 
-def test_a_whole_file_is_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_intact_file_is_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with OpenStore(tmp_path) as opened:
         opened.write({b"k": RECORD}, 1)
     startup_check.begin(tmp_path / DATA_FILE, NO_LIMIT)
@@ -28,7 +28,7 @@ def test_a_whole_file_is_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         assert opened.contents() == {b"k": RECORD}
 
 
-def test_damage_is_reported(tmp_path: Path) -> None:
+def test_corruption_is_reported(tmp_path: Path) -> None:
     with OpenStore(tmp_path) as opened:
         opened.write({b"k": RECORD}, 1)
     damage(tmp_path / DATA_FILE)
@@ -37,7 +37,7 @@ def test_damage_is_reported(tmp_path: Path) -> None:
         OpenStore(tmp_path)
 
 
-def test_what_the_process_before_wrote_meanwhile_is_checked(tmp_path: Path) -> None:
+def test_writes_of_the_previous_process_during_the_check_are_verified(tmp_path: Path) -> None:
     with OpenStore(tmp_path) as opened:
         startup_check.begin(tmp_path / DATA_FILE, NO_LIMIT)
         startup_check._started[tmp_path / DATA_FILE].join()

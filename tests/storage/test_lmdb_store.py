@@ -45,7 +45,7 @@ def test_a_new_store_is_empty(opened: OpenStore) -> None:
     assert opened.contents() == {}
 
 
-def test_what_was_written_is_there_after_opening_again(tmp_path: Path) -> None:
+def test_written_data_survives_reopening(tmp_path: Path) -> None:
     state_hash = hash_of([(b"a", b"1"), (b"b", b"2")])
     meta = StoreMeta(applied_index=9, applied_term=3, revision=7, key_count=2, state_hash=state_hash)
     with OpenStore(tmp_path) as opened:
@@ -80,7 +80,7 @@ def test_a_store_may_be_opened_before_its_first_checkpoint(tmp_path: Path) -> No
         assert opened.store.meta == StoreMeta()
 
 
-def test_a_new_stores_name_is_durable_before_anything_counts_on_it(
+def test_the_name_of_a_new_store_is_durable_before_anything_relies_on_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LMDB syncs its file; after a power cut a file without a name in its directory would be gone all the same."""
@@ -121,14 +121,14 @@ def test_a_meta_record_of_another_length_is_refused(tmp_path: Path, stored: byte
         OpenStore(tmp_path)
 
 
-def test_a_store_that_does_not_say_how_far_it_goes_is_refused(tmp_path: Path) -> None:
+def test_a_store_without_an_applied_index_is_rejected(tmp_path: Path) -> None:
     OpenStore(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.delete(META_KEY))
     with pytest.raises(StorageError, match="has no meta record"):
         OpenStore(tmp_path)
 
 
-def test_a_file_that_is_no_store_is_refused(tmp_path: Path) -> None:
+def test_an_invalid_store_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").write_bytes(bytes(range(256)) * 64)
     with pytest.raises(StorageError, match="at byte 0 there is no meta page"):
         OpenStore(tmp_path)
@@ -140,7 +140,7 @@ NAMED = [b"\0", b"a", b"ab", b"b", b"c\0", b"d" * 511]
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_every_range_is_the_models(opened: OpenStore, reverse: bool) -> None:
+def test_every_range_matches_the_model(opened: OpenStore, reverse: bool) -> None:
     opened.write({key: b"v" + key for key in NAMED}, 1)
     bounds = [b"", *NAMED, b"\0\0", b"aa", b"c", b"d", b"d" * 512, b"d" * 600, b"e", b"\xff" * 511]
     view = opened.store.view()
@@ -191,7 +191,7 @@ def test_closing_a_view_twice_is_harmless(opened: OpenStore) -> None:
         next(view.range(b"", b"", False))
 
 
-def test_there_is_room_for_every_view_and_one_more(tmp_path: Path) -> None:
+def test_there_is_a_reader_slot_for_every_view_and_one_more(tmp_path: Path) -> None:
     with OpenStore(tmp_path, max_views=100) as opened:
         views = [opened.store.view() for _ in range(101)]
         opened.write({b"a": b"1"}, 1)
@@ -204,7 +204,7 @@ def test_there_is_room_for_every_view_and_one_more(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", [ValueError("a bug"), MemoryError("no memory"), OSError(5, "Input/output error")])
-def test_whatever_goes_wrong_is_reported_and_changes_nothing(opened: OpenStore, error: Exception) -> None:
+def test_any_failure_is_reported_and_changes_nothing(opened: OpenStore, error: Exception) -> None:
     opened.write({b"a": b"1"}, 1)
 
     def items() -> Iterator[tuple[bytes, bytes | None]]:
@@ -223,7 +223,7 @@ def test_whatever_goes_wrong_is_reported_and_changes_nothing(opened: OpenStore, 
     assert all(0 < took_s < 60 for took_s in opened.checkpoint_seconds)
 
 
-def test_closing_finishes_the_checkpoint_under_way(tmp_path: Path) -> None:
+def test_closing_finishes_the_running_checkpoint(tmp_path: Path) -> None:
     opened = OpenStore(tmp_path)
     outcome = opened.start({b"%d" % number: bytes(1000) for number in range(2000)}, StoreMeta(5))
     opened.store.close()
@@ -233,7 +233,7 @@ def test_closing_finishes_the_checkpoint_under_way(tmp_path: Path) -> None:
         assert (again.store.meta.applied_index, len(again.contents())) == (5, 2000)
 
 
-def test_a_full_map_grows_and_the_next_try_succeeds(tmp_path: Path) -> None:
+def test_a_full_map_grows_and_the_retry_succeeds(tmp_path: Path) -> None:
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(1000)}
     with OpenStore(tmp_path, map_bytes=1 << 17) as opened:
         opened.write({b"kept": b"1"}, 1)
@@ -304,7 +304,7 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
 
 
 @pytest.mark.parametrize("urgent", [False, True])
-def test_a_checkpoint_rests_between_bursts_unless_it_is_urgent(
+def test_a_checkpoint_pauses_between_batches_unless_it_is_urgent(
     opened: OpenStore, monkeypatch: pytest.MonkeyPatch, urgent: bool
 ) -> None:
     rests: list[float] = []
@@ -323,7 +323,7 @@ def test_a_checkpoint_rests_between_bursts_unless_it_is_urgent(
     assert len(rests) == (0 if urgent else -(-1000 // write_batches.BATCH_ITEMS))
 
 
-def test_of_long_records_a_burst_has_one(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_batch_holds_only_one_long_record(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever copies a record holds the interpreter's lock: 64 of a megabyte each would stop the loop for too long."""
     copied = 0
     copied_before_rests = []

@@ -29,7 +29,7 @@ def test_a_new_log_is_empty(tmp_path: Path) -> None:
     assert reference(tmp_path / "wal").entries == {}
 
 
-def test_what_is_appended_is_there_afterwards(tmp_path: Path) -> None:
+def test_appended_entries_can_be_read_back(tmp_path: Path) -> None:
     state = HardState(3, "node-2", 2)
     with opened(tmp_path) as wal:
         ticket = wal.append(state, [run(1, 1, b"a", b"b"), run(3, 3, b"", b"d")])
@@ -46,7 +46,7 @@ def test_what_is_appended_is_there_afterwards(tmp_path: Path) -> None:
     assert log.entries == {1: (1, 1, b"a"), 2: (1, 1, b"b"), 3: (3, 1, b""), 4: (3, 1, b"d")}
 
 
-def test_tickets_grow_and_the_eventfd_tells_of_them(tmp_path: Path) -> None:
+def test_tickets_increase_and_are_signalled_on_the_eventfd(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         first = wal.append(None, [run(1, 1, b"a")])
         second = wal.append(None, [run(2, 1, b"b")])
@@ -58,7 +58,7 @@ def test_tickets_grow_and_the_eventfd_tells_of_them(tmp_path: Path) -> None:
         assert wal.append(None, []) == second, "nothing to write: durable with what was written before"
 
 
-def test_the_bytes_are_written_as_they_came(tmp_path: Path) -> None:
+def test_payloads_are_written_unchanged(tmp_path: Path) -> None:
     """Encode once, checksum once: the record has the very bytes of the batch, and its checksum."""
     segment = run(1, 1, *(b"value %d" % number for number in range(20)))
     with opened(tmp_path) as wal:
@@ -80,7 +80,7 @@ def test_term_and_vote_alone(tmp_path: Path) -> None:
         assert wal.recovered.hard_state == HardState(2, "nøde-3", 0)
 
 
-def test_the_commit_index_rides_along(tmp_path: Path) -> None:
+def test_the_commit_index_is_stored_with_entries(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a", b"b"), hard_state=HardState(1, "", 0))
         before = wal.durable_ticket
@@ -91,7 +91,7 @@ def test_the_commit_index_rides_along(tmp_path: Path) -> None:
         assert wal.recovered.hard_state.commit == 2
 
 
-def test_a_commit_index_ahead_of_the_log_is_cut_to_it(tmp_path: Path) -> None:
+def test_a_commit_index_ahead_of_the_log_is_clamped(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a"), hard_state=HardState(1, "", 7))
     with opened(tmp_path) as wal:
@@ -154,13 +154,13 @@ def test_read_within_bounds(tmp_path: Path) -> None:
             wal.read(7, 7, 100)
 
 
-def test_read_what_is_still_under_way(tmp_path: Path) -> None:
+def test_in_flight_entries_can_be_read(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         wal.append(None, [run(1, 1, b"x" * 2000)])
         assert entries_of(wal.read(1, 1, 1 << 20)) == {1: (1, b"x" * 2000)}
 
 
-def test_what_is_read_back_is_checked(tmp_path: Path) -> None:
+def test_records_are_verified_when_read(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a" * 100), run(2, 1, b"b" * 100))
         path = next(tmp_path.glob("*1.wal"))
@@ -222,7 +222,7 @@ def test_an_unknown_version(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("keep_above", [2, 101])
-def test_a_log_that_does_not_go_with_the_store(tmp_path: Path, keep_above: int) -> None:
+def test_a_log_that_does_not_match_the_store(tmp_path: Path, keep_above: int) -> None:
     with opened(tmp_path) as wal:
         fill(wal, 100)
         wal.compact(50)
@@ -255,7 +255,7 @@ def test_a_payload_over_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 # -- the seal ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_silent_log_is_sealed_once(tmp_path: Path) -> None:
+def test_an_idle_log_is_sealed_once(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a"))
         for _ in range(100):
@@ -290,7 +290,7 @@ def test_metrics(tmp_path: Path) -> None:
         assert wal.stalled_ns() == 0
 
 
-def test_the_example_of_the_document(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_documented_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     document = (Path(__file__).parents[2] / "docs" / "architecture" / "wal.md").read_text()
     example = bytes.fromhex(document.partition("### Example")[2].split("```")[1])
     monkeypatch.setattr(os, "urandom", lambda n: bytes(range(1, n + 1)))

@@ -26,7 +26,7 @@ from tests.storage.logs import (
 )
 
 
-def test_a_flipped_bit_in_what_had_been_durable_is_refused_at_every_byte(one: Path, tmp_path: Path) -> None:
+def test_a_flipped_bit_in_durable_data_is_rejected_at_every_byte(one: Path, tmp_path: Path) -> None:
     """From the first byte of the segment to the last one before the last record."""
     path = copied(one, tmp_path / "wal")
     data = segment(one, 1).read_bytes()
@@ -39,7 +39,7 @@ def test_a_flipped_bit_in_what_had_been_durable_is_refused_at_every_byte(one: Pa
         assert segment(path, 1).read_bytes() == damaged, "it is left as it was found"
 
 
-def test_the_message_says_where_what_and_what_to_do(one: Path, tmp_path: Path) -> None:
+def test_the_error_names_the_place_the_cause_and_the_remedy(one: Path, tmp_path: Path) -> None:
     path = copied(one, tmp_path / "wal")
     start = next(start for start, _, record in records(segment(one, 1)) if record.first_index == 3 and record.kind == 1)
     patch(segment(path, 1), start + 5, b"\x01")
@@ -52,7 +52,7 @@ def test_the_message_says_where_what_and_what_to_do(one: Path, tmp_path: Path) -
     assert "repair from peers" in text
 
 
-def test_a_lost_write_is_damage(one: Path, tmp_path: Path) -> None:
+def test_a_lost_write_is_corruption(one: Path, tmp_path: Path) -> None:
     path = copied(one, tmp_path / "wal")
     start, end, _ = records(segment(one, 1))[3]
     patch(segment(path, 1), start, bytes(end - start))
@@ -60,7 +60,7 @@ def test_a_lost_write_is_damage(one: Path, tmp_path: Path) -> None:
         found(path)
 
 
-def test_a_sealed_end_is_not_taken_for_a_torn_one(tmp_path: Path) -> None:
+def test_a_sealed_end_is_not_treated_as_torn(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"only"))
     start, end, _ = next(record for record in records(segment(tmp_path, 1)) if record[2].kind == 1)
@@ -72,7 +72,7 @@ def test_a_sealed_end_is_not_taken_for_a_torn_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("at", [3, 20, 50, 70, 130, 1000, 2000])
-def test_damage_in_an_older_segment(three: Path, tmp_path: Path, at: int) -> None:
+def test_corruption_in_an_older_segment(three: Path, tmp_path: Path, at: int) -> None:
     path = copied(three, tmp_path / "wal")
     patch(segment(path, 2), at, bytes([segment(three, 2).read_bytes()[at] ^ 0x80]))
     with pytest.raises(DamagedLog, match="repair from peers"):
@@ -80,7 +80,7 @@ def test_damage_in_an_older_segment(three: Path, tmp_path: Path, at: int) -> Non
 
 
 @pytest.mark.long
-def test_a_file_that_was_cut_is_damage_at_every_byte(one: Path, tmp_path: Path) -> None:
+def test_truncation_at_any_byte_is_corruption(one: Path, tmp_path: Path) -> None:
     """A segment has its full size from the moment that its name exists: a shorter one is no torn write."""
     path = copied(one, tmp_path / "wal")
     data = segment(one, 1).read_bytes()
@@ -91,7 +91,7 @@ def test_a_file_that_was_cut_is_damage_at_every_byte(one: Path, tmp_path: Path) 
 
 
 @pytest.mark.parametrize("nbytes", [8192, 3 * 4096 - 1, 5000, 12289])
-def test_a_large_segment_that_was_cut_or_has_grown(tmp_path: Path, nbytes: int) -> None:
+def test_a_large_segment_that_was_truncated_or_extended(tmp_path: Path, nbytes: int) -> None:
     with opened(tmp_path, segment_bytes=3 * 4096) as wal:
         write(wal, run(1, 1, b"only"))
     with segment(tmp_path, 1).open("r+b") as file:
@@ -118,7 +118,7 @@ def test_a_log_that_was_closed_and_has_lost_its_end(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("stored", [b"", b"x", bytes(32), b"fkvseal1" + bytes(range(24)), bytes(33)], ids=repr)
-def test_a_seal_that_cannot_be_read_says_nothing(tmp_path: Path, stored: bytes) -> None:
+def test_an_unreadable_seal_is_ignored(tmp_path: Path, stored: bytes) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"only"))
     (tmp_path / "sealed").write_bytes(stored)
@@ -284,7 +284,7 @@ def test_a_length_beyond_the_file(one: Path, tmp_path: Path, length: int) -> Non
     [{"entry_count": 0}, {"entry_count": 1 << 31}, {"first_index": 0}, {"first_index": 1 << 63}, {"kind": 3}],
     ids=str,
 )
-def test_numbers_that_no_record_has(one: Path, tmp_path: Path, fields: dict[str, int]) -> None:
+def test_impossible_header_values(one: Path, tmp_path: Path, fields: dict[str, int]) -> None:
     path = copied(one, tmp_path / "wal")
     at_the_end(path, forged(path, payload=ENTRY, **fields))
     assert indexes(path) == [1, 2, 3, 4, 5]
@@ -311,7 +311,7 @@ def test_a_record_in_sequence_that_contradicts_the_log(
         found(path)
 
 
-def test_a_value_that_looks_like_a_record_is_none(tmp_path: Path) -> None:
+def test_a_value_that_looks_like_a_record_is_not_parsed_as_one(tmp_path: Path) -> None:
     """A client can put anything into a value but the salt: what it forges for a later place does not count."""
     with opened(tmp_path / "live") as wal:
         write(wal, run(1, 1, b"a"))

@@ -91,7 +91,7 @@ def wait_for_spare(path: Path) -> None:
 
 @needs_strace
 @pytest.mark.parametrize("call", ["pwritev", "fdatasync"])
-def test_eintr_and_short_writes_go_on(tmp_path: Path, call: str) -> None:
+def test_eintr_and_short_writes_are_resumed(tmp_path: Path, call: str) -> None:
     done = child(APPEND_UNTIL_IT_FAILS, tmp_path / "wal", f"{call}:error=EINTR:when=1..20+2", trace=tmp_path / "trace")
     assert done.stdout.splitlines() == [f"acked {index}" for index in range(1, 21)], done.stderr
     assert "EINTR" in (tmp_path / "trace").read_text()
@@ -99,7 +99,7 @@ def test_eintr_and_short_writes_go_on(tmp_path: Path, call: str) -> None:
 
 
 @needs_strace
-def test_an_error_aside_is_raised_by_the_next_tick(tmp_path: Path) -> None:
+def test_a_background_error_is_raised_by_the_next_tick(tmp_path: Path) -> None:
     """A segment that cannot be prepared because the disk fails: not to be worked around."""
     script = """
 wal = Wal(Path(sys.argv[1]), cluster=CLUSTER, node_id=NODE, segment_bytes=4096)
@@ -128,7 +128,7 @@ def test_an_error_while_opening_leaves_a_log_that_opens(tmp_path: Path, number: 
 
 
 @needs_strace
-def test_every_name_that_comes_or_goes_is_made_durable(tmp_path: Path) -> None:
+def test_every_directory_change_is_made_durable(tmp_path: Path) -> None:
     """After each create, rename and unlink, and before the next, the directory is synced."""
     script = """
 from fastkv.storage.directory import DataDirectory
@@ -287,7 +287,7 @@ def test_a_full_disk_refuses_and_recovers(small_disk: Path, monkeypatch: pytest.
         assert wal.recovered.hard_state.term == 10
 
 
-def test_more_votes_than_a_full_disk_has_room_for_wait_for_it(small_disk: Path) -> None:
+def test_votes_that_do_not_fit_on_a_full_disk_wait_for_space(small_disk: Path) -> None:
     """The log goes on in a segment that has no room of its own: nothing fails, and nothing is durable too early."""
     ballast = small_disk / "ballast"
     ballast.write_bytes(bytes(64 * 1024))
@@ -311,7 +311,7 @@ def test_more_votes_than_a_full_disk_has_room_for_wait_for_it(small_disk: Path) 
         assert wal.recovered.hard_state.term == term
 
 
-def test_compaction_makes_room_on_a_full_disk(small_disk: Path) -> None:
+def test_compaction_frees_space_on_a_full_disk(small_disk: Path) -> None:
     with opened(small_disk / "wal", segment_bytes=64 * 1024) as wal:
         index = 0
         for _ in range(3):
@@ -364,7 +364,7 @@ with opened(path, segment_bytes=8192) as wal:
     assert reference(tmp_path / "wal").last() == (int(last), 1)
 
 
-def test_prepared_segments_do_not_hold_the_log_up(tmp_path: Path) -> None:
+def test_preparing_segments_does_not_block_the_log(tmp_path: Path) -> None:
     """The next segment is ready long before it is needed; a roll then touches no directory."""
     with opened(tmp_path / "wal", segment_bytes=SMALL_BYTES) as wal:
         deadline = time.monotonic() + 60

@@ -165,7 +165,7 @@ def test_the_log_in_memory(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_the_two_agree_on_what_they_refuse(tmp_path: Path, seed: int) -> None:
+def test_both_stores_reject_the_same_operations(tmp_path: Path, seed: int) -> None:
     """Gaps, entries below the base and falling terms: refused by both, and nothing else is."""
     rng = random.Random(seed)
     on_disk, in_memory = open_wal(tmp_path, 0, 4096), MemoryLogStore(MemoryDisk())

@@ -25,7 +25,7 @@ from tests.storage.logs import (
 )
 
 
-def test_the_log_goes_on_behind_the_snapshot(tmp_path: Path) -> None:
+def test_the_log_continues_after_the_snapshot(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a"), configuration(2, 1, b"old"), hard_state=HardState(3, "node-2", 1))
         wal.wait(wal.restart(500, 2))
@@ -49,7 +49,7 @@ def test_a_log_that_has_the_snapshot_s_last_entry_keeps_all(tmp_path: Path) -> N
         assert (wal.first_index, wal.last_index) == (51, 50)
 
 
-def test_a_snapshot_of_a_later_term_brings_that_term(tmp_path: Path) -> None:
+def test_a_snapshot_of_a_later_term_advances_the_term(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a"), hard_state=HardState(3, "node-2", 1))
         wal.wait(wal.restart(500, 9))
@@ -57,7 +57,7 @@ def test_a_snapshot_of_a_later_term_brings_that_term(tmp_path: Path) -> None:
         assert wal.recovered.hard_state[:2] == (9, "")
 
 
-def test_old_segments_go_with_the_next_compaction(tmp_path: Path) -> None:
+def test_old_segments_are_removed_by_the_next_compaction(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         fill(wal, 100)
         wal.wait(wal.restart(500, 2))
@@ -107,13 +107,13 @@ def test_an_interrupted_installation_is_completed_at_the_start(tmp_path: Path) -
         wal.close()
 
 
-def test_an_empty_directory_can_be_started_behind_a_snapshot(tmp_path: Path) -> None:
+def test_an_empty_directory_can_be_started_from_a_snapshot(tmp_path: Path) -> None:
     wal = Wal(tmp_path, cluster=CLUSTER, node_id=NODE, segment_bytes=SMALL_BYTES, keep_above=500, restart_at=(500, 7))
     assert (wal.recovered.base_index, wal.recovered.last_index) == (500, 500)
     wal.close()
 
 
-def test_how_much_log_lies_behind_an_index(tmp_path: Path) -> None:
+def test_log_size_after_an_index(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         fill(wal, 200)
         assert wal.retention_index(1 << 30) == 0

@@ -86,7 +86,7 @@ def test_several_writes_in_one_append_may_cross_a_segment(tmp_path: Path) -> Non
         assert wal.recovered.hard_state.vote == "node-1"
 
 
-def test_a_cut_below_the_segment_begins_another(tmp_path: Path) -> None:
+def test_a_truncation_below_the_segment_starts_a_new_one(tmp_path: Path) -> None:
     """Only so any number of the oldest segments can be removed: each says where the log ended before it."""
     with opened(tmp_path) as wal:
         fill(wal, 50)
@@ -154,7 +154,7 @@ def test_a_log_may_be_empty_above_its_base(tmp_path: Path) -> None:
         write(wal, run(51, 9, b"next"))
 
 
-def test_compaction_where_a_suffix_was_cut_off_keeps_what_is_needed(tmp_path: Path) -> None:
+def test_compaction_after_a_truncation_keeps_what_is_needed(tmp_path: Path) -> None:
     """Segment 3 begins behind entry 40, segment 4 behind entry 9: the log cannot begin with segment 3."""
     with opened(tmp_path) as wal:
         fill(wal, 50)
@@ -182,7 +182,7 @@ def until_tidy(wal: Wal, path: Path) -> list[Path]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("segment_bytes", [4096, 16384])
-def test_segments_go_round(tmp_path: Path, segment_bytes: int) -> None:
+def test_segments_are_recycled(tmp_path: Path, segment_bytes: int) -> None:
     """What a recycled segment held before is no part of the log, wherever the log ends in it."""
     with opened(tmp_path, segment_bytes=segment_bytes) as wal:
         for round_number in range(12):
@@ -202,7 +202,7 @@ def test_segments_go_round(tmp_path: Path, segment_bytes: int) -> None:
         assert wal.recovered.last_index == 1280
 
 
-def test_a_recycled_segment_that_was_not_begun_is_the_spare(tmp_path: Path) -> None:
+def test_an_unused_recycled_segment_is_the_spare(tmp_path: Path) -> None:
     path = tmp_path / "wal"
     with opened(path, segment_bytes=16384) as wal:
         fill(wal, 300)
@@ -223,7 +223,7 @@ def test_a_recycled_segment_that_was_not_begun_is_the_spare(tmp_path: Path) -> N
         fill(wal, 300, first=last_index + 1)
 
 
-def test_a_start_keeps_what_was_kept_for_reuse(tmp_path: Path) -> None:
+def test_a_start_keeps_the_segments_saved_for_reuse(tmp_path: Path) -> None:
     with opened(tmp_path, segment_bytes=16384) as wal:
         fill(wal, 400)
         wal.compact(400)
@@ -237,7 +237,7 @@ def test_a_start_keeps_what_was_kept_for_reuse(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_a_recycled_segment_costs_no_zeros(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_recycled_segment_needs_no_zero_fill(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     filled: list[int] = []
     genuine = wal_segments.fill_with_zeros
 
@@ -268,7 +268,7 @@ def test_zeros_are_written_while_records_are_small_and_there_is_time(tmp_path, m
     assert hurried == [not zeros]
 
 
-def test_no_more_is_kept_than_was_asked_for_and_it_can_be_given_up(tmp_path: Path) -> None:
+def test_recycled_segments_are_limited_and_can_be_released(tmp_path: Path) -> None:
     wal = Wal(tmp_path, cluster=CLUSTER, node_id=NODE, segment_bytes=4096, recycle_bytes=lambda: asked * 4096)
     for asked, last in ((3, 200), (5, 400)):
         fill(wal, 200, first=last - 199)

@@ -67,7 +67,7 @@ def test_a_torn_last_record_is_found_at_every_byte(
 
 
 @pytest.mark.parametrize("tear", [cut, scrambled])
-def test_what_is_appended_after_a_torn_end_is_there_after_a_reboot(
+def test_entries_appended_after_a_torn_end_survive_a_reboot(
     one: Path, tmp_path: Path, tear: Callable[[bytes, int, int], bytes]
 ) -> None:
     """Truncate, append, reboot, append, reboot; for a tear at every byte that is not padding."""
@@ -100,7 +100,7 @@ def test_the_residue_of_a_torn_write_is_zeroed(one: Path, tmp_path: Path) -> Non
     assert sorted(reference(path).entries) == [1, 2, 3, 4]
 
 
-def test_garbage_behind_the_end_is_cut_and_nothing_is_lost(one: Path, tmp_path: Path) -> None:
+def test_garbage_after_the_end_is_truncated_and_nothing_is_lost(one: Path, tmp_path: Path) -> None:
     path = copied(one, tmp_path / "wal")
     end = records(segment(path, 1))[-1][1]
     patch(segment(path, 1), end + 16, b"\x5a" * 100)
