@@ -1,6 +1,6 @@
 # splitmix64: a small, fast pseudorandom generator that works with any seed (Steele, Lea, Flood: "Fast splittable
 # pseudorandom number generators", 2014). Header only. It relies on unsigned overflow, so it is written in C, where
-# Cython's `overflowcheck` cannot apply.
+# no Cython directive can affect it.
 
 from libc.stdint cimport uint64_t
 

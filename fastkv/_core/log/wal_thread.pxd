@@ -11,7 +11,7 @@
 #                                                          that ticket is durable or a write has failed
 #
 # Each side holds the lock only for a few stores and one memcpy, never across disk I/O. No function of these modules is
-# called under the lock, because a debug build's tracing would wait for the GIL there. Header only.
+# called under the lock, because Cython's line tracing, if enabled, would wait for the GIL there. Header only.
 
 from libc.errno cimport EDQUOT, EFBIG, EINTR, EIO, ENOMEM, ENOSPC, errno
 from libc.stddef cimport size_t

@@ -7,7 +7,7 @@
 #
 # `tests/reference/digest.py` is the readable specification.
 #
-# It relies on integer overflow, so it is written in C, out of reach of Cython's overflow checks.
+# It relies on integer overflow, so it is written in C, where no Cython directive can affect it.
 
 from libc.stdint cimport uint8_t, uint64_t
 
