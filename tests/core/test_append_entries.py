@@ -77,7 +77,9 @@ def test_every_flipped_payload_bit_is_detected(append: reference.Append, bit: in
 PAYLOAD = encode_batch([(1, b"body")])
 HOSTILE = {
     "more batches than bytes": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 2**32 - 1, 0),
-    "more entries than bytes": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0) + reference.BATCH_HEADER.pack(1, 2**32 - 1, 0, 0),
+    "more entries than bytes": (
+        reference.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0) + reference.BATCH_HEADER.pack(1, 2**32 - 1, 0, 0)
+    ),
     "a payload that is not there": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0)
     + reference.BATCH_HEADER.pack(1, 1, 2**32 - 1, 0),
     "reserved bits": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 0, 1),

@@ -26,7 +26,8 @@ any_options = st.fixed_dictionaries(
     optional={"compare": u64, "lease": u64, "session": sessions | st.tuples(u64, st.sampled_from([0, 2**63]) | u64)},
 )
 encoded_commands = st.builds(
-    lambda key, value, options: reference.encode_command(key, value, **options), keys, st.binary(max_size=50), any_options
+    lambda key, value, options: reference.encode_command(key, value, **options),
+    keys, st.binary(max_size=50), any_options,
 )
 
 
@@ -66,7 +67,8 @@ def test_parsing_any_body_matches_the_reference(kind: int, body: bytes, value_li
 @given(encoded_commands)
 def test_parsing_every_truncation_matches_the_reference(body: bytes) -> None:
     for nbytes in range(min(len(body), 48)):
-        assert parse_compiled(Kind.ENTRY_PUT, body[:nbytes], 100) == reference.decode_command(Kind.ENTRY_PUT, body[:nbytes], 100)
+        part = body[:nbytes]
+        assert parse_compiled(Kind.ENTRY_PUT, part, 100) == reference.decode_command(Kind.ENTRY_PUT, part, 100)
 
 
 @pytest.mark.parametrize(
@@ -252,7 +254,9 @@ wrongly_asked_for = st.tuples(write_kinds, damaged(encoded_commands)) | st.tuple
 
 
 @given(st.lists(asked_for | asked_for | wrongly_asked_for, min_size=1, max_size=4), st.integers(0, 60))
-def test_batches_of_client_commands_are_distinguished_from_others(entries: list[tuple[int, bytes]], value_limit_bytes: int) -> None:
+def test_batches_of_client_commands_are_distinguished_from_others(
+    entries: list[tuple[int, bytes]], value_limit_bytes: int
+) -> None:
     if all(reference.is_valid_client_entry(kind, body, value_limit_bytes) for kind, body in entries):
         build(entries).check_commands(value_limit_bytes)
     else:

@@ -165,7 +165,9 @@ WRONG_WRITES = [
 
 
 @pytest.mark.parametrize(("opcode", "body", "status"), WRONG_WRITES)
-def test_an_invalid_write_is_rejected_immediately(harness: IngressHarness, opcode: int, body: bytes, status: Status) -> None:
+def test_an_invalid_write_is_rejected_immediately(
+    harness: IngressHarness, opcode: int, body: bytes, status: Status
+) -> None:
     assert harness.ask_now(opcode, body) == (status, 0, 0, status_message(status))
     assert harness.nothing_taken()
 
@@ -352,7 +354,8 @@ def test_too_many_open_reads_are_refused(harness: IngressHarness) -> None:
     taken = sum(answer == [] for answer in answers)
     assert taken == OPEN_LIMIT // 502
     assert {answer[0][0] for answer in answers[taken:]} == {Status.OVERLOADED}
-    assert harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[0] == Status.KEY_NOT_FOUND  # needs no room
+    # A stale read needs no slot in a batch.
+    assert harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[0] == Status.KEY_NOT_FOUND
     batch = harness.ingress.take_reads()
     assert batch is not None
     assert len(batch) == taken
@@ -360,7 +363,9 @@ def test_too_many_open_reads_are_refused(harness: IngressHarness) -> None:
 
 
 @pytest.mark.parametrize("consistency", list(Consistency))
-def test_reads_of_any_consistency_are_rejected_while_the_node_refuses_them(harness: IngressHarness, consistency: int) -> None:
+def test_reads_of_any_consistency_are_rejected_while_the_node_refuses_them(
+    harness: IngressHarness, consistency: int
+) -> None:
     harness.ingress.refuse_reads = Status.SHUTTING_DOWN
     refused = (Status.SHUTTING_DOWN, 0, 0, status_message(Status.SHUTTING_DOWN))
     assert harness.ask_now(Opcode.GET, get_body(b"k", consistency)) == refused

@@ -69,7 +69,8 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 
 @settings(max_examples=1000)
 @given(
-    st.lists(st.one_of(arguments.map(reference.encode), typed, nonsense), max_size=5).map(b"".join), st.booleans(), st.data()
+    st.lists(st.one_of(arguments.map(reference.encode), typed, nonsense), max_size=5).map(b"".join),
+    st.booleans(), st.data(),
 )
 @example(b"SET k 'HTTP/1.1'\nSET k HTTP/1.1\nGET k\n", False, None)
 @example(b"*01\r\n", False, None)
@@ -78,7 +79,9 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 @example(b"*11\r\n", True, None)
 @example(b"'a'b\r\n", False, None)
 @example(b"*1\r\n:1\r\n", False, None)
-def test_parsing_any_bytes_matches_the_reference(stream: bytes, unauthenticated: bool, data: st.DataObject | None) -> None:
+def test_parsing_any_bytes_matches_the_reference(
+    stream: bytes, unauthenticated: bool, data: st.DataObject | None
+) -> None:
     expected, wrong = reference.parse(stream, 60, unauthenticated=unauthenticated)
     parts = []
     rest = stream

@@ -40,14 +40,14 @@ def one(pristine: Path, acknowledged: State, scratch: Path, seed: int) -> tuple[
         found = start(path)
     except StorageError as error:
         if "fastkv check" not in str(error) and "belongs to" not in str(error) and "format" not in str(error):
-            raise UndetectedCorruption(f"seed {seed}, {mutation}: the message does not say what to do: {error}") from error
+            raise UndetectedCorruption(f"seed {seed}, {mutation}: no remedy in the error: {error}") from error
         if not damaged:
-            raise UndetectedCorruption(f"seed {seed}, {mutation}: the check finds nothing, and a start says: {error}") from error
+            raise UndetectedCorruption(f"seed {seed}, {mutation}: check passes, start fails: {error}") from error
         return mutation, "refused"
     if found != acknowledged:
         raise UndetectedCorruption(f"seed {seed}, {mutation}: {found} instead of {acknowledged}")
     if damaged:
-        raise UndetectedCorruption(f"seed {seed}, {mutation}: the check finds damage of {damaged}, and a start does not mind it")
+        raise UndetectedCorruption(f"seed {seed}, {mutation}: check reports {damaged} as corrupt, start succeeds")
     return mutation, "recovered"
 
 

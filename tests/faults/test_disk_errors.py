@@ -123,7 +123,9 @@ def test_lack_of_space_is_reported_and_reads_continue(tmp_path: Path, single: tu
 @pytest.mark.parametrize(
     ("kind", "times"), [(LOG_APPEND, 20), (SEGMENT_RESERVE, 4), (CHECKPOINT_WRITE, 4), (RETIRE, 2)], ids=str
 )
-def test_a_node_recovers_from_lack_of_space(tmp_path: Path, single: tuple[Node, Journal], kind: Kind, times: int) -> None:
+def test_a_node_recovers_from_lack_of_space(
+    tmp_path: Path, single: tuple[Node, Journal], kind: Kind, times: int
+) -> None:
     """Each of these calls is made again: some seconds later there is room."""
     node, journal = single
     output = tmp_path / "strace"

@@ -58,7 +58,10 @@ def write(cluster: Cluster, key: str, value: str, *, among: list[Node] | None = 
 @both_kinds_of_reads
 @pytest.mark.timeout(240)
 def test_any_node_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
-    with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster, StaleReadChecker(cluster) as checker:
+    with (
+        running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster,
+        StaleReadChecker(cluster) as checker,
+    ):
         for _ in range(2):
             pause(cluster, checker, [cluster.leader()])
         for follower in cluster.followers():
@@ -68,7 +71,8 @@ def test_any_node_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: st
         for _ in range(2):
             pause(cluster, checker, list(cluster))
         eventually(
-            lambda: all(checker.answered[node.node_id] for node in cluster), within_s=LIMIT_S, what="reads of every node"
+            lambda: all(checker.answered[node.node_id] for node in cluster),
+            within_s=LIMIT_S, what="reads of every node",
         )
     assert checker.stale == []
 

@@ -23,7 +23,7 @@ from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.wal.wal import Wal
-from tests.kv.test_over_lmdb import Life
+from tests.kv.test_over_lmdb import RestartableState
 from tests.storage.logs import CLUSTER, NODE, write
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
@@ -60,7 +60,7 @@ class Old:
 class Writing:
     """A node without a network: what is written goes into the log, the archive and the state."""
 
-    def __init__(self, kept: Kept, life: Life, states: dict[int, tuple[int, list[tuple[bytes, bytes]], int]]) -> None:
+    def __init__(self, kept: Kept, life: RestartableState, states: dict[int, tuple[int, list[tuple[bytes, bytes]], int]]) -> None:
         self._kept, self._life, self._states = kept, life, states
 
     def go_on(self, last: int) -> None:
@@ -79,7 +79,7 @@ class Writing:
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Old:
     path = tmp_path_factory.mktemp("old")
-    life = Life(path / "store", cluster=CLUSTER)
+    life = RestartableState(path / "store", cluster=CLUSTER)
     states: dict[int, tuple[int, list[tuple[bytes, bytes]], int]] = {}
     with archived(path / "wal", path / "archive") as kept:
         writing = Writing(kept, life, states)

@@ -105,7 +105,9 @@ class SingleNode:
         self.raft.step(Message(kind, frm, self.name, term, **fields))  # type: ignore[arg-type]
         return self.act()
 
-    def receive_append(self, frm: str, term: int, index: int, log_term: int, *new: int, commit: int = 0) -> list[Message]:
+    def receive_append(
+        self, frm: str, term: int, index: int, log_term: int, *new: int, commit: int = 0
+    ) -> list[Message]:
         """An APPEND of entries of the terms `new` behind entry `index`; what it says to that."""
         segments = [entry(at, entry_term) for at, entry_term in enumerate(new, index + 1)]
         return self.receive(APPEND, frm, term, index=index, log_term=log_term, commit=commit, segments=segments)

@@ -92,7 +92,7 @@ def test_4_2_3_a_transfer_target_may_disrupt(role: int) -> None:
     member = leader() if role == LEADER else SingleNode(1)
     if role == FOLLOWER:
         member.receive_heartbeat("b", 1)
-    assert member.receive(PRE_VOTE, "c", 2, index=1, log_term=1, context=TRANSFERRED) == [], "for votes, and not for plans"
+    assert member.receive(PRE_VOTE, "c", 2, index=1, log_term=1, context=TRANSFERRED) == [], "votes only, not pre-votes"
     [answer] = member.receive(VOTE, "c", 2, index=1, log_term=1, context=TRANSFERRED)
     assert (answer.kind, answer.to, answer.reject) == (VOTE_REPLY, "c", False)
     assert (member.raft.role, member.raft.term, member.raft.vote) == (FOLLOWER, 2, "c")

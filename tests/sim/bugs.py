@@ -120,7 +120,9 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(Raft, "send_once_durable", Raft.send)
 
 
-@bug("votes-counted-twice", "a vote that arrives twice counts twice", faults=NETWORK_FAULTS, fault_us=(10 * MS, 60 * MS))
+@bug(
+    "votes-counted-twice", "a vote that arrives twice counts twice", faults=NETWORK_FAULTS, fault_us=(10 * MS, 60 * MS)
+)
 def _() -> AbstractContextManager[Any]:
     def handle_vote_reply(self: Raft, message: Message) -> None:
         if self.votes.get(message.frm) and not message.reject:

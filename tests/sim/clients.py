@@ -97,7 +97,9 @@ class _Open(NamedTuple):
 class Client:
     """Issues operations until the world says stop. A client that loses an answer goes on under a new name."""
 
-    def __init__(self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint], seen: Observations) -> None:
+    def __init__(
+        self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint], seen: Observations
+    ) -> None:
         self._number = number
         self._incarnation = 0
         self._events = events
@@ -190,7 +192,9 @@ class Client:
             return                  # it came after the client had given up
         pause_us = self._plan.think_us
         if operation.sequence and (status == Status.OUTCOME_UNKNOWN or (status in NOT_DONE and operation.again)):
-            again = operation._replace(endpoint=self._pick_endpoint(), again=operation.again or status == Status.OUTCOME_UNKNOWN)
+            again = operation._replace(
+                endpoint=self._pick_endpoint(), again=operation.again or status == Status.OUTCOME_UNKNOWN
+            )
             self._events.after(self._events.between(0, pause_us + self._plan.election_us // 4), self._send_again, again)
             return
         self._open = None

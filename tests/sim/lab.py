@@ -114,7 +114,9 @@ class Lab(World):
 
     def __init__(self, seed: int, *, nodes: int = 3, **tuning: Any) -> None:
         super().__init__(seed, nodes=nodes, plan=replace(draw(seed), **tuning))
-        self.network: CountingNetwork = CountingNetwork(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)
+        self.network: CountingNetwork = CountingNetwork(
+            self.events, wire_us=self.plan.wire_us, detours=self.plan.detours
+        )
         self.network.reset_counts()
         self.rng = random.Random(f"lab {seed}")
         self.all = list(self.machines.values())
@@ -133,7 +135,9 @@ class Lab(World):
         """Let so many election timeouts pass."""
         self.events.run(self.events.now + round(elections * self.plan.election_us))
 
-    def wait(self, happened: Callable[[], bool], what: str, *, elections: float = MAX_WAIT_ELECTIONS, step_us: int = MS) -> None:
+    def wait(
+        self, happened: Callable[[], bool], what: str, *, elections: float = MAX_WAIT_ELECTIONS, step_us: int = MS
+    ) -> None:
         """Let time pass until something has happened, looked at every `step_us`. AssertionError where it does not."""
         deadline = self.events.now + round(elections * self.plan.election_us)
         while not happened():

@@ -189,7 +189,9 @@ class MemoryLogStore:
         self._error = error
 
     def _check(self) -> None:
-        assert self._incarnation == self._disk.incarnation, "this process is dead: its disk has crashed, or another has opened it"
+        assert self._incarnation == self._disk.incarnation, (
+            "this process is dead: its disk has crashed, or another has opened it"
+        )
         if self._error is not None:
             raise self._error
 

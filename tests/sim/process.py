@@ -207,7 +207,8 @@ class Process:
         """The node has something to do."""
         if not self._iteration_pending:
             self._iteration_pending = True
-            self.later(1 + int(self.world.events.rng.random() * self.world.plan.iteration_us), self._run_pending_iteration)
+            delay = 1 + int(self.world.events.rng.random() * self.world.plan.iteration_us)
+            self.later(delay, self._run_pending_iteration)
 
     def _run_pending_iteration(self) -> None:
         if self._iteration_pending:      # else a tick has taken it already

@@ -93,8 +93,9 @@ def check_watcher(watcher: Watcher, model: State) -> None:
             missing = [change for change in wanted if change not in span.changes]
             wrong = [change for change in span.changes if change not in wanted]
             raise Violation(
-                f"a watch of {watcher.watch_filter} from {span.begin} to {span.end} was told {len(span.changes)} changes and "
-                f"not {len(wanted)}: {len(missing)} are missing {missing[:3]}, {len(wrong)} are wrong {wrong[:3]}"
+                f"a watch of {watcher.watch_filter} from {span.begin} to {span.end} received "
+                f"{len(span.changes)} changes and not {len(wanted)}: "
+                f"{len(missing)} are missing {missing[:3]}, {len(wrong)} are wrong {wrong[:3]}"
             )
 
 

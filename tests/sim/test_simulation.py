@@ -95,7 +95,7 @@ def test_faults_really_happen() -> None:
     assert sum(len(world.seen.stale) for world in worlds) > 100
     done = Counter((one.opcode, one.status) for world in worlds for worker in world.workers for one in worker.done)
     assert {(opcode, status) for opcode, status in ANSWERED if not done[opcode, status]} == set()
-    assert sum(len(world.oracle.wall_clock_inits) > 1 for world in worlds) > 0, "all were down, and nobody knew the time"
+    assert sum(len(world.oracle.wall_clock_inits) > 1 for world in worlds) > 0, "no node knew the time after an outage"
     assert sum(watcher.resumed for world in worlds for watcher in world.watchers) > 100
     assert sum(watcher.compacted for world in worlds for watcher in world.watchers) > 0
     spans = [span for world in worlds for watcher in world.watchers for span in watcher.spans]

@@ -88,7 +88,8 @@ class Watcher:
         after = self.spans[-1].end if self.spans else None
         incarnation = self._incarnation
         self._end = process.watch(
-            self.watch_filter, after, lambda *said: self._on_events(incarnation, *said), lambda: self._unread if incarnation == self._incarnation else 0
+            self.watch_filter, after, lambda *reply: self._on_events(incarnation, *reply),
+            lambda: self._unread if incarnation == self._incarnation else 0,
         )
 
     def _on_events(self, incarnation: int, status: int, revision: int, events: bytes) -> None:

@@ -186,7 +186,9 @@ def test_a_snapshot_of_another_cluster_is_rejected(tmp_path: Path, sent: tuple[S
         assert "is from cluster 'c', but this node is in 'other'" in str(error)
 
 
-def test_older_snapshots_and_other_kinds_are_rejected_immediately(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_older_snapshots_and_other_kinds_are_rejected_immediately(
+    tmp_path: Path, sent: tuple[SnapshotInfo, bytes]
+) -> None:
     info, _ = sent
     with receiver(tmp_path) as opened:
         with pytest.raises(SnapshotRefused, match="ends at entry 5, and the store at 5"):
@@ -204,7 +206,9 @@ def test_an_invalid_store_file_is_rejected(tmp_path: Path, sent: tuple[SnapshotI
         assert "is corrupt: at byte 0 there is no meta page" in str(finish(opened, info, content))
 
 
-def test_receiving_resumes_after_an_interruption_and_a_restart(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+def test_receiving_resumes_after_an_interruption_and_a_restart(
+    tmp_path: Path, sent: tuple[SnapshotInfo, bytes]
+) -> None:
     info, content = sent
     for _ in range(3):
         with receiver(tmp_path) as opened:
