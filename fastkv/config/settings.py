@@ -326,8 +326,8 @@ class Limits:
     )
     user_requests_per_s: int = integer(
         0, "requests", 0, 1_000_000,
-        "The rate limit per user on this node, if [authentication](security.md#sign-in) is enabled. Further requests "
-        "are rejected as OVERLOADED. 0: no limit.",
+        "The rate limit per user on this node, if [authentication](security.md#authentication) is enabled. Further "
+        "requests are rejected as OVERLOADED. 0: no limit.",
     )
     user_requests_in_flight: int = integer(
         0, "requests", 0, 1_000_000,

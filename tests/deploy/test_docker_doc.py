@@ -52,7 +52,7 @@ def kv(engine: Engine, image: str, network: str) -> Iterator[str]:
 
 def test_one_container(engine: Engine, image: str, network: str, kv: str, tmp_path: Path) -> None:
     http_port, raft_port = free_ports(2)
-    (_, *begun), outside, *_ = blocks("deployment.md", "The image")
+    (_, *begun), outside, *_ = blocks("deployment.md", "Docker image")
     script = "\n".join(begun).replace("docker run -d --name kv", f"docker run -d --network {network} --name {kv}")
     script = script.replace("-v kv:", f"-v {kv}:").replace("fastkv:0.2.0", image)
     script = script.replace("1:8081:", f"1:{http_port}:").replace("1:9001:", f"1:{raft_port}:")

@@ -101,7 +101,7 @@ def follow(machines: list[Machine]) -> dict[str, object]:
     """The pages, from top to bottom."""
     first, second, _ = machines
     _, certificates, installed, begun = blocks("deployment.md", "systemd")
-    (backup,) = [block for block in blocks("backup.md", "Take them on time") if "backup-job" in "".join(block)]
+    (backup,) = [block for block in blocks("backup.md", "Schedule backups") if "backup-job" in "".join(block)]
     for machine in machines:
         machine.deliver()
     first.checked(certificates)
