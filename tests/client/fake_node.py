@@ -37,7 +37,7 @@ FRAME_LIMIT_BYTES = 64 * 1024
 VALUE_LIMIT_BYTES = 16 * 1024
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
 
-UNSUPPORTED_OPCODES = (Opcode.TXN, Opcode.DELETE_RANGE, Opcode.LEASE)
+UNSUPPORTED_OPS = (Opcode.TXN, Opcode.DELETE_RANGE, Opcode.LEASE)
 """What a fake cluster does not speak of, unless a test answers it."""
 
 
@@ -193,7 +193,7 @@ class FakeNode:
             Opcode.SESSION: self._open_session,
             Opcode.SCAN: self._scan,
             **dict.fromkeys(KINDS, self._once),
-            **dict.fromkeys(UNSUPPORTED_OPCODES, lambda request: (Status.UNSUPPORTED, b"the cluster is being upgraded")),
+            **dict.fromkeys(UNSUPPORTED_OPS, lambda request: (Status.UNSUPPORTED, b"the cluster is being upgraded")),
         }
         return serve[Opcode(request.opcode)](request)
 

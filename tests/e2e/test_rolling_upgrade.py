@@ -235,7 +235,7 @@ def test_the_page_s_commands(former: Cluster) -> None:
             if command == ["fastkv", "cluster", "status"] and "node-1" not in released:
                 assert f"cluster protocol version: {OLDEST_PROTOCOL_VERSION}" in said
             writers.until(20)
-        eventually(lambda: cluster_versions(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the cluster to go on")
+        eventually(lambda: cluster_versions(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the new version")
         said = typed("fastkv", "cluster", "status", *endpoints).stdout
     assert f"cluster protocol version: {PROTOCOL_VERSION}" in said
     assert said.count(__version__) == 3

@@ -1,4 +1,4 @@
-// What a program does with ioredis or node-redis, on three nodes. Prints what it was answered.
+// Runs typical commands with ioredis or node-redis on three nodes, and prints the replies.
 import Redis from "ioredis"
 import { createClient, createSentinel } from "redis"
 

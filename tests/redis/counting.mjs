@@ -1,4 +1,4 @@
-// Counts a key up with ioredis or node-redis until standard input ends. Then prints each answer, or the error.
+// Increments a key with ioredis or node-redis until standard input ends, then prints each reply or error.
 import Redis from "ioredis"
 import { createClient } from "redis"
 

@@ -100,7 +100,9 @@ def test_a_request_continues_the_trace_of_its_header(api: HttpApi, traced: Trace
 
 
 @pytest.mark.parametrize("header", ["nonsense", "", "00-0-0-00", PARENT * 2, UNSAMPLED])
-def test_an_invalid_header_starts_a_trace_and_a_header_may_disable_sampling(api: HttpApi, traced: Traced, header: str) -> None:
+def test_an_invalid_header_starts_a_trace_and_a_header_may_disable_sampling(
+    api: HttpApi, traced: Traced, header: str
+) -> None:
     api.request("GET", "/livez", headers={"traceparent": header})
     spans = traced.spans()
     assert len(spans) == (0 if header == UNSAMPLED else 1)

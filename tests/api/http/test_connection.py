@@ -147,7 +147,9 @@ def test_keep_alive(make_api: MakeApi) -> None:
         (b"GET /livez HTTP/1.0\r\n\r\n", b"Connection: close", True),
     ],
 )
-def test_which_side_closes_the_connection(make_api: MakeApi, request_bytes: bytes, header: bytes | None, closed: bool) -> None:
+def test_which_side_closes_the_connection(
+    make_api: MakeApi, request_bytes: bytes, header: bytes | None, closed: bool
+) -> None:
     api = make_api()
     with api.connect() as connection:
         connection.sendall(request_bytes)

@@ -396,7 +396,9 @@ def test_head_is_get_without_the_body(api: HttpApi) -> None:
 # -- faults of our own ------------------------------------------------------------------------------------------------
 
 
-def test_an_exception_in_a_read_is_a_500_and_the_server_continues(api: HttpApi, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_exception_in_a_read_is_a_500_and_the_server_continues(
+    api: HttpApi, caplog: pytest.LogCaptureFixture
+) -> None:
     api.service.fault = ZeroDivisionError("boom")
     answer = api.request("GET", "/kv/a")
     assert (answer.status, answer.json["code"]) == (500, "INTERNAL_ERROR")

@@ -1,4 +1,4 @@
-"""MULTI is one transaction, and WATCH sees every change. `test_like_redis` compares the answers with Redis'."""
+"""MULTI is one transaction, and WATCH sees every change. `test_differential` compares the replies with Redis."""
 
 from __future__ import annotations
 

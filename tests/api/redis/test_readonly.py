@@ -35,7 +35,9 @@ async def replies_to(client: Conversation, *commands: str | bytes) -> list[objec
 
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("setting", ["linearizable", "stale"])
-def test_the_setting_and_the_connection_select_the_consistency(monkeypatch: pytest.MonkeyPatch, setting: str, read: str) -> None:
+def test_the_setting_and_the_connection_select_the_consistency(
+    monkeypatch: pytest.MonkeyPatch, setting: str, read: str
+) -> None:
     async def scenario() -> None:
         async with serving() as served:
             served.service.config = replace(served.config, server=replace(served.config.server, redis_reads=setting))

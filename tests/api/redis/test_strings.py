@@ -1,4 +1,4 @@
-"""Strings and when they end, where fastkv has other limits than Redis. `test_like_redis` has what is the same."""
+"""Strings and expiry where the limits differ from Redis. `test_differential` covers the shared behaviour."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ def test_an_oversized_key_is_reported(conn, command):
 
 
 def test_a_command_that_is_refused_does_nothing(conn):
-    assert str(conn("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((1 << 20) + 1))).startswith("ERR string exceeds")
+    reply = conn("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((1 << 20) + 1))
+    assert str(reply).startswith("ERR string exceeds")
     assert conn("EXISTS a b c") == 0
 
 
