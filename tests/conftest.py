@@ -19,7 +19,7 @@ from tests.postgres.engines import LMDB, Engine
 from tests.postgres.server import PASSWORD, Server
 from tests.tiers import TIERS, tier_of
 
-# The same examples in every run, and no limit that depends on the machine's speed.
+# Use the same examples in every run, and no limit that depends on the machine's speed.
 settings.register_profile(
     "fastkv", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
@@ -53,7 +53,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
-    """A running PostgreSQL; its schemas stay from one test to the next."""
+    """Start PostgreSQL. Its schemas persist across tests."""
     made = Server()
     yield made
     made.remove()
@@ -61,7 +61,7 @@ def server() -> Iterator[Server]:
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.integration)])
 def engine(request: pytest.FixtureRequest) -> Engine:
-    """Each engine in turn, with a schema that no other test has."""
+    """Provide each storage engine in turn. PostgreSQL gets a schema unique to the test."""
     if request.param == "lmdb":
         return LMDB
     server = request.getfixturevalue("server")
@@ -71,7 +71,7 @@ def engine(request: pytest.FixtureRequest) -> Engine:
 
 @pytest.fixture
 def small_disk() -> Iterator[Path]:
-    """A file system of 32 MiB, which other users may use as well."""
+    """Mount a 32 MiB file system that other users can also write to."""
     if os.geteuid() != 0:
         pytest.skip("a small file system can only be mounted by root: ENOSPC itself is not tested here")
     mounted = Path(tempfile.mkdtemp(prefix="fastkv-small-disk-"))

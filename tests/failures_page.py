@@ -1,4 +1,4 @@
-"""The tables of docs/failures.md, for the tests that hold them against the code."""
+"""The tables of docs/failures.md, for the tests that compare them with the code."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ ROWS = [[cell.strip() for cell in line[1:-1].split("|")] for line in PAGE.splitl
 
 
 def codes_and_numbers(column: int) -> set[tuple[int, str]]:
-    """Each number in that column of the tables of error codes, with its row's code."""
+    """Return each number in this column of the error code tables, paired with its row's code."""
     return {
         (int(number), row[0].strip("`"))
         for row in ROWS

@@ -1,4 +1,4 @@
-"""Free port ranges, and the `fastkv` command as a process with stand-ins for nodes."""
+"""Free port ranges, and the `fastkv` command as a process with real or fake nodes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def free_range(count: int) -> int:
 
 
 class Running:
-    """A command under way; its output can be waited for line by line."""
+    """A running command whose output can be awaited line by line."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
@@ -47,7 +47,7 @@ class Running:
             self._news.notify_all()
 
     def wait_for(self, text: str) -> str:
-        """The first line that contains `text`, once there is one."""
+        """Wait for a line that contains `text`, and return the first one."""
 
         def found() -> str | None:
             return next((line for line in self.lines if text in line), None)
@@ -66,14 +66,14 @@ class Running:
         self.process.send_signal(number)
 
     def finish(self) -> int:
-        """Wait for the end; the exit status."""
+        """Wait for the process to exit, and return its status."""
         status = self.process.wait(LIMIT_S)
         self._reader.join(LIMIT_S)
         return status
 
 
 class Fastkv:
-    """Runs `fastkv` commands in one directory, on ports of its own, with real nodes or with stand-ins for them."""
+    """Runs `fastkv` commands in one directory and on its own ports, with real or fake nodes."""
 
     def __init__(self, directory: Path, program: tuple[str, ...]) -> None:
         self.directory = directory
@@ -85,7 +85,7 @@ class Fastkv:
 
     def open(self, *arguments: str, **environ: str) -> subprocess.Popen[str]:
         process = subprocess.Popen(
-            # As in a terminal, wherever the tests run: under nohup, say, SIGHUP would be ignored.
+            # Restore the signal handling of a terminal: under nohup, for example, SIGHUP would be ignored.
             ["env", "--default-signal=INT,HUP", sys.executable, *self.program, *arguments],
             cwd=self.directory,
             env={**os.environ, "PYTHONPATH": str(ROOT), **environ},
@@ -101,7 +101,7 @@ class Fastkv:
         return Running(self.open(*arguments, **environ))
 
     def run(self, *arguments: str, **environ: str) -> tuple[int, str]:
-        """Exit status and output."""
+        """Run a command, and return its exit status and output."""
         running = self.start(*arguments, **environ)
         return running.finish(), running.text
 
@@ -119,7 +119,7 @@ class Fastkv:
 
 @pytest.fixture
 def fastkv(tmp_path: Path) -> Iterator[Fastkv]:
-    """`fastkv` with stand-ins for nodes."""
+    """Provide `fastkv` with fake nodes."""
     command = Fastkv(tmp_path, (str(DRIVE),))
     yield command
     command.close()
@@ -127,7 +127,7 @@ def fastkv(tmp_path: Path) -> Iterator[Fastkv]:
 
 @pytest.fixture
 def real_fastkv(tmp_path: Path) -> Iterator[Fastkv]:
-    """`fastkv` itself."""
+    """Provide `fastkv` with real nodes."""
     command = Fastkv(tmp_path, ("-m", "fastkv"))
     yield command
     command.close()
@@ -135,12 +135,12 @@ def real_fastkv(tmp_path: Path) -> Iterator[Fastkv]:
 
 @pytest.fixture(scope="package")
 def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """A real node, which all tests of this directory share: each has keys of its own."""
+    """Start a real node. The tests of this directory share it, so each must use its own keys."""
     with running_cluster(tmp_path_factory.mktemp("one-node"), nodes=1) as cluster:
         yield next(iter(cluster))
 
 
 @pytest.fixture
 def one_node(shared_node: Node) -> str:
-    """Where the shared node is."""
+    """Return the endpoint of the shared node."""
     return shared_node.endpoint

@@ -1,10 +1,10 @@
-"""A stand-in for `fastkv serve`: a real process on a node's real ports that answers GET /cluster/status, and no more.
+"""A fake `fastkv serve`: a real process on a node's ports that serves only GET /cluster/status.
 
-`FAKE_NODES` says how nodes misbehave, as in `node-2=exit:3,node-3=stubborn`:
+`FAKE_NODES` selects how nodes misbehave, as in `node-2=exit:3,node-3=stubborn`:
 
-* `exit:N`: ends at once with status N, after a line of complaint
-* `stubborn`: does not mind SIGTERM
-* `leaderless`: knows of no leader
+* `exit:N`: exits immediately with status N, after its first log lines
+* `stubborn`: ignores SIGTERM
+* `leaderless`: reports no leader
 * `talkative`: logs more than a pipe holds before it serves
 """
 
@@ -70,7 +70,7 @@ def main() -> None:
             self.wfile.write(body)
 
         def log_message(self, *_: object) -> None:
-            """Say nothing: the test reads what the supervisor prints."""
+            """Log nothing, because the test reads the supervisor's output."""
 
     raw = ThreadingHTTPServer(("127.0.0.1", config.server.raft_port), Handler)
     assert raw.fileno() >= 0

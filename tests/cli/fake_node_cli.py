@@ -1,4 +1,4 @@
-"""The `fastkv` command with `fake_node` in the place of `fastkv serve`; everything else is the real thing."""
+"""The `fastkv` command, changed only to start `fake_node.py` instead of `fastkv serve`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ real_command = ClusterPlan.command
 
 
 def fake_command(self: ClusterPlan, node_id: str) -> list[str]:
-    """`python -m fastkv serve OPTIONS` becomes `python fake_node.py OPTIONS`."""
+    """Replace `python -m fastkv serve OPTIONS` with `python fake_node.py OPTIONS`."""
     command = real_command(self, node_id)
     assert command[:4] == [sys.executable, "-m", "fastkv", "serve"]
     return [sys.executable, str(Path(__file__).with_name("fake_node.py")), *command[4:]]

@@ -1,4 +1,4 @@
-"""A scan of one page, for commands that are tested without a node."""
+"""A one-page scan, for testing commands without a node."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.core.test_client_items import encoded
 
 
 class FakeScan:
-    """As much of a `SyncScan` as commands use."""
+    """The part of `SyncScan` that commands use."""
 
     def __init__(self, items: list[Item]) -> None:
         self._pages = iter([items])

@@ -17,7 +17,7 @@ SETTLING_ITERATIONS = 20
 
 
 class Timer:
-    """Has the interface of `asyncio.TimerHandle`."""
+    """A timer with the interface of `asyncio.TimerHandle`."""
 
     def __init__(self, when: float, callback: Callable[..., object], args: tuple[object, ...]) -> None:
         self._when = when

@@ -1,4 +1,6 @@
-"""Coroutine tests: each runs on asyncio's loop and on uvloop, and leaves neither a task nor a logged error behind."""
+"""Client test fixtures. Each coroutine test runs on asyncio and on uvloop, and fails if it leaks a task or logs an
+unhandled error.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +23,19 @@ TEST_TIMEOUT_S = 60.0
 
 @pytest.fixture(scope="session")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Where a real node listens, for tests of what a fake one cannot do; each uses keys of its own."""
+    """Start a real node for tests that a fake cannot serve, and yield its address. Each test must use its own keys."""
     with running_cluster(tmp_path_factory.mktemp("node"), nodes=1) as cluster:
         yield cluster.endpoints
 
 
 @pytest.fixture
 def clock() -> None:
-    """Stops the time of a coroutine test's loop; the test receives the `Clock` that controls it."""
+    """Stop the clock of a coroutine test's loop. The test receives the `Clock` that controls it."""
 
 
 @pytest.fixture
 def backed_off(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
-    """Set when a client pauses after a failed attempt. Each pause is an hour."""
+    """Return an event that is set when a client backs off after a failed attempt. Each backoff lasts an hour."""
     event = asyncio.Event()
 
     def next_s(backoff: Backoff) -> float:

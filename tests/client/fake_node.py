@@ -1,7 +1,7 @@
-"""A scripted node: real sockets and real frames, a dictionary for a state machine, and whatever answers a test wants.
+"""A scriptable node with real sockets and frames, and a dictionary as its state machine.
 
-A test puts a handler into `node.on[opcode]`; it is called with every such request and may answer, stay silent, cut the
-connection or send garbage. Without a handler the node behaves.
+A test can set `node.on[opcode]` to a handler, which receives every such request and may reply, stay silent, drop the
+connection or send garbage. Without a handler the node replies normally.
 """
 
 from __future__ import annotations
@@ -38,31 +38,31 @@ VALUE_LIMIT_BYTES = 16 * 1024
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
 
 UNSUPPORTED_OPS = (Opcode.TXN, Opcode.DELETE_RANGE, Opcode.LEASE)
-"""What a fake cluster does not speak of, unless a test answers it."""
+"""Opcodes that a fake cluster rejects as unsupported, unless a test handles them."""
 
 
 @dataclass
 class State:
-    """What the nodes of a fake cluster share."""
+    """The state shared by the nodes of a fake cluster."""
 
     records: dict[bytes, Record] = field(default_factory=dict)
     revision: int = 0
     sessions: dict[int, dict[int, tuple[int, bytes]]] = field(default_factory=dict)
-    """The results of each open session's writes, by their sequence."""
+    """The write results of each open session, by sequence number."""
     leader: FakeNode | None = None
     nodes: list[FakeNode] = field(default_factory=list)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when anything arrives at any of them, and when a connection is made or lost."""
+    """Set when any node receives a request, or a connection is opened or closed."""
 
     async def until(self, true: Callable[[], object]) -> None:
-        """Wait until something is true that changes when something arrives."""
+        """Wait until a condition holds, rechecking it whenever `changed` is set."""
         while not true():
             self.changed.clear()
             await self.changed.wait()
 
 
 class Request:
-    """A frame that a client sent, and the ways to answer it."""
+    """A frame from a client, with methods to reply to it."""
 
     def __init__(self, link: Link, opcode: int, request_id: int, body: bytes) -> None:
         self.link = link
@@ -74,7 +74,7 @@ class Request:
         self.link.write(encode_frame(self.opcode, flags | FrameFlag.RESPONSE, status, self.id, body))
 
     def serve(self, flags: int = 0) -> None:
-        """Answer as a node does."""
+        """Reply as a real node would."""
         status, body = self.link.node.serve(self)
         if self.opcode == Opcode.PUT and status == Status.OK:
             flags |= FrameFlag.CREATED * (self.link.node.state.records[self.key].version == 1)
@@ -82,14 +82,14 @@ class Request:
 
     @property
     def key(self) -> bytes:
-        """Of a GET, or of an operation."""
+        """The key of a GET or a write."""
         if self.opcode == Opcode.GET:
             return self.body[4:]
         return self.command.key
 
     @property
     def command(self) -> DecodedCommand:
-        """What an operation's request says."""
+        """The decoded command of a write."""
         return decode_command(KINDS[self.opcode], self.body)
 
 
@@ -136,7 +136,7 @@ class FakeNode:
 
     def __init__(self, node_id: str = "node-1", state: State | None = None) -> None:
         self.id = node_id
-        self.state = state or State(leader=self)    # alone it leads
+        self.state = state or State(leader=self)    # a single node is the leader
         self.state.nodes.append(self)
         self.on: dict[int, Handler] = {}
         self.links: list[Link] = []
@@ -156,13 +156,13 @@ class FakeNode:
         await self.stop()
 
     async def start(self) -> None:
-        """Listen: on a free port the first time, on the same one after `stop`."""
+        """Listen on a free port, or on the previous port after `stop`."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(lambda: Link(self), "127.0.0.1", self.port)
         self.port = self._server.sockets[0].getsockname()[1]
 
     async def stop(self) -> None:
-        """Stop listening and cut every connection, as a killed process does."""
+        """Stop listening and drop every connection, as a killed process does."""
         self._server.close()
         for link in list(self.links):
             link.cut()
@@ -170,11 +170,11 @@ class FakeNode:
         await self._server.wait_closed()
 
     def received(self, opcode: int) -> list[Request]:
-        """The requests with that opcode so far."""
+        """Return the requests received so far with this opcode."""
         return [request for request in self.requests if request.opcode == opcode]
 
     async def until_received(self, opcode: int, count: int = 1) -> list[Request]:
-        """Wait until there were so many requests with that opcode."""
+        """Wait for `count` requests with this opcode, and return all that were received."""
         await self.state.until(lambda: len(self.received(opcode)) >= count)
         return self.received(opcode)
 
@@ -182,7 +182,7 @@ class FakeNode:
         """Wait until no client is connected."""
         await self.state.until(lambda: not self.links)
 
-    # -- behaving ----------------------------------------------------------------------------------------------------
+    # -- default handlers ----------------------------------------------------------------------------------------------
 
     def serve(self, request: Request) -> tuple[int, bytes]:
         serve = {
@@ -227,7 +227,7 @@ class FakeNode:
         return Status.OK, session_id.to_bytes(8, "little")
 
     def _once(self, request: Request) -> tuple[int, bytes]:
-        """Carry out a write, unless it is one of a session that has been carried out already."""
+        """Execute a write, or return the stored result if its session has already executed it."""
         if request.command.session is None:
             return self._write(request)
         session_id, sequence = request.command.session
@@ -290,7 +290,7 @@ class FakeNode:
 
 @contextmanager
 def threaded(node: FakeNode) -> Iterator[FakeNode]:
-    """The node, running on a loop and a thread of its own: for callers that block."""
+    """Run the node on its own thread and event loop, for blocking callers."""
     started: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()
 
     async def run() -> None:

@@ -1,4 +1,4 @@
-"""The changes of a fake cluster, which its nodes tell to those who watch: whatever the range, everything is told."""
+"""Watches for a fake cluster. Every watcher receives every change, regardless of its key range."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from tests.client.fake_node import FakeNode, Request
 
 
 def event(revision: int, key: bytes, value: bytes | None) -> bytes:
-    """A change as an answer to WATCH has it; without a value, the key was deleted."""
+    """Encode a change as in a WATCH response. A value of None means that the key was deleted."""
     record = b"" if value is None else encode_record(Record(revision, revision, 1, 0, value))
     cause = Cause.DELETED if value is None else Cause.CHANGED
     return struct.pack("<BBHIIIQ", cause, 0, len(key), len(record), 0, 0, revision) + key + record
 
 
 class FakeWatches:
-    """Makes the given nodes answer WATCH."""
+    """Makes the given nodes handle WATCH."""
 
     def __init__(self, *nodes: FakeNode) -> None:
         self.revision = 0
         self.history: list[tuple[int, bytes]] = []
         self.compacted: dict[str, int] = {}
-        """By the ids of nodes that have forgotten changes: up to which revision."""
+        """The revision up to which a node has compacted its history, by node ID."""
         self.open: dict[int, Request] = {}
         self.requests: list[WatchRequest] = []
         for node in nodes:
             node.on[Opcode.WATCH] = self.serve
 
     def serve(self, request: Request) -> None:
-        """Begin a watch or end one."""
+        """Start or cancel a watch."""
         wanted = decode_watch(request.body)
         if isinstance(wanted, int):
             self.open.pop(wanted, None)
@@ -50,7 +50,7 @@ class FakeWatches:
                 self._send(request, revision, events)
 
     def change(self, **values: str | None) -> int:
-        """Change keys at one revision, and tell everybody. Answers the revision."""
+        """Change keys at one revision, notify all watchers, and return the revision."""
         self.revision += 1
         encoded = {key.encode(): None if value is None else value.encode() for key, value in values.items()}
         events = b"".join(event(self.revision, key, value) for key, value in encoded.items())

@@ -1,7 +1,7 @@
-"""A headless Chromium, driven by its DevTools protocol over a pair of pipes: no port, no driver, no package.
+"""A headless Chromium, driven through the DevTools protocol over two pipes, so it needs no port, driver or package.
 
-Messages are JSON objects that end with a NUL byte; a command has an `id`, its answer the same one, and events have
-none. Everything here is synchronous: whoever asks reads until the answer is there, and keeps the events on the way.
+Messages are JSON objects terminated by a NUL byte. A response has the `id` of its command; events have no `id`. All
+calls are synchronous: they read until the response arrives, and store the events received meanwhile.
 """
 
 from __future__ import annotations
@@ -56,20 +56,20 @@ MIDDLE = """
   return b.width && e.contains(document.elementFromPoint(x, y)) ? [x, y] : null;
 })(e.getBoundingClientRect())
 """
-"""Where to click for an element `e`; null while something else is there."""
+"""Evaluates to the point at which to click element `e`, or null while another element covers it."""
 WHERE = """
 [location.href, document.readyState, document.getElementById('live')?.innerText,
  performance.getEntriesByType('resource').filter((e) => !e.responseEnd || e.responseStatus >= 400).map((e) => e.name)]
 """
-"""What to say of a page that is not as it should be: where it is, and what it lacks."""
+"""Diagnostics for a failed wait: the page's URL and state, and the resources that failed to load."""
 
 
 class CommandError(AssertionError):
-    """The browser does not carry a command out, as while a page gives way to another one."""
+    """The browser rejected a command, for example during navigation."""
 
 
 class Browser:
-    """A browser of our own, with an empty profile in `directory`. `needed` skips the test where there is none."""
+    """A browser process with an empty profile in `directory`. Skips the test if Chromium is not installed."""
 
     def __init__(self, directory: Path) -> None:
         if CHROMIUM is None:
@@ -99,7 +99,7 @@ class Browser:
         self.events: list[dict[str, Any]] = []
 
     def call(self, method: str, session: str = "", *, within_s: float = WITHIN_S, **params: Any) -> dict[str, Any]:
-        """Carry out a command. Refused where the browser does not, AssertionError where it does not answer."""
+        """Execute a command. Raises CommandError if the browser rejects it, and AssertionError on a timeout."""
         self._last_id += 1
         message = {"id": self._last_id, "method": method, "params": params}
         if session:
@@ -118,7 +118,7 @@ class Browser:
                 self.events.append(answer)
 
     def _read(self, deadline: float) -> dict[str, Any] | None:
-        """The next message; None where there is none by the deadline."""
+        """Return the next message, or None if none arrives before the deadline."""
         while b"\0" not in self._buffer:
             ready, _, _ = select.select([self._in], [], [], max(0.0, deadline - time.monotonic()))
             if not ready:
@@ -131,14 +131,14 @@ class Browser:
         return parsed
 
     def open(self) -> Page:
-        """A new page, in a context of its own."""
+        """Open a page in a new browser context."""
         context = self.call("Target.createBrowserContext", within_s=START_WITHIN_S)["browserContextId"]
         target = self.call("Target.createTarget", url="about:blank", browserContextId=context)["targetId"]
         session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         return Page(self, session, target)
 
     def close(self) -> None:
-        """End the browser, and wait until it is gone."""
+        """Close the browser and wait for it to exit."""
         try:
             self.call("Browser.close", within_s=20)
             self.process.wait(20)
@@ -150,7 +150,7 @@ class Browser:
 
 
 class Page:
-    """One page. Selectors are CSS; whatever acts on an element waits until it is there."""
+    """One page. Selectors are CSS, and methods that act on an element wait for it to appear."""
 
     def __init__(self, browser: Browser, session: str, target: str) -> None:
         self._browser = browser
@@ -167,10 +167,10 @@ class Page:
         self._browser.call("Target.closeTarget", targetId=self._target)
 
     def go(self, url: str) -> None:
-        """Open an address, and wait until all that the page names is there.
+        """Open a URL and wait until the page has loaded.
 
-        A fresh page may still be on its way to about:blank, which then takes the place of where it was sent meanwhile:
-        so it is looked where it is, and sent again where it is not there.
+        A new page may still be navigating to about:blank, which would replace the requested URL. So check the location,
+        and navigate again if it is wrong.
         """
 
         def arrived() -> bool:
@@ -184,42 +184,42 @@ class Page:
         eventually(arrived, within_s=WITHIN_S, what=f"{url} to be loaded")
 
     def events(self, method: str) -> list[dict[str, Any]]:
-        """The parameters of the events of this kind so far."""
-        self.js("0")        # what has happened before is told before this is answered
+        """Return the parameters of the events of this kind received so far."""
+        self.js("0")        # earlier events arrive before this response
         return [
             event["params"]
             for event in self._browser.events
             if event["method"] == method and event.get("sessionId") == self._session
         ]
 
-    # -- looking -----------------------------------------------------------------------------------------------------
+    # -- inspection ----------------------------------------------------------------------------------------------------
 
     def js(self, expression: str) -> Any:
-        """The value of an expression; a promise's, once it has one."""
+        """Evaluate an expression, awaiting it if it is a promise."""
         done = self.call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True)
         assert "exceptionDetails" not in done, (expression, done["exceptionDetails"])
         return done["result"].get("value")
 
     def on(self, selector: str, expression: str) -> Any:
-        """The value of an expression of `e`, the first element of a selector; None where there is none."""
+        """Evaluate an expression with `e` bound to the first match of `selector`. Returns None if nothing matches."""
         return self.js(f"(e => e && ({expression}))(document.querySelector({json.dumps(selector)}))")
 
     def text(self, selector: str) -> str:
-        """The text that an element shows, empty where there is none."""
+        """Return an element's text, or "" if there is no such element."""
         return self.on(selector, "e.innerText") or ""
 
     def texts(self, selector: str) -> list[str]:
-        """The texts of all elements that can be seen."""
+        """Return the texts of all visible matching elements."""
         every = f"[...document.querySelectorAll({json.dumps(selector)})].filter(e => e.checkVisibility())"
         found: list[str] = self.js(f"{every}.map(e => e.innerText)")
         return found
 
     def until(self, expression: str, what: str = "") -> None:
-        """Ask until an expression is true."""
+        """Poll until an expression is true."""
         eventually(lambda: self.js(f"!!({expression})"), within_s=WITHIN_S, what=what or expression)
 
     def until_text(self, selector: str, part: str) -> str:
-        """Wait until an element shows a text."""
+        """Wait until an element's text contains `part`, and return the text."""
         try:
             return eventually(
                 lambda: found if part in (found := self.text(selector)) else None,
@@ -230,13 +230,13 @@ class Page:
 
     @property
     def focus(self) -> str:
-        """What has the focus, by id or text."""
+        """The ID or text of the focused element."""
         return str(self.js("document.activeElement.id || document.activeElement.innerText"))
 
-    # -- acting ------------------------------------------------------------------------------------------------------
+    # -- input ---------------------------------------------------------------------------------------------------------
 
     def click(self, selector: str) -> None:
-        """Click into the middle of an element, as a mouse does: whatever lies above it would get the click."""
+        """Click the centre of an element with mouse events, which any covering element would intercept."""
         box = eventually(
             lambda: self.on(selector, MIDDLE), within_s=WITHIN_S, what=f"{selector} to be there, and not below another"
         )
@@ -244,18 +244,18 @@ class Page:
             self.call("Input.dispatchMouseEvent", type=kind, x=box[0], y=box[1], button="left", clickCount=1)
 
     def press(self, key: str, *, shift: bool = False) -> None:
-        """Press a key, by its name."""
+        """Press the named key."""
         code, text = KEYS[key]
         pressed = {"key": key, "windowsVirtualKeyCode": code, "modifiers": SHIFT * shift}
         self.call("Input.dispatchKeyEvent", type="keyDown", text=text, **pressed)
         self.call("Input.dispatchKeyEvent", type="keyUp", **pressed)
 
     def type(self, text: str) -> None:
-        """Type a text into what has the focus."""
+        """Type text into the focused element."""
         self.call("Input.insertText", text=text)
 
     def fill(self, selector: str, text: str) -> None:
-        """Put a text in place of what a field holds."""
+        """Replace the content of a field."""
         eventually(lambda: self.on(selector, "(e.focus(), e.select(), true)"), within_s=WITHIN_S, what=selector)
         if text:
             self.type(text)
@@ -268,11 +268,11 @@ class Page:
         )
 
     def prefer(self, **features: str) -> None:
-        """Media features that the user is said to prefer, `_` for `-`."""
+        """Emulate media features. Write `_` for `-` in their names."""
         listed = [{"name": name.replace("_", "-"), "value": value} for name, value in features.items()]
         self.call("Emulation.setEmulatedMedia", features=listed)
 
     def screenshot(self, path: Path, *, whole: bool = False) -> None:
-        """A screenshot, as PNG: of what is seen, or of the whole page."""
+        """Save a PNG screenshot of the viewport, or of the whole page."""
         shot = self.call("Page.captureScreenshot", format="png", captureBeyondViewport=whole)
         path.write_bytes(base64.b64decode(shot["data"]))

@@ -1,4 +1,4 @@
-"""A browser and a cluster, for all tests of the console."""
+"""The browser and the cluster shared by the console tests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ console:
 
 @pytest.fixture(scope="package")
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
-    """One Chromium; skips where there is none."""
+    """Start Chromium, or skip if it is not installed."""
     started = Browser(tmp_path_factory.mktemp("chromium"))
     try:
         yield started
@@ -30,14 +30,14 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
 
 @pytest.fixture(scope="package")
 def cluster(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes whose consoles may write; each test leaves them running and with a leader."""
+    """Start three nodes with console writes enabled. Each test must leave them running and with a leader."""
     with running_cluster(tmp_path_factory.mktemp("console"), extra=CONFIG) as started:
         yield started
 
 
 @pytest.fixture(scope="package")
 def node(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """One node as it is without a configuration: its console is read-only."""
+    """Start one node with the default configuration, whose console is read-only."""
     http_port, raft_port = free_ports(2)
     started = Node("node-1", None, http_port, raft_port, tmp_path_factory.mktemp("read-only"))
     started.start()
@@ -50,7 +50,7 @@ def node(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 @pytest.fixture
 def page(browser: Browser) -> Iterator[Page]:
-    """An empty page."""
+    """Open an empty page."""
     opened = browser.open()
     yield opened
     opened.close()

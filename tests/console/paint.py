@@ -1,6 +1,6 @@
-"""How long the console takes until something is seen, and how many bytes that is: `python -m tests.console.paint [N]`.
+"""Measures the console's time to first paint and its transfer size: `python -m tests.console.paint [N]`.
 
-A node of its own, over loopback, and a fresh browser context for each of N looks, so that nothing is cached.
+It starts a node on loopback and uses a new browser context for each of N page loads, so that nothing is cached.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ RECEIVED = (
 
 
 def look(browser: Browser, node: Node) -> tuple[float, int]:
-    """Milliseconds until the first paint, and the bytes of the page's files, heads included."""
+    """Load the page, and return the milliseconds to first paint and the bytes received, including headers."""
     page = browser.open()
     page.go(f"http://127.0.0.1:{node.http_port}/console")
     page.until_text("#live", "Live")
@@ -34,7 +34,7 @@ def look(browser: Browser, node: Node) -> tuple[float, int]:
 
 
 def main(looks: int) -> None:
-    """Measure, and print."""
+    """Measure `looks` page loads and print the results."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         http_port, raft_port = free_ports(2)
@@ -44,7 +44,7 @@ def main(looks: int) -> None:
             eventually(lambda: node.status().get("is_leader"), within_s=60, what="the node to lead")
             browser = Browser(directory)
             try:
-                look(browser, node)         # the browser's own start is not the page's
+                look(browser, node)         # warm up, to exclude the browser's startup
                 paints, received = zip(*(look(browser, node) for _ in range(looks)), strict=True)
             finally:
                 browser.close()

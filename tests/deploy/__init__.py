@@ -1,1 +1,1 @@
-"""Tests of what a cluster is deployed with."""
+"""Tests of the deployment files."""

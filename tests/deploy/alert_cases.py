@@ -1,4 +1,4 @@
-"""When each alert fires, with what summary, and when it does not: series a minute apart, in promtool's notation."""
+"""Test cases for each alert. Series use promtool's notation, with samples one minute apart."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from typing import NamedTuple
 
 
 class Fires(NamedTuple):
-    """At this time the alert fires, for these series only, each with its labels beside `job` and its summary."""
+    """A case in which the alert fires at time `at`, with exactly these labels (besides `job`) and summaries."""
 
     at: str
     series: dict[str, str]
     summaries: dict[str, str]
-    """By the labels as they are written in braces."""
+    """The expected summaries, by label set in braces."""
     job: str = "fastkv"
 
 
 class Quiet(NamedTuple):
-    """At this time it does not."""
+    """A case in which the alert does not fire at time `at`."""
 
     at: str
     series: dict[str, str]
 
 
 def on(name: str, instance: str = "", **labels: str) -> str:
-    """A series of the job `fastkv`."""
+    """Return the name of a series of the job `fastkv`."""
     known = {"job": "fastkv", **({"instance": instance} if instance else {}), **labels}
     return name + "{" + ",".join(f'{key}="{value}"' for key, value in known.items()) + "}"
 
@@ -60,7 +60,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires("5m", up("1+0x9", "1 1 0+0x9", "1+0x9"), {"{instance=n2}": "n2 of fastkv does not answer"}),
         Quiet("5m", up("1+0x9", "1 0 1 0 1 0 1 1 1", "1+0x9")),
         Quiet("5m", {'up{job="other",instance="n1"}': "0+0x9"}),
-        # Down for longer than Prometheus looks back, in a job whose name says nothing, beside a target of others.
+        # Down for longer than Prometheus' lookback, in a job with another name that also has an unrelated target.
         Fires(
             "1h",
             {
@@ -152,7 +152,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires("20m", disk("10+0x200"), {HEAD: "The disk of n1 is filling: 10% are left"}),
         Fires("80m", disk("100-0.75x200"), {HEAD: "The disk of n1 is filling: 40% are left"}),
         Quiet("80m", disk("100-0.1x200")),
-        Quiet("80m", disk("100-0.5x200")),      # fast, but there is a lot
+        Quiet("80m", disk("100-0.5x200")),      # filling fast, but plenty is left
     ],
     "FastkvDiskFull": [
         Fires("5m", disk("2+0x9"), {HEAD: "n1 refuses writes, or is about to"}),
@@ -163,7 +163,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires("20m", writes("0+95x30", "0+5x30"), {"{}": "5% of the writes to fastkv fail"}),
         Fires("20m", writes("0+0x30", "0+5x30", "NO_LEADER", "delete"), {"{}": "100% of the writes to fastkv fail"}),
         Quiet("20m", writes("0+995x30", "0+5x30")),
-        Quiet("20m", writes("0+50x30", "0+50x30", "PRECONDITION_FAILED")),     # the client's business
+        Quiet("20m", writes("0+50x30", "0+50x30", "PRECONDITION_FAILED")),     # a client error
         Quiet("20m", writes("0+0x30", "0+0x30")),
     ],
     "FastkvStateDiffers": [

@@ -1,7 +1,7 @@
-"""`debian:bookworm-slim` for an engine: the real one, or, where no registry is reached, a stand-in from debootstrap.
+"""Provides `debian:bookworm-slim`: the real image or, if no registry is reachable, a substitute built by debootstrap.
 
-The stand-in is slimmed as the real one is, and has what this machine needs to reach its package indexes: apt's sources
-and settings, pip's, and the certificate authorities. They are in the stand-in alone, and in no file of the project.
+The substitute is slimmed like the real image. It gets the host's apt and pip settings and CA certificates, so that it
+can reach the same package indexes. These are stored only in the image, never in a project file.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.deploy.engine import Engine, EngineUnavailable
 NAME = "debian:bookworm-slim"
 BOOTSTRAP_LIMIT_S = 900.0
 AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
-# What the real slim image is made without.
+# Directories that the real slim image omits.
 LEFT_OUT = (
     "usr/share/man", "usr/share/info", "usr/share/locale", "usr/share/lintian", "usr/share/linda", "usr/share/groff",
     "var/cache", "var/lib/apt/lists", "var/log",
@@ -28,7 +28,7 @@ LEFT_OUT = (
 
 @contextmanager
 def base_image(engine: Engine, directory: Path) -> Iterator[str]:
-    """See that the engine has the image; what kind it is. EngineUnavailable where it cannot be had."""
+    """Ensure that the engine has the image, and yield its origin. Raises EngineUnavailable if it cannot be obtained."""
     if engine.docker("images", "--quiet", NAME):
         yield "the engine's own image"
         return
@@ -71,14 +71,14 @@ def _slim(root: Path) -> None:
 
 
 def _give_settings(root: Path) -> None:
-    """This machine's ways to the package indexes."""
+    """Copy the host's package index settings into the image."""
     settings = subprocess.run(["apt-config", "dump", "Acquire"], capture_output=True, text=True, check=True).stdout
     wanted = [line for line in settings.splitlines() if "::IndexTargets" not in line and "::cdrom" not in line.lower()]
     wanted.append('Acquire::Retries "5";')
     (root / "etc/apt/apt.conf.d/99machine").write_text("\n".join(wanted) + "\n")
     lines = ["[global]", "retries = 10"]
     if AUTHORITIES.exists():
-        # Not where Debian's own package puts them: installing that would replace them.
+        # Avoid Debian's standard path, which installing ca-certificates would overwrite.
         shutil.copyfile(AUTHORITIES, root / "etc/pip-authorities.crt")
         lines.append("cert = /etc/pip-authorities.crt")
     listed = subprocess.run([sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True, check=True)

@@ -1,4 +1,4 @@
-"""The three containers of docker-compose.yml under a name and on ports of their own."""
+"""Runs the three containers of docker-compose.yml with a unique project name and free ports."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ PASSWORD = "correct-horse"
 
 
 class Composed:
-    """A running project of Compose. Nodes are addressed by their published ports on 127.0.0.1."""
+    """A running Compose project. Nodes are addressed by their published ports on 127.0.0.1."""
 
     def __init__(self, engine: Engine, image: str, directory: Path, *more: Path, cluster: str) -> None:
-        """`more` are further files for Compose, `cluster` is the cluster's name."""
+        """Prepare the project. `more` are additional Compose files, and `cluster` is the cluster name."""
         self.engine = engine
         self.project = f"fastkvtest{uuid.uuid4().hex[:8]}"
         ports = free_ports(6)
@@ -47,11 +47,11 @@ class Composed:
             self.environment[f"KVSTORE_RAFT_PORT_{n}"] = str(node.raft_port)
 
     def compose(self, *arguments: str) -> str:
-        """One command of Compose for this project."""
+        """Run a Compose command for this project."""
         return self.engine.run(*self.command, *arguments, **self.environment).stdout
 
     def fill(self, data: Path) -> None:
-        """Have the nodes begin with directories of this machine, as if an earlier project had left its volumes."""
+        """Copy the nodes' data directories from `data` into their volumes, as if an earlier project had left them."""
         for number, node_id in enumerate(self.nodes, 1):
             volume = f"{self.project}_kvstore-data-{number}:/var/lib/fastkv"
             take = f"cp -r /left/{node_id} /var/lib/fastkv/ && chown -R fastkv: /var/lib/fastkv/{node_id}"
@@ -60,33 +60,33 @@ class Composed:
             self.engine.docker(*as_root, "--volume", volume, "--volume", f"{data}:/left:ro", image, "-c", take)
 
     def authenticate(self) -> None:
-        """Have the nodes asked as the first user, with the authority that the first start has made."""
+        """Authenticate requests as the first user, and trust the CA that the first start created."""
         self.ca_file.write_text(self.compose("exec", "-T", "kvstore-node-1", "cat", f"{CERTS}/ca.crt"))
         for node in self.nodes.values():
             node.tls = ssl.create_default_context(cafile=self.ca_file)
             node.headers = {"Authorization": "Basic " + b64encode(f"admin:{PASSWORD}".encode()).decode()}
 
     def container(self, node_id: str) -> str:
-        """The id of the container that runs a node, also of one that has stopped."""
+        """Return the ID of a node's container, even if it has stopped."""
         service = f"label=com.docker.compose.service=kvstore-{node_id}"
         project = f"label=com.docker.compose.project={self.project}"
         return self.engine.docker("ps", "--all", "--quiet", "--no-trunc", "--filter", service, "--filter", project)
 
     def state(self, node_id: str) -> dict[str, object]:
-        """What the engine says of a node's container: Status, ExitCode, Health, …"""
+        """Return the state of a node's container: Status, ExitCode, Health and so on."""
         described: dict[str, object] = json.loads(
             self.engine.docker("inspect", "--format", "{{json .State}}", self.container(node_id))
         )
         return described
 
     def health(self, node_id: str) -> str:
-        """starting, healthy or unhealthy."""
+        """Return "starting", "healthy" or "unhealthy"."""
         health = self.state(node_id)["Health"]
         assert isinstance(health, dict)
         return str(health["Status"])
 
     def seconds_until_healthy(self, node_id: str) -> float:
-        """From the start of the container to the end of the first check that passed."""
+        """Return the time from the container's start to the end of its first successful health check."""
         state = self.state(node_id)
         health = state["Health"]
         assert isinstance(health, dict)
@@ -98,7 +98,7 @@ class Composed:
             eventually(lambda node_id=node_id: self.health(node_id) == "healthy", within_s=WITHIN_S, what=node_id)
 
     def leader(self, *among: str) -> str:
-        """The one of the given nodes, by default all, that all of them know as the leader."""
+        """Wait until the given nodes (by default all) agree that one of them is the leader, and return it."""
         asked = among or tuple(self.nodes)
 
         def agreed() -> str | None:
@@ -112,7 +112,7 @@ class Composed:
         return eventually(agreed, within_s=WITHIN_S, what="one leader")
 
     def shown(self, by: str, node_id: str) -> str:
-        """The state of a node as another one shows it; empty where that one does not answer."""
+        """Return the state of `node_id` as reported by node `by`, or "" if `by` does not respond."""
         nodes = self.nodes[by].status().get("nodes", {})
         return str(nodes[node_id]["state"]) if node_id in nodes else ""
 
@@ -121,7 +121,7 @@ class Composed:
 
 
 def _tolerant_override(directory: Path, cluster: str) -> Path:
-    """A second file for Compose: the same, with timeouts that no busy machine exceeds, and the cluster's name."""
+    """Write a Compose override file that sets the cluster name and timeouts long enough for a busy machine."""
     config = yaml.safe_load((ROOT / "deploy" / "docker" / "compose.yaml").read_text())
     config["cluster"]["name"] = cluster
     config["raft"] = {"election_timeout_ms": 5000, "heartbeat_timeout_ms": 250}
@@ -134,7 +134,7 @@ def _tolerant_override(directory: Path, cluster: str) -> Path:
 
 
 def _time(text: str) -> datetime:
-    """Docker's time stamps have nine digits of a second, and a zone."""
+    """Parse a Docker timestamp, which has nanoseconds and a time zone."""
     return datetime.fromisoformat(re.sub(r"(\.\d{6})\d*", r"\1", text.replace("Z", "+00:00")))
 
 
@@ -148,7 +148,7 @@ def composed(
     data: Path | None = None,
     **environment: str,
 ) -> Iterator[Composed]:
-    """All three up and healthy, on `data` if there is some; taken down with their volumes at the end."""
+    """Start the project, on `data` if given, and wait until it is healthy. Remove it and its volumes on exit."""
     project = Composed(engine, image, directory, *more, cluster=cluster)
     project.environment |= environment
     try:

@@ -1,6 +1,6 @@
-"""One engine and one image for all tests of what Docker runs.
+"""The Docker engine and image shared by the Docker tests.
 
-Where there is no engine and none can be started, or no base image is to be had, they are skipped, and say why.
+The tests are skipped, with the reason, if no engine can be found or started or no base image is available.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.deploy.engine import Engine, EngineUnavailable, compose_command, runn
 
 
 def skip_loudly(reason: object) -> NoReturn:
-    """In the summary of skipped tests, and among the warnings."""
+    """Skip the test and also emit the reason as a warning."""
     text = f"DOCKER IS NOT TESTED: {reason}"
     warnings.warn(text, stacklevel=2)
     pytest.skip(text)
@@ -32,7 +32,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def engine(directory: Path) -> Iterator[Engine]:
-    """An engine with Compose and the base image, whose containers run."""
+    """Provide an engine that has Compose and the base image and can run containers."""
     with ExitStack() as held:
         try:
             engine = held.enter_context(running_engine(directory))
@@ -49,7 +49,7 @@ def engine(directory: Path) -> Iterator[Engine]:
 
 @pytest.fixture(scope="session")
 def image(engine: Engine, directory: Path) -> Iterator[str]:
-    """The image as the Dockerfile makes it, of this very source."""
+    """Build the image from the Dockerfile and this checkout."""
     name = f"fastkv-test:{directory.name}"
     try:
         engine.build(name, ROOT)

@@ -1,8 +1,8 @@
-"""A Docker engine to test with: the one that runs, or one of our own, as root, which leaves nothing behind.
+"""A Docker engine for tests: the running one, or a temporary one started as root.
 
-Everything of an engine of our own is in one temporary directory. It is told to leave the machine's packet filter and
-routing alone: containers of one network reach each other without, and ports that are published on 127.0.0.1 are
-forwarded by a process of the engine. Mounts and interfaces go with the containers.
+A temporary engine keeps all its files in one directory, and does not change the host's packet filter or routing.
+Containers on one network reach each other without that, and the engine's proxy forwards the ports published on
+127.0.0.1. Mounts and interfaces are removed with the containers.
 """
 
 from __future__ import annotations
@@ -29,20 +29,22 @@ UNREACHABLE = re.compile(
 
 
 class EngineUnavailable(Exception):
-    """There is no engine, and none can be started. The text says why, and what would help."""
+    """No engine is running and none can be started. The message gives the reason and the remedy."""
 
 
 class Engine:
-    """The docker command against one engine."""
+    """Runs docker commands against one engine."""
 
     def __init__(self, environment: Mapping[str, str], *, is_ours: bool = False) -> None:
         self.environment = {**os.environ, **environment}
         self.is_ours = is_ours
-        """Whether it ends with the tests, and is nobody else's."""
+        """Whether the tests started this engine and are its only user."""
 
     def run(self, *command: str, check: bool = True, limit_s: float = COMMAND_LIMIT_S,
             **environment: str) -> subprocess.CompletedProcess[str]:
-        """Run any command with this engine as its DOCKER_HOST. AssertionError with its output where it fails."""
+        """Run a command with this engine as DOCKER_HOST. With `check`, raise AssertionError with its output if it
+        fails.
+        """
         done = subprocess.run(
             command, capture_output=True, text=True, timeout=limit_s, check=False, stdin=subprocess.DEVNULL,
             env={**self.environment, **environment},
@@ -52,37 +54,37 @@ class Engine:
         return done
 
     def docker(self, *arguments: str, check: bool = True, limit_s: float = COMMAND_LIMIT_S) -> str:
-        """What a docker command prints on its standard output."""
+        """Run a docker command and return its standard output."""
         return self.run("docker", *arguments, check=check, limit_s=limit_s).stdout.strip()
 
     def build(self, image: str, context: Path, *options: str) -> None:
-        """Make an image. EngineUnavailable where no package index is reached."""
+        """Build an image. Raises EngineUnavailable if no package index is reachable."""
         command = ["docker", "build", "--network=host", "--force-rm", "--tag", image, *options, str(context)]
-        # The old builder is in every engine; the other one needs a plugin with some clients.
+        # Every engine has the legacy builder; BuildKit needs a plugin with some clients.
         done = self.run(*command, check=False, limit_s=BUILD_LIMIT_S, DOCKER_BUILDKIT="0")
         if done.returncode and (found := UNREACHABLE.search(done.stdout + done.stderr)):
             raise EngineUnavailable(f"the build reaches no package index ({found[0]})")
         assert done.returncode == 0, (done.stdout + done.stderr)[-5000:]
 
     def pull(self, image: str) -> bool:
-        """Whether a registry has given the image."""
+        """Pull an image, and return whether that succeeded."""
         try:
             return self.run("docker", "pull", "--quiet", image, check=False, limit_s=PULL_LIMIT_S).returncode == 0
         except subprocess.TimeoutExpired:
             return False
 
     def size(self, image: str) -> int:
-        """Of an image, in bytes."""
+        """Return the size of an image in bytes."""
         return int(self.docker("image", "inspect", "--format", "{{.Size}}", image))
 
     @property
     def is_running(self) -> bool:
-        """Whether the engine is there."""
+        """Whether the engine responds."""
         return self.run("docker", "info", "--format", "{{.ServerVersion}}", check=False).returncode == 0
 
 
 def compose_command(engine: Engine) -> list[str]:
-    """How Compose is called here. EngineUnavailable where there is none."""
+    """Return the Compose command. Raises EngineUnavailable if Compose is not installed."""
     for command in (["docker", "compose"], ["docker-compose"]):
         if shutil.which(command[0]) and engine.run(*command, "version", check=False).returncode == 0:
             return command
@@ -91,14 +93,14 @@ def compose_command(engine: Engine) -> list[str]:
 
 @contextmanager
 def running_engine(directory: Path) -> Iterator[Engine]:
-    """An engine that answers. EngineUnavailable where that is impossible."""
+    """Yield a running engine, starting one if necessary. Raises EngineUnavailable if that is impossible."""
     if not shutil.which("docker"):
         raise EngineUnavailable("no docker command: apt-get install docker.io docker-compose")
     present = Engine({})
     if present.is_running:
         yield present
         return
-    # The engine sets up the names within a container's network by iptables, in the container's own namespace.
+    # The engine needs iptables to set up DNS inside each container's network namespace.
     for needed in ("dockerd", "iptables"):
         if not shutil.which(needed):
             raise EngineUnavailable(f"no Docker engine runs, and no {needed}: apt-get install docker.io iptables")
@@ -134,7 +136,7 @@ def _own_engine(directory: Path) -> Iterator[Engine]:
 
 
 def _unmount(directory: Path) -> None:
-    """Whatever is still mounted below the directory, the innermost first."""
+    """Unmount everything that is still mounted below the directory, innermost first."""
     lines = Path("/proc/self/mountinfo").read_text().splitlines()
     for point in reversed([line.split()[4] for line in lines]):
         if point.startswith(f"{directory}/"):

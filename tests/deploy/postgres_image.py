@@ -1,4 +1,5 @@
-"""`postgres:15` for an engine: the real one, or, where no registry is reached, Debian's with the same variables."""
+"""Provides `postgres:15`: the real image or, without a registry, one built from Debian that takes the same variables.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +33,7 @@ exec postgres -c listen_addresses='*' -c unix_socket_directories=/var/run/postgr
 
 @contextmanager
 def postgres_image(engine: Engine, directory: Path) -> Iterator[str]:
-    """The name of an image that the engine has. EngineUnavailable where it cannot be had."""
+    """Yield the name of a PostgreSQL image. Raises EngineUnavailable if none can be obtained."""
     if engine.docker("images", "--quiet", NAME) or engine.pull(NAME):
         yield NAME
         return

@@ -1,4 +1,4 @@
-"""Prometheus' own judgement of what is meant for Prometheus."""
+"""Validates Prometheus files and expressions with promtool."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ALERTS = DEPLOY / "prometheus" / "alerts.yml"
 
 
 def promtool(*arguments: str | Path, stdin: bytes | None = None) -> str:
-    """Run promtool, and what it printed. Fails the test where it is not content."""
+    """Run promtool and return its output. Fails the test if promtool fails."""
     done = subprocess.run(["promtool", *map(str, arguments)], input=stdin, capture_output=True, timeout=110)
     output = (done.stdout + done.stderr).decode()
     if done.returncode:
@@ -21,7 +21,7 @@ def promtool(*arguments: str | Path, stdin: bytes | None = None) -> str:
 
 
 def parses(directory: Path, expressions: list[str]) -> None:
-    """Every expression is PromQL: each is made a recording rule, and the rules are checked."""
+    """Assert that every expression is valid PromQL, by checking it as a recording rule."""
     rules = "".join(
         f"      - record: expression:{number}\n        expr: {expression!r}\n"
         for number, expression in enumerate(expressions)

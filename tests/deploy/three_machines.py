@@ -1,7 +1,7 @@
-"""Three machines in network namespaces, on which the commands of deployment.md and backup.md are carried out.
+"""Runs the commands of deployment.md and backup.md on three machines simulated by network namespaces.
 
-`python -m tests.deploy.three_machines DIRECTORY` leaves this machine's network for an empty one, and prints, as JSON,
-what the last commands said. Each machine has a directory in the place of its `/etc`, `/var/lib` and `/backup`.
+`python -m tests.deploy.three_machines DIRECTORY` enters an empty network namespace and prints the output of the last
+commands as JSON. Each machine has its own directory in place of `/etc`, `/var/lib` and `/backup`.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ OF_SYSTEMD = re.compile(r"^systemctl|/systemd/system/|^install -d -o fastkv")
 
 
 def blocks(page: str, heading: str) -> list[list[str]]:
-    """The commands of each example under a heading."""
+    """Return the lines of each bash block under a heading."""
     text = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return [block.splitlines() for block in re.findall(r"```bash\n(.*?)```", text, re.DOTALL)]
 
 
 class Machine:
-    """One of the three, with a shell."""
+    """One simulated machine, with a shell."""
 
     def __init__(self, network: NamespaceNetwork, node_id: str, shared: Path) -> None:
         self._network = network
@@ -44,7 +44,7 @@ class Machine:
         self._node: subprocess.Popen[bytes] | None = None
 
     def here(self, text: str) -> str:
-        """With the machine's own directories."""
+        """Rewrite the paths in `text` to this machine's directories."""
         return OF_THE_MACHINE.sub(lambda found: f"{self.root}{found[1]}", text)
 
     def _command(self, script: str) -> list[str]:
@@ -52,7 +52,7 @@ class Machine:
         return self._network.command(self.node_id, ["bash", "-ec", f"{fastkv}\n{script}"])
 
     def run(self, lines: list[str], **environ: str) -> subprocess.CompletedProcess[str]:
-        """Carry out lines in one shell. What only systemd can do, and the account of the node, are left out."""
+        """Run lines in one shell, skipping those that need systemd or the node's system account."""
         script = self.here("\n".join(line for line in lines if not OF_SYSTEMD.search(line)))
         script = script.replace("-g fastkv ", "").replace("deploy/systemd/", f"{self.root}/deploy/")
         return subprocess.run(
@@ -61,20 +61,20 @@ class Machine:
         )  # fmt: skip
 
     def checked(self, lines: list[str], **environ: str) -> str:
-        """What they say, if all went well."""
+        """Run lines that must succeed, and return their output."""
         done = self.run(lines, **environ)
         assert done.returncode == 0, f"{self.node_id}: {lines}: {done.stdout}{done.stderr}"
         return done.stdout
 
     def deliver(self) -> None:
-        """The files of deploy/systemd, as somebody has edited them for this machine."""
+        """Copy the files of deploy/systemd, edited for this machine."""
         (self.root / "deploy").mkdir(parents=True)
         for file in (ROOT / "deploy" / "systemd").iterdir():
             text = self.here(file.read_text()).replace("RAFT_NODE_ID=node-1", f"RAFT_NODE_ID={self.node_id}")
             (self.root / "deploy" / file.name).write_text(text)
 
     def unit(self, name: str) -> str:
-        """What a unit starts, with the environment that it reads. A credential is read where it comes from."""
+        """Return a script that runs a unit's command with its environment. Credentials are read from their source."""
         text = (self.root / "deploy" / name).read_text()
         for credential, source in re.findall(r"^LoadCredential=(\w+):(\S+)", text, re.MULTILINE):
             text = text.replace(f"/run/credentials/%n/{credential}", source)
@@ -84,13 +84,13 @@ class Machine:
         return f"set -a\n{read}\nexec {sys.executable} -m fastkv {start}"
 
     def start(self) -> None:
-        """As `systemctl enable --now fastkv` does."""
+        """Start the node, as `systemctl enable --now fastkv` does."""
         with (self.root / "log").open("wb") as log:
             environ = {**os.environ, "PYTHONPATH": str(ROOT)}
             self._node = subprocess.Popen(self._command(self.unit("fastkv.service")), stderr=log, env=environ)
 
     def stop(self) -> int:
-        """Its exit status."""
+        """Stop the node and return its exit status."""
         if self._node is None:
             return 0
         self._node.terminate()
@@ -98,7 +98,7 @@ class Machine:
 
 
 def follow(machines: list[Machine]) -> dict[str, object]:
-    """The pages, from top to bottom."""
+    """Run the commands of the pages in order."""
     first, second, _ = machines
     _, certificates, installed, begun = blocks("deployment.md", "systemd")
     (backup,) = [block for block in blocks("backup.md", "Schedule backups") if "backup-job" in "".join(block)]
@@ -116,7 +116,7 @@ def follow(machines: list[Machine]) -> dict[str, object]:
     signed_in = [line for line in begun if line.startswith("export")]
 
     def whole() -> str:
-        """A busy machine may take longer to check a password than the command waits for a node."""
+        """Return the status, or "" to retry: on a busy machine a password check may outlast the command's timeout."""
         output = first.run([*signed_in, status], FASTKV_PASSWORD=PASSWORD).stdout
         return output if "Unreachable" not in output else ""
 
@@ -134,8 +134,8 @@ def follow(machines: list[Machine]) -> dict[str, object]:
 
 
 async def run(directory: Path) -> dict[str, object]:
-    """Begin and end the network and the nodes."""
-    network = NamespaceNetwork(["none", *NODES])      # the first would be 10.0.0.10
+    """Set up the network, follow the pages, and stop the nodes."""
+    network = NamespaceNetwork(["none", *NODES])      # skip the first address, 10.0.0.10
     await network.start()
     machines = [Machine(network, node_id, directory) for node_id in NODES]
     try:

@@ -1,4 +1,4 @@
-"""What goes on beside a test: threads that write, and perhaps read, until the end of a `with` block."""
+"""Background threads that write, and possibly read, for the duration of a `with` block."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ LIMIT_S = 60.0
 
 
 class Background:
-    """Runs each piece of `work` on a thread of its own; they look at `ended`, and count `writes` under `lock`."""
+    """Runs each `work` function on its own thread. The functions poll `ended` and count `writes` under `lock`."""
 
     FIRST_WRITES: ClassVar[int] = 0
-    """So many are acknowledged before the block begins."""
+    """The number of acknowledged writes to wait for before entering the block."""
 
     def __init__(self, *work: Callable[[], None]) -> None:
         self.writes = 0
-        """How many have been acknowledged."""
+        """The number of acknowledged writes."""
         self.failures: list[str] = []
-        """What went wrong and should not have."""
+        """Descriptions of unexpected failures."""
         self.lock = threading.Lock()
         self.ended = threading.Event()
         self._threads = [threading.Thread(target=each) for each in work]
 
     def until(self, more_writes: int) -> None:
-        """Wait until so many more writes have been acknowledged, or something went wrong."""
+        """Wait until this many more writes are acknowledged, or a failure occurs."""
         wanted = self.writes + more_writes
         eventually(lambda: self.writes >= wanted or self.failures, within_s=LIMIT_S, what=f"{more_writes} more writes")
 

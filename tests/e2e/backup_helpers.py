@@ -1,4 +1,4 @@
-"""The `fastkv snapshot` command as an operator types it, and new clusters that are made of what it has saved."""
+"""Helpers that run `fastkv snapshot` and restore new clusters from its backups."""
 
 from __future__ import annotations
 
@@ -15,21 +15,22 @@ SMALL_SEGMENTS = "storage:\n  segment_bytes: 65536\n"
 
 
 def snapshot(*arguments: str) -> tuple[int, dict[str, Any]]:
-    """Exit status and answer of `fastkv snapshot …`, in this process: starting one takes longer than most of them."""
+    """Run `fastkv snapshot` and return its exit status and JSON output. Runs in this process to save the startup time.
+    """
     done = CliRunner().invoke(cli, ["snapshot", *arguments, "--json"])
     assert done.stdout, (done.output, done.exception)
     return done.exit_code, json.loads(done.stdout)
 
 
 def save(path: Path, endpoints: str, *more: str) -> dict[str, Any]:
-    """A backup in that file."""
+    """Save a backup to `path`."""
     status, result = snapshot("save", str(path), "--endpoints", endpoints, *more)
     assert status == 0, result
     return result
 
 
 def new_cluster(directory: Path, nodes: int = 3) -> Cluster:
-    """One that has not been restored yet."""
+    """Create an empty cluster to restore into."""
     directory.mkdir(parents=True)
     return Cluster(directory, nodes, extra=SMALL_SEGMENTS)
 
@@ -40,7 +41,7 @@ def restore(path: Path, cluster: Cluster, node_id: str, *more: str) -> tuple[int
 
 
 def restored_cluster(path: Path, directory: Path, *more: str) -> tuple[Cluster, list[dict[str, Any]]]:
-    """A cluster of three that is restored from the file, and not started yet; what each restore has said."""
+    """Restore three nodes from a backup without starting them. Returns the cluster and each restore's output."""
     cluster = new_cluster(directory)
     result = []
     for node in cluster:

@@ -1,4 +1,4 @@
-"""A real cluster of real processes on free ports of this machine, for the end-to-end tests."""
+"""A cluster of real node processes on free local ports, for end-to-end tests."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ FAST_ELECTIONS = f"raft:\n  election_timeout_ms: {RaftSettings().election_timeou
 
 
 def eventually(probe: Callable[[], Result | None], *, within_s: float, what: str) -> Result:
-    """Ask again and again until `probe` answers something true. There is no event to wait for across processes."""
+    """Poll `probe` until it returns a true value, and return that value. No event can be awaited across processes."""
     deadline = time.monotonic() + within_s
     while True:
         answer = probe()
@@ -54,16 +54,16 @@ class Node:
         self._directory = directory
         self.process: subprocess.Popen[bytes] | None = None
         self.tls: ssl.SSLContext | None = None
-        """With what HTTP is encrypted."""
+        """The TLS context for HTTP requests."""
         self.headers: dict[str, str] = {}
-        """What every request has, such as credentials."""
+        """Headers sent with every request, such as credentials."""
 
     @property
     def endpoint(self) -> str:
         return f"127.0.0.1:{self.raft_port}"
 
     def ports(self) -> dict[str, str]:
-        """The part of the environment that says where the node listens."""
+        """Return the environment variables that set the node's ports."""
         return {"KV_HTTP_PORT": str(self.http_port), "KV_RAFT_PORT": str(self.raft_port)}
 
     def start(self, *, wrap: tuple[str, ...] = (), environment: Mapping[str, str] | None = None) -> None:
@@ -75,13 +75,13 @@ class Node:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=env)
 
     def kill(self) -> None:
-        """kill -9."""
+        """Send SIGKILL and wait for the process to exit."""
         assert self.process is not None
         self.process.kill()
         self.process.wait()
 
     def stop(self) -> int:
-        """SIGTERM, and the exit status."""
+        """Send SIGTERM and return the exit status."""
         assert self.process is not None
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(timeout=60)
@@ -107,7 +107,7 @@ class Node:
         *,
         timeout_s: float = 30.0,
     ) -> tuple[int, Any]:
-        """Status and answer: parsed where it is JSON, else bytes. OSError where the node is not there."""
+        """Send a request, and return the status and the body (parsed if JSON). Raises OSError if the node is down."""
         if self.tls is None:
             connection = http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=timeout_s)
         else:
@@ -129,7 +129,7 @@ class Node:
         return self.request("GET", f"/kv/{key}{query}")
 
     def status(self) -> dict[str, Any]:
-        """GET /cluster/status; empty while the node does not answer."""
+        """Return the response to GET /cluster/status, or {} if the request fails."""
         try:
             status, answer = self.request("GET", "/cluster/status", timeout_s=10)
         except (OSError, http.client.HTTPException):
@@ -200,7 +200,7 @@ class Cluster:
                 node.kill()
 
     def leader(self, *, among: list[Node] | None = None, within_s: float = START_TIMEOUT_S) -> Node:
-        """The node that the running ones agree is the leader."""
+        """Wait until the running nodes, or those in `among`, agree on a leader, and return it."""
         asked = among if among is not None else [node for node in self if node.running]
 
         def agreed() -> Node | None:
@@ -220,7 +220,7 @@ class Cluster:
 
 @contextmanager
 def paused(*nodes: Node) -> Iterator[None]:
-    """SIGSTOP, until they stand still, and SIGCONT at the end."""
+    """Stop the nodes with SIGSTOP, wait until they have stopped, and resume them on exit."""
     processes = [node.process for node in nodes if node.process is not None]
     try:
         for process in processes:
@@ -235,7 +235,7 @@ def paused(*nodes: Node) -> Iterator[None]:
 
 @contextmanager
 def running_cluster(directory: Path, nodes: int = 3, *, extra: str = "") -> Iterator[Cluster]:
-    """A cluster with a leader; killed at the end."""
+    """Start a cluster, wait for a leader, and kill the nodes on exit."""
     cluster = Cluster(directory, nodes, extra=extra)
     try:
         cluster.start()

@@ -12,6 +12,6 @@ from tests.e2e.cluster import Cluster, running_cluster
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three fresh nodes with a leader."""
+    """Start three new nodes and wait for a leader."""
     with running_cluster(tmp_path) as started:
         yield started

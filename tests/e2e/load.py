@@ -1,4 +1,4 @@
-"""Writers that never stop, for tests that change a cluster under their hands."""
+"""Continuous writers, for tests that change a cluster under load."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tests.e2e.background import Background
 
 
 class Writers(Background):
-    """Threads that put ever new values, each under a key of its own, through the client library.
+    """Threads that each put increasing values under their own key, through the client library.
 
-    `failures` holds what went wrong, `acknowledged` each key's newest value that was acknowledged, and `longest_gap_s`
-    the longest time in which no write at all was acknowledged.
+    `failures` holds the errors, `acknowledged` the latest acknowledged value of each key, and `longest_gap_s` the
+    longest time without any acknowledged write.
     """
 
     FIRST_WRITES = 20
@@ -46,7 +46,7 @@ class Writers(Background):
             self.acknowledged[key] = number
 
     def lost(self) -> list[str]:
-        """Acknowledged values that are not there any more. To be asked after the end."""
+        """Return the acknowledged values that are missing. Call this after the writers have stopped."""
         with self._client as kv:
             return [
                 f"{key}: {kv.get(key).value!r}, not {number}"

@@ -1,14 +1,14 @@
-"""A process that takes a lock and a place of a semaphore again and again, for tests that pause and kill it.
+"""A process that repeatedly acquires a lock and a semaphore slot, for tests that pause and kill it.
 
-`python -m tests.e2e.lock_holder ENDPOINTS`. Each time, it adds one to a number that belongs to the place, by reading and
-writing it, and prints a line of JSON:
+Run it as `python -m tests.e2e.lock_holder ENDPOINTS`. After each acquisition it increments a counter for that lock or
+slot, by a read and a write, and prints a line of JSON:
 
-* `place`: the key that only one may hold; `token`: the fencing token;
-* `from`, `to`: between which moments it was sure that nobody else had it, by the machine's steady clock;
-* `added`: whether the addition was done; None if that is not known;
-* `lost`: whether it has lost the place meanwhile.
+* `place`: the key that only one process may hold; `token`: the fencing token;
+* `from`, `to`: the interval, on the monotonic clock, in which it was certain to be the only holder;
+* `added`: whether the increment was applied, or None if the outcome is unknown;
+* `lost`: whether it lost the lock or slot meanwhile.
 
-It ends once there is a key "stop".
+It exits once the key "stop" exists.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LOCK, SEMAPHORE, PLACES, TTL_S = "jobs/nightly", "uploads", 2, 1.0
 
 
 def hold(kv: fastkv.Client, lock: Any) -> dict[str, object]:
-    """Take the lock once, and say what came of it."""
+    """Acquire the lock once, and return the outcome."""
     seen: dict[str, object] = {"lost": False, "added": False}
     try:
         with lock:
@@ -51,17 +51,17 @@ def hold(kv: fastkv.Client, lock: Any) -> dict[str, object]:
 
 
 def hold_repeatedly(kv: fastkv.Client, lock: Any) -> None:
-    """Hold it again and again, until there is a key "stop"."""
+    """Acquire and release the lock until the key "stop" exists."""
     while not kv.get("stop"):
         try:
             sys.stdout.write(json.dumps(hold(kv, lock)) + "\n")
             sys.stdout.flush()
         except fastkv.NotDone:
-            continue            # between two leaders
+            continue            # there is no leader at the moment
 
 
 def main() -> None:
-    """One thread for the lock, and one for the semaphore."""
+    """Run one thread for the lock and one for the semaphore."""
     with fastkv.connect(sys.argv[1], timeout=60) as kv, ThreadPoolExecutor() as threads:
         locks = kv.lock(LOCK, ttl=TTL_S), kv.semaphore(SEMAPHORE, PLACES, ttl=TTL_S)
         for done in [threads.submit(hold_repeatedly, kv, lock) for lock in locks]:

@@ -1,4 +1,4 @@
-"""What a node's /metrics says, as numbers."""
+"""Parses a node's /metrics."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ class Scrape:
         }
 
     def __getitem__(self, name: str) -> float:
-        """The value of a metric without labels."""
+        """Return the value of a metric without labels."""
         return self.samples[name, frozenset()]
 
     def of(self, name: str, **labels: str) -> float:
-        """The value of the sample with exactly these labels; 0 where there is none."""
+        """Return the value of the sample with exactly these labels, or 0 if there is none."""
         return self.samples.get((name, frozenset(labels.items())), 0.0)
 
     def labelled(self, name: str, label: str) -> dict[str, float]:
-        """The values of a metric by its one label."""
+        """Return the values of a metric, keyed by one label."""
         return {dict(labels)[label]: value for (found, labels), value in self.samples.items() if found == name}

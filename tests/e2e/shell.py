@@ -1,4 +1,5 @@
-"""A shell as the readers of a page have it: `fastkv` is found once the environment is active, and not before."""
+"""A shell like that of a reader of the docs: `fastkv` is on the PATH only after the virtual environment is activated.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ LIMIT_S = 120.0
 
 
 class Shell:
-    """One terminal in a directory of its own. What `activate` has set stays for the commands after it."""
+    """One terminal in its own directory. Activation persists for later commands."""
 
     def __init__(self, directory: Path, environ: Mapping[str, str]) -> None:
         self.directory = directory
@@ -29,7 +30,7 @@ class Shell:
         self.environ = {**os.environ, "PATH": ":".join(without), "PYTHONPATH": str(ROOT), **environ}
 
     def type(self, command: str, *, then: str = "") -> subprocess.CompletedProcess[str]:
-        """Carry out a line; `then` is typed into the command."""
+        """Run a command line, with `then` as its standard input."""
         self._active = self._active or command == ACTIVATE
         return subprocess.run(
             ["bash", "-c", f"{ACTIVATE}\n{command}" if self._active else command],
@@ -38,7 +39,7 @@ class Shell:
         )  # fmt: skip
 
     def begin(self, commands: str) -> subprocess.Popen[bytes]:
-        """Type lines of which the last one goes on, in a new terminal. Ctrl-C is a signal to the whole group."""
+        """Start long-running commands in a new session. To simulate Ctrl-C, signal the whole process group."""
         return subprocess.Popen(
             ["bash", "-c", commands],
             cwd=self.directory,

@@ -1,8 +1,8 @@
-"""What a process asked of the kernel, and when, read from strace's output.
+"""Parses strace output into timestamped system calls.
 
-The tracer stamps a call before it lets the process enter it, and again when it has returned but the process has not yet
-gone on. So of two calls in different processes of one machine, where one is the cause of the other, the cause has the
-earlier stamps, and never the other way round by an accident of scheduling.
+The tracer takes one timestamp before it lets the process enter a call, and another after the call returns but before
+the process resumes. So if a call in one process causes a call in another on the same machine, the cause has the earlier
+timestamps, regardless of scheduling.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 WRITES = ("pwritev",)
-"""The log's. Files that are filled with zeros, and the store's, are written by other calls."""
+"""The calls that write the log. Zero-filling and the store use other calls."""
 SYNCS = ("fdatasync", "fsync")
 SENDS = ("sendto", "sendmsg", "write", "writev")
 STRING_LIMIT_BYTES = 1 << 16
@@ -31,9 +31,9 @@ class Call:
     thread: int
     name: str
     fd: int
-    """-1 where its first argument is none."""
+    """-1 if the first argument is not a file descriptor."""
     texts: tuple[bytes, ...]
-    """All that it was given to write, or the names that it was given."""
+    """The string arguments: the buffers to write, or path names."""
     result: int
     began: float
     ended: float
@@ -41,20 +41,22 @@ class Call:
 
     @property
     def data(self) -> bytes:
-        """All that it was given to write, in one piece."""
+        """The concatenated buffers."""
         return b"".join(self.texts)
 
 
 def wrapping(output: Path, *more: str) -> tuple[str, ...]:
-    """The command to run a process under; `more` calls may be traced. The tracer is detached: signals reach the process
-    itself."""
+    """Return the strace command prefix, also tracing the calls in `more`.
+
+    The tracer runs detached, so signals reach the process itself.
+    """
     traced = ",".join((*WRITES, *SYNCS, *SENDS, *more))
     options = ("-ttt", "-T", "-xx", "-s", str(STRING_LIMIT_BYTES), "-e", f"trace={traced}", "-o", str(output))
     return ("strace", "-D", "-f", *options)
 
 
 def calls(output: Path) -> list[Call]:
-    """What was traced, by the time when it began."""
+    """Return the traced calls, sorted by start time."""
     return sorted(_read(output.read_text().splitlines()), key=lambda call: call.began)
 
 
@@ -78,12 +80,12 @@ def _call(thread: int, name: str, arguments: str, result: str, began: float, too
 
 
 def sent_at(traced: list[Call], data: bytes) -> float | None:
-    """When the process was about to send something that holds `data`, for the first time."""
+    """Return when the process first began a send that contains `data`, or None."""
     return next((call.began for call in traced if call.name in SENDS and data in call.data), None)
 
 
 def durable_at(traced: list[Call], data: bytes) -> float | None:
-    """When a sync had returned that began after `data` had been written to the same file; None where none has."""
+    """Return when `data` became durable: the end of the first later sync of the same file. None if there is none."""
     written = [call for call in traced if call.name in WRITES and data in call.data]
     if not written:
         return None

@@ -1,1 +1,1 @@
-"""What clients and nodes have in common when they dial."""
+"""Tests of the networking code that clients and nodes share."""

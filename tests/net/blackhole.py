@@ -1,4 +1,4 @@
-"""Addresses of this machine that answer nothing, as one does behind a firewall, or whose machine is gone."""
+"""Local addresses that never respond, like a host that is down or behind a firewall."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from contextlib import ExitStack, contextmanager
 
 @contextmanager
 def silent(host: str, port: int = 0) -> Iterator[int]:
-    """Nobody who connects there hears anything: the queue of who waits is full, so the kernel drops what comes."""
+    """Yield a port whose accept queue is full, so that the kernel drops connection attempts."""
     with ExitStack() as opened:
         listener = opened.enter_context(socket.socket())
         listener.bind((host, port))
         listener.listen(0)
         address = listener.getsockname()
-        for _ in range(8):      # as many as the kernel takes, and one that it does not
+        for _ in range(8):      # connect until the queue is full
             waiting = opened.enter_context(socket.socket())
             waiting.settimeout(0.05)
             try:

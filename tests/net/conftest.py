@@ -1,4 +1,4 @@
-"""Coroutine tests run as the client's do."""
+"""Runs coroutine tests with the hooks of the client tests."""
 
 from tests.client.conftest import pytest_generate_tests, pytest_pyfunc_call
 

@@ -1,4 +1,4 @@
-"""A real cluster for the clients of Redis, as their users run them."""
+"""A real cluster for tests of unmodified Redis clients."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def nodes(cluster: Cluster) -> Iterator[list[redis.Redis]]:
-    """A client of each node."""
+    """Connect one client to each node."""
     clients = [redis.Redis(port=node.raft_port) for node in cluster]
     yield clients
     for client in clients:
@@ -30,7 +30,7 @@ def nodes(cluster: Cluster) -> Iterator[list[redis.Redis]]:
 
 @pytest.fixture(scope="session")
 def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory in which Node finds the two clients that most of its programs have."""
+    """Install ioredis and node-redis beside copies of the test programs, and return the directory."""
     assert shutil.which("npm"), "npm is not installed: scripts/test.sh --integration installs or names it"
     directory = tmp_path_factory.mktemp("node")
     for program in Path(__file__).parent.glob("*.mjs"):

@@ -1,4 +1,4 @@
-"""The status of a node at some moment, for tests of what is shown of it."""
+"""A sample `NodeStatus`, for tests of the code that reports it."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ LEADING = NodeStatus(
     proposals_pending=4, proposals_failed=1, refuses_writes=False, snapshots_installed=0, snapshot_bytes_sent=0,
     snapshot_bytes_received=0, fetch_progress=None, alarm="", refusal="", identity_warnings=(), fetch_problem="",
 )  # fmt: skip
-"""That of node-1, which leads three nodes in term 3."""
+"""The status of node-1 as the leader of three nodes in term 3."""
 
 
 def status(**changed: Any) -> NodeStatus:
-    """`LEADING`, but for that."""
+    """Return `LEADING` with the given fields replaced."""
     return dataclasses.replace(LEADING, **changed)

@@ -15,13 +15,13 @@ from tests.api.http.node_harness import NodeApi
 
 @pytest.fixture(params=["uvloop", "asyncio"])
 def loop(request: pytest.FixtureRequest) -> asyncio.AbstractEventLoop:
-    """The loop of production, and the one of the standard library: the face must not lean on either's habits."""
+    """Create a uvloop loop, as in production, or an asyncio loop. The server must work on both."""
     return uvloop.new_event_loop() if request.param == "uvloop" else asyncio.new_event_loop()
 
 
 @pytest.fixture
 def api() -> Iterator[HttpApi]:
-    """A server over an empty service."""
+    """Start a server backed by an empty fake service."""
     running = HttpApi(uvloop.new_event_loop())
     yield running
     running.close()
@@ -29,7 +29,7 @@ def api() -> Iterator[HttpApi]:
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[NodeApi]:
-    """A server over a real node, which all tests of a module share: each has keys of its own."""
+    """Start a server backed by a real node. The tests of a module share it, so each must use its own keys."""
     running = NodeApi()
     yield running
     running.close()
@@ -37,7 +37,7 @@ def node() -> Iterator[NodeApi]:
 
 @pytest.fixture
 def make_api(loop: asyncio.AbstractEventLoop) -> Iterator[Callable[..., HttpApi]]:
-    """Makes one server with options of its own, on either loop."""
+    """Provide a factory for one server with custom options, on each kind of loop."""
     made: list[HttpApi] = []
 
     def make(**options: Any) -> HttpApi:

@@ -1,4 +1,4 @@
-"""An HTTP server on a real socket, over a service that is a dictionary and does as it is told."""
+"""An HTTP server on a real socket, backed by a scriptable in-memory service."""
 
 from __future__ import annotations
 
@@ -50,16 +50,16 @@ class Stored:
 
 @dataclass
 class FakeService:
-    """A `Service` over a dictionary. Reads the bytes of the contract by itself, so that the face's are checked."""
+    """A `Service` backed by a dictionary. It parses request bytes independently, which checks the server's encoding."""
 
     config: NodeConfig = field(default_factory=NodeConfig)
     data: dict[bytes, Stored] = field(default_factory=dict)
     revision: int = 0
     forced: deque[tuple[int, int, int, bytes] | None] = field(default_factory=deque)
-    """Answers to give instead of the true ones, first come first served; None stands for the true one."""
+    """Results to return instead of the real ones, in order. None means the real result."""
     hold: bool = False
     held: list[Callable[[], None]] = field(default_factory=list)
-    """Answers that are ready and not yet delivered, in the order of the requests."""
+    """Results that are ready but not yet delivered, in request order."""
     checks: dict[str, bool] = field(default_factory=lambda: {"leader": True, "log": True})
     nodes: dict[str, dict[str, Any]] = field(default_factory=lambda: NODES)
     views: dict[int, list[tuple[bytes, Stored]]] = field(default_factory=dict)
@@ -72,7 +72,7 @@ class FakeService:
     auth_required: bool = False
     addresses: RateLimiterRegistry = field(default_factory=lambda: RateLimiterRegistry(RequestStats()))
     protocol_version: int = 1
-    """With 3 it knows of DELETE_RANGE, and says of every range that it has too many keys."""
+    """With version 3 the server uses DELETE_RANGE, which this service always rejects with TOO_MANY_KEYS."""
 
     @property
     def ready(self) -> bool:
@@ -218,7 +218,7 @@ class Answer:
 
 
 class HttpApi:
-    """A running `HttpServer` and its service; everything of the loop's runs on the loop's thread."""
+    """A running `HttpServer` and its service, with the event loop on a separate thread."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, limits: Limits | None = None, *, service: Any = None, **options: Any
@@ -245,7 +245,7 @@ class HttpApi:
         return result
 
     def until(self, condition: Callable[[], bool]) -> None:
-        """Wait, on the loop's thread, until something holds."""
+        """Wait until `condition`, evaluated on the loop's thread, is true."""
 
         async def watch() -> None:
             while not condition():  # noqa: ASYNC110 -- what is waited for is any state at all, without an event
@@ -265,7 +265,7 @@ class HttpApi:
     def request(
         self, method: str, path: str, body: bytes | str | None = None, headers: Mapping[str, str] | None = None
     ) -> Answer:
-        """One request on a connection of its own."""
+        """Send one request on a new connection."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
         try:
             connection.request(method, path, body, dict(headers or {}))
@@ -275,7 +275,7 @@ class HttpApi:
             connection.close()
 
     def raw(self, data: bytes, *, more: bool = False) -> bytes:
-        """Send bytes, and read until the server closes; `more` leaves our half open."""
+        """Send bytes and read until the server closes. With `more`, keep the sending side open."""
         with self.connect() as connection:
             connection.sendall(data)
             if not more:
@@ -284,7 +284,7 @@ class HttpApi:
 
 
 def receive_all(connection: socket.socket) -> bytes:
-    """Everything up to the end of the connection."""
+    """Read until the peer closes the connection."""
     received = b""
     while part := connection.recv(65536):
         received += part
@@ -292,7 +292,7 @@ def receive_all(connection: socket.socket) -> bytes:
 
 
 def split_responses(data: bytes) -> list[tuple[int, bytes]]:
-    """Status and body of each response in a connection's bytes. All must have a Content-Length."""
+    """Return the status and body of each response in `data`. All must have a Content-Length."""
     responses = []
     while data:
         top, _, data = data.partition(b"\r\n\r\n")
@@ -316,7 +316,7 @@ def put(path: str, body: bytes, *headers: str) -> bytes:
 
 
 def release(api: HttpApi, *, backwards: bool = False) -> int:
-    """Deliver the answers held so far. Returns how many there were."""
+    """Deliver the results held so far, and return their number."""
 
     def deliver() -> int:
         held, api.service.held = api.service.held, []
@@ -328,7 +328,7 @@ def release(api: HttpApi, *, backwards: bool = False) -> int:
 
 
 def read_response(connection: socket.socket) -> tuple[bytes, bytes]:
-    """Head and body of the next response."""
+    """Read the head and body of the next response."""
     received = b""
     while b"\r\n\r\n" not in received:
         part = connection.recv(1)

@@ -1,4 +1,4 @@
-"""An HTTP server over a real node in this process: its log and its store are in memory, its time is the test's."""
+"""An HTTP server backed by a real in-process node, with an in-memory log and store and a test-controlled clock."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.node.conftest import Bench
 
 
 class DrivenNode(Bench):
-    """The single node of a cluster, which runs on a loop whenever it has something to do."""
+    """A single-node cluster that is pumped on an event loop whenever it has work."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, **options: Any) -> None:
         self._loop = loop
@@ -22,7 +22,7 @@ class DrivenNode(Bench):
         super().__init__(("node-1",), value_limit_bytes=1 << 20, open_limit_bytes=1 << 22, **options)
 
     def begin(self) -> None:
-        """Lead, and let the cluster speak the newest version."""
+        """Become leader and wait until the cluster uses the newest protocol version."""
         self.lead()
         while self.node.versions.cluster < self.node.versions.newest or not self.node.time.known:
             self.ticks(1)
@@ -40,13 +40,13 @@ class DrivenNode(Bench):
             self.sync()
 
     def pass_time(self, seconds: float) -> None:
-        """Let time pass, all at once, and a tick."""
+        """Advance the clock in one step, then tick once."""
         self.clock_ns += round(seconds * 1e9)
         self.ticks(1)
 
 
 class NodeApi(HttpApi):
-    """A running `HttpServer` over such a node. `protocol_version` is what the node speaks."""
+    """A running `HttpServer` backed by a `DrivenNode` that supports versions up to `protocol_version`."""
 
     def __init__(self, protocol_version: int = 3) -> None:
         loop = uvloop.new_event_loop()
@@ -57,9 +57,9 @@ class NodeApi(HttpApi):
         super().__init__(loop, config.limits, service=service)
 
     def pass_time(self, seconds: float) -> None:
-        """Let the cluster's time go on, and carry out what that ends."""
+        """Advance the cluster time and apply the resulting expirations."""
         self.call(lambda: self.bench.pass_time(seconds))
 
     def revision(self) -> int:
-        """The cluster's."""
+        """Return the cluster's current revision."""
         return self.call(lambda: self.bench.machine.revision)

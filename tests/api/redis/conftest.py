@@ -1,4 +1,4 @@
-"""Redis sessions over a real node in this process: its log and its store are in memory, its time is the test's."""
+"""Redis sessions on a real in-process node, with an in-memory log and store and a test-controlled clock."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.api.http.node_harness import DrivenNode
 
 
 class FakeConnection:
-    """A client's end of a connection within this process: what was sent without being asked for."""
+    """An in-process connection that records push messages."""
 
     def __init__(self) -> None:
         self.pushed = b""
@@ -36,7 +36,7 @@ class FakeConnection:
 
 
 class Client:
-    """Says commands to a node, each as a text with spaces or as its arguments."""
+    """Sends commands to a node, given as one space-separated string or as separate arguments."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, bench: DrivenNode, clients: ClientRegistry) -> None:
         self.bench = bench
@@ -52,16 +52,16 @@ class Client:
         return self._loop.run_until_complete(asyncio.wait_for(dispatch(self.session, command), 30))
 
     def another(self) -> Client:
-        """A second connection to the same node."""
+        """Open another connection to the same node."""
         return Client(self._loop, self.bench, self.session.clients)
 
     def settle(self) -> None:
-        """Let everything happen that is under way."""
+        """Run the event loop so that pending work completes."""
         for _ in range(10):
             self._loop.run_until_complete(asyncio.sleep(0))
 
     def pass_time(self, seconds: float) -> None:
-        """Let the cluster's time go on, and carry out what that ends."""
+        """Advance the cluster time and apply the resulting expirations."""
         self.bench.pass_time(seconds)
 
 

@@ -1,4 +1,4 @@
-"""A real Redis 7.0 in a process of its own, to compare with: it listens on a Unix socket and stores nothing."""
+"""A real Redis 7.0 process for comparison. It listens on a Unix socket and persists nothing."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ installed = pytest.mark.needs("redis-server")
 
 
 class RealRedis:
-    """Says commands to it, and has the answers' bytes."""
+    """Starts Redis, sends commands to it and returns the raw replies."""
 
     def __init__(self, directory: Path, databases: int = 1, options: Sequence[str] = ()) -> None:
         self.directory = directory
@@ -31,7 +31,7 @@ class RealRedis:
         self._connections: dict[int, socket.socket] = {}
 
     def __call__(self, *arguments: bytes, connection: int = 0) -> bytes:
-        """What a command is answered, on one of several connections."""
+        """Send a command on the given connection, and return the reply."""
         talk = self._connections.get(connection)
         if talk is None:
             talk = self._connections[connection] = socket.socket(socket.AF_UNIX)
@@ -46,25 +46,25 @@ class RealRedis:
         return answer
 
     def close(self) -> None:
-        """End it."""
+        """Close the connections and kill the process."""
         for connection in self._connections.values():
             connection.close()
-        self._process.kill()        # it has nothing to save, and may be in the middle of something
+        self._process.kill()        # it has nothing to save, and may be busy
         self._process.communicate(timeout=30)
 
 
 def request(arguments: tuple[bytes, ...]) -> bytes:
-    """A command's bytes."""
+    """Encode a command."""
     return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(each), each) for each in arguments)
 
 
 def complete(answer: bytes) -> bool:
-    """Whether these bytes are one whole answer of RESP2."""
+    """Return whether `answer` holds a complete RESP2 reply."""
     return end_of(answer, 0) is not None
 
 
 def end_of(answer: bytes, at: int) -> int | None:
-    """Where the answer ends that begins there. None if it goes on."""
+    """Return the end offset of the reply that starts at `at`, or None if it is incomplete."""
     line = answer.find(b"\r\n", at)
     if line < 0:
         return None
