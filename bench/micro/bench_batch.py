@@ -35,6 +35,6 @@ def bench_responses(measure: Measure) -> None:
 
     def take(received: tuple[FrameReader, Batch]) -> int:
         dispatch_responses(received[0], [received[1]])
-        return received[1].done
+        return received[1].succeeded
 
     assert measure.fresh(take, setup, operations=COUNT) == COUNT

@@ -160,7 +160,7 @@ async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it() -> None
         node.on[Opcode.BACKUP] = Source(stop)
         settings = Settings(connect_timeout_s=30)
         opened = await Download.open(Address.parse(node.address), settings, stale=False, timeout_s=30)
-        opened._wait_at_most(0.05)      # only now, so that the offer has time to arrive
+        opened._set_timeout(0.05)      # only now, so that the offer has time to arrive
         with pytest.raises(Timeout, match="timed out waiting for backup data"):
             await asyncio.to_thread(list, opened.pieces(lambda: memoryview(bytearray(4096))))
         opened.close()

@@ -82,7 +82,7 @@ def test_a_node_with_a_corrupt_store_stops_serving(full: OpenStore, tmp_path: Pa
         server = SnapshotServer(full.store, send, parameters(), audit.raise_alarm)
         damage(tmp_path / "one" / "store" / "data.mdb")
         ((*_, body),) = FrameReader(1 << 20).feed(encode_snapshot_request(SnapshotRequest(1, 0, 0, 0, 1000)))
-        server.asked("node-2", body)
+        server.handle_request("node-2", body)
         full.run_one()
         assert "data.mdb is corrupt" in audit.alarm
         ((_, _, code, _, _),) = FrameReader(1 << 20).feed(sent[0])

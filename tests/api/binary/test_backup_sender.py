@@ -173,7 +173,7 @@ def test_a_client_aborted_by_the_store_sees_eof_and_can_restart(
         offer = await client.begin()
         await client.have_sent(offer)
         start = await client.take(1000)
-        served.store._streams.end("make room")
+        served.store._streams.abort_all("make room")
         assert len(start) + len(await client.take()) < offer.nbytes
         await served.until_nothing_is_read()
         again = served.client()

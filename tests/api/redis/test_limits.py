@@ -97,8 +97,8 @@ def test_keys_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("command", "error"),
     [
-        (("KEYS", "?" * 2049), "at most 2048 bytes"),
-        (("PSUBSCRIBE", "a", "?" * 2049), "at most 2048 bytes"),
+        (("KEYS", "?" * 2049), "the maximum is 2048"),
+        (("PSUBSCRIBE", "a", "?" * 2049), "the maximum is 2048"),
         (("CLIENT", "SETNAME", "n" * 1025), "longer than 1024 bytes"),
         (("COMMAND", "INFO", *["client"] * 257), "too many names"),
         (("COMMAND", "DOCS", *["client"] * 257), "too many names"),
