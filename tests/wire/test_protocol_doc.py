@@ -241,7 +241,7 @@ def test_smallest_client_speaks_the_protocol() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         server = threading.Thread(target=serve_one, args=(listener, heard))
         server.start()
-        client = names["SmallestClient"](*listener.getsockname())
+        client = names["MinimalClient"](*listener.getsockname())
         assert client.put(b"color", b"blue") == 7
         assert client.get(b"color") == b"blue"
         assert client.get(b"colour") is None
