@@ -1,6 +1,9 @@
-"""Benchmarks: how fast, against what, and how that was measured. See README.md beside this file.
+"""Benchmarks. README.md in this directory lists the commands.
 
-* `systems`: fastkv beside etcd and Redis; `cluster`: what a cluster of fastkv does while something happens to it
-* `processes`: servers that a run started, with their CPU time and memory, and that it always stops
-* `machine`: what it ran on
+* `compare`: fastkv against etcd, Redis and a C baseline
+* `cluster`: scaling, failover, restarts and other scenarios
+* `features`: the cost of watches, TTLs and leases
+* `profile`: where a request spends its time
+* `micro`: micro-benchmarks of the compiled modules and Raft
+* `processes`, `machine`, `charts`: server processes, the machine description and SVG charts
 """

@@ -1,9 +1,9 @@
-"""`scripts/benchmark.sh`: N operations against the cluster that runs, or against one of its own where none does.
+"""`scripts/benchmark.sh`: run N operations against the running cluster, or against a temporary one.
 
     python -m bench writes|reads|mixed N [--json] [options of `fastkv bench`]
 
-The cluster is looked for at FASTKV_ENDPOINTS, else on the default ports. One of its own has three nodes on free ports,
-keeps its data in `data/bench`, and is stopped and removed at the end. Before reads, every key is written once.
+Uses the cluster at FASTKV_ENDPOINTS, or else on the default ports. If none is running, starts three nodes on free ports
+with their data in `data/bench`, and removes them at the end. Before reads, every key is written once.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ DATA_DIR = Path("data/bench")
 
 
 def parse(arguments: Sequence[str]) -> tuple[argparse.Namespace, list[str]]:
-    """The command line: what is for us, and what is for `fastkv bench`."""
+    """Return the parsed options and the arguments to pass to `fastkv bench`."""
     parser = argparse.ArgumentParser(
         prog="scripts/benchmark.sh",
         description="Run N operations against the running cluster (FASTKV_ENDPOINTS, or the default ports) and report "
@@ -49,14 +49,14 @@ def _count(text: str) -> int:
 
 
 def command(mode: str, count: int, endpoints: str, rest: Sequence[str]) -> list[str]:
-    """The `fastkv bench` that does it."""
+    """Return the `fastkv bench` command line."""
     fill = [] if mode == "writes" else ["--fill"]
     arguments = ["--workload", mode, "--count", str(count), "--endpoints", endpoints]
     return [sys.executable, "-m", "fastkv", "bench", *arguments, *fill, *rest]
 
 
 def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
-    """The exit status of `fastkv bench`; 4 where the cluster that was named does not answer."""
+    """Return the exit status of `fastkv bench`, or 4 if the cluster at FASTKV_ENDPOINTS is unreachable."""
     options, rest = parse(arguments)
     named = environ.get("FASTKV_ENDPOINTS", "")
     try:

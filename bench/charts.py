@@ -1,4 +1,4 @@
-"""Charts of what was measured, as SVG: from the JSON that `bench.compare` and `bench.cluster.scaling` write.
+"""Draw SVG charts from the JSON output of `bench.compare` and `bench.cluster.scaling`.
 
     python -m bench.charts --compare compare.json --scaling scaling.json --output docs/images
 
@@ -33,7 +33,7 @@ CURVES = {
 
 
 def figure(width: float, height: float, columns: int = 1) -> tuple[Figure, Sequence[Axes]]:
-    """An empty figure with so many panels side by side, drawn without a display and the same each time."""
+    """Create a figure with `columns` panels, configured for headless and reproducible output."""
     import matplotlib
 
     matplotlib.use("svg")
@@ -49,7 +49,7 @@ def figure(width: float, height: float, columns: int = 1) -> tuple[Figure, Seque
 
 
 def save(fig: Figure, path: Path) -> None:
-    """Write it, without a date, so that the same figures make the same file."""
+    """Save a figure without a date, so that the same data produces the same file."""
     from matplotlib import pyplot
 
     fig.savefig(path, metadata={"Date": None})
@@ -57,7 +57,7 @@ def save(fig: Figure, path: Path) -> None:
 
 
 def throughput(rows: Sequence[Row]) -> Figure:
-    """Operations a second of each rival under each load, with the range of the rounds."""
+    """Plot each system's throughput under each load, with error bars for the range across rounds."""
     loads, systems = _names(rows, "load"), _names(rows, "system")
     fig, (panel,) = figure(1.5 + 1.1 * len(loads), 3.6)
     width = 0.8 / len(systems)
@@ -81,7 +81,7 @@ def throughput(rows: Sequence[Row]) -> Figure:
 
 
 def latency(rows: Sequence[Row]) -> Figure:
-    """p50, p99 and p99.9 of each rival, a panel for each load."""
+    """Plot each system's p50, p99 and p99.9, with one panel per load."""
     loads, systems = _names(rows, "load"), _names(rows, "system")
     fig, panels = figure(1.2 + 1.9 * len(loads), 3.0, len(loads))
     for panel, load in zip(panels, loads, strict=True):
@@ -100,7 +100,7 @@ def latency(rows: Sequence[Row]) -> Figure:
 
 
 def throughput_latency(rows: Sequence[Row]) -> Figure:
-    """Throughput against p99, a point for each load: a rival is better the further right and the lower it is."""
+    """Plot p99 against throughput, with one point per load. Lower and further right is better."""
     operations = _names([{"operation": row["load"].partition("-c")[0]} for row in rows], "operation")
     fig, panels = figure(1 + 3.4 * len(operations), 3.4, len(operations))
     for panel, operation in zip(panels, operations, strict=True):
@@ -122,14 +122,14 @@ def throughput_latency(rows: Sequence[Row]) -> Figure:
 
 
 def scaling(points: Sequence[Row]) -> Figure:
-    """Throughput along each curve, a line for each load."""
+    """Plot throughput along each curve, with one line per load."""
     curves = _names(points, "curve")
     fig, panels = figure(1 + 3.0 * len(curves), 3.2, len(curves))
     for panel, curve in zip(panels, curves, strict=True):
         own = [point for point in points if point["curve"] == curve]
         by_load: dict[str, list[Row]] = {}
         for point in own:
-            # Where the load itself is what grows, its name does.
+            # On these curves the load's name changes from point to point, so group by operation.
             load = point["load"].partition(" ")[0] if curve in ("values", "connections") else point["load"]
             by_load.setdefault(load, []).append(point)
         for colour, (load, line) in zip(LINES, by_load.items(), strict=False):
@@ -149,12 +149,12 @@ def scaling(points: Sequence[Row]) -> Figure:
 
 
 def _names(rows: Sequence[Row], key: str) -> list[str]:
-    """Each once, in the order of their first rows."""
+    """Return the distinct values of a column in order of first appearance."""
     return list(dict.fromkeys(str(row[key]) for row in rows))
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Write the charts for the files that were given."""
+    """Write the charts for the given input files."""
     parser = argparse.ArgumentParser(prog="python -m bench.charts", description=__doc__)
     parser.add_argument("--compare", type=Path, help="JSON file from `python -m bench.compare --output`")
     parser.add_argument("--scaling", type=Path, help="JSON file from `python -m bench.cluster.scaling --output`")

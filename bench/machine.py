@@ -1,4 +1,4 @@
-"""What the run ran on: without it a figure cannot be read."""
+"""A description of the machine, without which results cannot be interpreted."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ BLOCK = bytes(range(256)) * 16
 
 
 def describe(directory: Path) -> dict[str, Any]:
-    """Processor, cores, memory, kernel, Python, and what the disk under `directory` takes for a durable 4 KiB write."""
+    """Return the CPU, cores, memory, kernel, Python version, and the latency of a durable write in `directory`."""
     return {
         "processor": _cpu_model(),
         "cores": len(os.sched_getaffinity(0)),
@@ -33,7 +33,7 @@ def _cpu_model() -> str:
 
 
 def _fdatasync_us(directory: Path) -> dict[str, float]:
-    """p50 and p99 of an overwrite of 4 KiB with fdatasync, in µs."""
+    """Return p50 and p99 of a 4 KiB overwrite followed by fdatasync, in µs."""
     path = directory / "fdatasync.probe"
     took = []
     fd = os.open(path, os.O_RDWR | os.O_CREAT)

@@ -1,4 +1,4 @@
-"""Server processes of one run: started here, watched here, stopped here, and no other process is ever touched."""
+"""Starting, monitoring and stopping the server processes of a benchmark. No other process is ever signalled."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 class Servers:
-    """The processes of one run; a context manager that stops them whatever happens."""
+    """The processes of one run. As a context manager, it always stops them on exit."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -28,7 +28,7 @@ class Servers:
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
-            signal.signal(signal.SIGTERM, _exit_on_signal)     # as Ctrl-C does: what was started is stopped
+            signal.signal(signal.SIGTERM, _exit_on_signal)     # stop the servers on SIGTERM, as on Ctrl-C
         return self
 
     def __exit__(
@@ -37,7 +37,7 @@ class Servers:
         self.stop()
 
     def start(self, name: str, command: Sequence[str], environ: Mapping[str, str] | None = None) -> None:
-        """Start a server; what it prints goes to a file beside its data."""
+        """Start a server, with its output redirected to a log file in the run's directory."""
         with self._log(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 command,
@@ -46,35 +46,38 @@ class Servers:
                 stderr=subprocess.STDOUT,
                 cwd=self._directory,
                 env={**os.environ, **(environ or {})},
-                start_new_session=True,  # a Ctrl-C is for us: we stop them
+                start_new_session=True,  # Ctrl-C must reach only this process, which stops the servers
             )
 
     def _log(self, name: str) -> Path:
         return self._directory / f"{name}.log"
 
     def output(self, name: str) -> str:
-        """What a server has printed."""
+        """Return a server's output so far."""
         return self._log(name).read_text()
 
     @property
     def pids(self) -> dict[str, int]:
-        """The process id of each server."""
+        """The process ID of each server."""
         return {name: process.pid for name, process in self._processes.items()}
 
     def terminate(self, name: str) -> int:
-        """SIGTERM one server; its exit status."""
+        """Send SIGTERM to a server and return its exit status."""
         process = self._processes.pop(name)
         process.terminate()
         return process.wait(STOP_TIMEOUT_S)
 
     def kill(self, name: str) -> None:
-        """kill -9 one server."""
+        """Send SIGKILL to a server and wait for it to exit."""
         process = self._processes.pop(name)
         process.kill()
         process.wait()
 
     def until(self, ready: Callable[[], Found], timeout_s: float = 60.0, every_s: float = POLL_S) -> Found:
-        """Poll until `ready()` finds something. TimeoutError, with the logs, where a server ends or time does."""
+        """Poll until `ready()` returns a true value, and return that value.
+
+        Raises TimeoutError, including the logs, on timeout or if a server exits.
+        """
         deadline = time.monotonic() + timeout_s
         while not (found := ready()):
             ended = [name for name, process in self._processes.items() if process.poll() is not None]
@@ -86,15 +89,15 @@ class Servers:
         return found
 
     def cpu_seconds(self) -> dict[str, float]:
-        """User and system time of each process so far."""
+        """Return each process's user and system time so far."""
         return {name: _cpu_seconds(process.pid) for name, process in self._processes.items()}
 
     def resident_bytes(self) -> dict[str, int]:
-        """Resident memory of each process."""
+        """Return each process's resident memory."""
         return {name: _resident_bytes(process.pid) for name, process in self._processes.items()}
 
     def stop(self) -> None:
-        """End every process: politely, then not."""
+        """Stop all processes with SIGTERM, and with SIGKILL after a timeout."""
         for process in self._processes.values():
             process.terminate()
         deadline = time.monotonic() + STOP_TIMEOUT_S
@@ -112,7 +115,7 @@ def _exit_on_signal(number: int, frame: object) -> NoReturn:
 
 
 def _cpu_seconds(pid: int) -> float:
-    # Behind the command's name, which may hold anything: field 14 is user time, 15 system time (proc(5)).
+    # Skip the command name, which may contain anything. Field 14 is user time, and 15 is system time (proc(5)).
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS
 

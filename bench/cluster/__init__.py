@@ -1,4 +1,4 @@
-"""What a cluster of fastkv does while something happens to it: each program says one thing, and starts its own nodes.
+"""Cluster benchmarks. Each program measures one scenario and starts its own nodes.
 
-`bench/README.md` lists the programs. `program` is their common frame, and `nodes` the cluster that they start.
+`bench/README.md` lists the programs. `common` has their shared options and output, and `nodes` starts the cluster.
 """

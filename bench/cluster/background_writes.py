@@ -1,4 +1,4 @@
-"""What a transfer costs the writes that go on beside it: the writes, and what each round of it is measured by."""
+"""A background write load, and statistics for how a snapshot or backup transfer affects it."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ MAX_SECONDS = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One transfer of a store, and the writes before and during it."""
+    """One transfer, with the write statistics before (quiet) and during (busy) it."""
 
     megabytes: float
-    """Of what was transferred, in millions of bytes."""
+    """The size of the transfer, in millions of bytes."""
     seconds: float
     quiet_p99_us: float
     busy_p99_us: float
@@ -39,7 +39,7 @@ class Round:
 
     @classmethod
     def of(cls, nbytes: float, seconds: float, quiet: dict[str, Any], busy: dict[str, Any]) -> Round:
-        """From what `WriteLoad.stop` said before and during the transfer."""
+        """Build a round from the results of `WriteLoad.stop` before and during the transfer."""
         p99_us = quiet["latency_us"]["p99"], busy["latency_us"]["p99"]
         return cls(nbytes / 1e6, seconds, *p99_us, quiet["throughput"], busy["throughput"])
 
@@ -52,11 +52,11 @@ class Round:
 
 
 def table(what: str, rounds: Generator[Round]) -> list[Round]:
-    """Print every round as soon as it is there, and the medians; `what` is transferred."""
+    """Print each round as it completes, then the medians. `what` names the thing transferred."""
     print(f"| {what} MB | s | MB/s | p99 µs quiet | p99 µs busy | ratio | writes/s quiet | busy |")
     print("|---:" * 8 + "|")
     found = []
-    with closing(rounds):  # and with it the nodes that it may have started
+    with closing(rounds):  # also stops any nodes that the generator started
         for each in rounds:
             found.append(each)
             print(each, flush=True)
@@ -67,7 +67,7 @@ def table(what: str, rounds: Generator[Round]) -> list[Round]:
 
 
 class WriteLoad:
-    """Puts on 64 connections, on a thread, until `stop`."""
+    """Puts on 64 connections, sent from a thread until `stop` is called."""
 
     def __init__(self, endpoint: str) -> None:
         self._stopping = False
@@ -82,7 +82,7 @@ class WriteLoad:
         )  # fmt: skip
 
     def stop(self) -> dict[str, Any]:
-        """What came of it. RuntimeError where any write failed."""
+        """Stop the load and return its result. Raises RuntimeError if any write failed."""
         self._stopping = True
         self._thread.join()
         result = self._result

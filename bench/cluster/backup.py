@@ -1,12 +1,11 @@
-"""A backup of a cluster that is being written to: how fast it is, and what the writers notice.
+"""Measure the speed of a backup and its effect on concurrent writes.
 
     python -m bench.cluster.backup --keys 1000000 --value-bytes 512 --rounds 3
 
-Starts three nodes, fills them, and writes until what the fill has left to do is done. Then 64 connections write, each
-with one request in flight: in each round first undisturbed, then while `fastkv snapshot save` takes a backup; the
-writes whose latency counts are those during it. MB/s is the backup's file, divided by the time of the whole command:
-the checkpoint and the snapshot that the node makes for it, its way, its verification and its sync are all in there. At
-last the file is restored, on this machine.
+Starts three nodes, fills them, and writes until the background work from the fill has finished. In each round, 64
+connections then write with one request in flight each: first undisturbed, then during `fastkv snapshot save`. MB/s is
+the file size divided by the duration of the whole command, which includes the checkpoint, the snapshot, the transfer,
+verification and the sync. Finally, the file is restored locally.
 """
 
 from __future__ import annotations
@@ -27,11 +26,11 @@ from bench.cluster.nodes import CHECKOUT, Nodes, running
 
 RESTORED = "restored"
 RELAXED_TIMEOUTS = {"raft": {"election_timeout_ms": 1000, "heartbeat_timeout_ms": 100}}
-"""The figures are of writes, and of no election on a machine that has other things to do."""
+"""Prevents elections on a busy machine, which would distort the write latencies."""
 
 
 def main() -> int:
-    """The table of all rounds, their medians, and how long a restore takes."""
+    """Print each round, the medians and the restore time."""
     parser = common.make_parser("backup", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
@@ -50,7 +49,7 @@ def main() -> int:
 
 
 def measure(file: Path, options: argparse.Namespace) -> Generator[Round]:
-    """All rounds, on one cluster; the last one leaves its backup."""
+    """Run all rounds on one cluster. The backup of the last round is kept."""
     with running("backed-up", options.data_dir, settings=RELAXED_TIMEOUTS) as nodes:
         nodes.fill(options.keys, options.value_bytes, connections=8, depth=32)
         settling = WriteLoad(nodes.leader_address())
@@ -62,7 +61,7 @@ def measure(file: Path, options: argparse.Namespace) -> Generator[Round]:
 
 
 def restore(file: Path) -> float:
-    """Make a new cluster's data of a backup, beside it; how many seconds that takes."""
+    """Restore a backup into a new data directory next to it, and return the duration in seconds."""
     config = file.with_name(f"{RESTORED}.yaml")
     config.write_text(json.dumps({"cluster": {"name": RESTORED, "data_dir": str(file.with_name(RESTORED))}}))
     began = time.monotonic()
@@ -71,7 +70,7 @@ def restore(file: Path) -> float:
 
 
 def one_round(nodes: Nodes, file: Path, quiet_s: float) -> Round:
-    """Writes by themselves, and writes during a backup."""
+    """Measure writes before and during a backup."""
     leader = nodes.wait_for_leader()
     quiet = WriteLoad(nodes.address(leader))
     time.sleep(quiet_s)
@@ -84,7 +83,7 @@ def one_round(nodes: Nodes, file: Path, quiet_s: float) -> Round:
 
 
 def fastkv(*arguments: str) -> dict[str, Any]:
-    """What a command says. CalledProcessError where it fails."""
+    """Run a fastkv command and return its JSON output. Raises CalledProcessError on failure."""
     command = [sys.executable, "-m", "fastkv", *arguments, "--json"]
     done = subprocess.run(command, cwd=CHECKOUT, stdout=subprocess.PIPE, check=True)
     output: dict[str, Any] = json.loads(done.stdout)

@@ -1,9 +1,9 @@
-"""The least that an idle node can be on uvloop: it sends heartbeats, or answers them, and looks at none.
+"""A minimal idle node on uvloop, which only sends or echoes heartbeats.
 
     python -m bench.cluster.bare_heartbeats follower PORT
     python -m bench.cluster.bare_heartbeats leader FOLLOWER_PORT...
 
-`bench.cluster.idle` starts three of them, to show what the kernel and the event loop take without any consensus.
+`bench.cluster.idle` starts three of these to measure the cost of the kernel and the event loop without Raft.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ HEARTBEAT_S = 0.025
 
 
 class Follower(asyncio.Protocol):
-    """Answers whatever comes."""
+    """Echoes everything that it receives."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -29,7 +29,7 @@ class Follower(asyncio.Protocol):
 
 
 async def serve(role: str, ports: list[int]) -> None:
-    """Until the process is ended."""
+    """Run until the process is terminated."""
     loop = asyncio.get_running_loop()
     if role == "follower":
         await loop.create_server(Follower, "127.0.0.1", ports[0])
@@ -40,7 +40,7 @@ async def serve(role: str, ports: list[int]) -> None:
 
 
 def beat(followers: list[asyncio.Transport], loop: asyncio.AbstractEventLoop) -> None:
-    """Send each follower a heartbeat, now and from now on."""
+    """Send each follower a heartbeat, and schedule the next one."""
     for follower in followers:
         follower.write(HEARTBEAT)
     loop.call_later(HEARTBEAT_S, beat, followers, loop)

@@ -1,11 +1,11 @@
-"""A node that lost everything catches up while clients write: how fast, and what the clients notice.
+"""Measure how fast a wiped node catches up, and the effect on concurrent writes.
 
     python -m bench.cluster.catch_up --keys 1000000 --value-bytes 512 --rounds 3
 
-Each round starts three nodes and fills them. Then 64 connections write, each with one request in flight: first
-undisturbed; then while a follower is killed, emptied, removed, and added again. It has caught up once it votes and has
-applied what the leader had committed a moment before. MB/s is the snapshot it fetched, divided by the time from its
-being added until then: the copy that is made for it, its way, its verification and the log behind it are all in there.
+Each round starts and fills three nodes. 64 connections then write with one request in flight each: first undisturbed,
+then while a follower that was killed, wiped and removed is added again. The follower has caught up once it is a voter
+and has applied the leader's recent commit index. MB/s is the snapshot size divided by the time since the node was
+added, which includes creating, transferring and verifying the snapshot and replaying the log after it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TIMEOUT_S = 300.0
 
 
 def main() -> int:
-    """The table of all rounds, and their medians."""
+    """Print each round and the medians."""
     parser = common.make_parser("catch_up", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
@@ -36,7 +36,7 @@ def main() -> int:
 
 
 def measure(options: argparse.Namespace) -> Round:
-    """One round."""
+    """Run one round."""
     with running("catch-up", options.data_dir, settings=common.storage_settings(options)) as nodes:
         nodes.fill(options.keys, options.value_bytes, connections=8, depth=32)
         leader = nodes.wait_for_leader()
@@ -60,13 +60,13 @@ def measure(options: argparse.Namespace) -> Round:
 
 
 def raise_on_error(response: dict[str, Any]) -> None:
-    """RuntimeError where the cluster refused."""
+    """Raise RuntimeError if the response is an error."""
     if "error" in response:
         raise RuntimeError(response["error"])
 
 
 def is_up(nodes: Nodes, name: str) -> bool:
-    """Whether it answers."""
+    """Return whether the node responds over HTTP."""
     try:
         nodes.request(name, "GET", "/livez")
     except (OSError, ValueError):
@@ -75,7 +75,7 @@ def is_up(nodes: Nodes, name: str) -> bool:
 
 
 def has_caught_up(nodes: Nodes, name: str, leader: str) -> bool:
-    """Whether it votes, and has what the leader had committed just before it was asked."""
+    """Return whether the node is a voter and has applied the commit index that the leader just reported."""
     committed = nodes.request(leader, "GET", "/health")["commit_index"]
     voters = [m["id"] for m in nodes.request(leader, "GET", "/cluster/members")["members"] if m["role"] == "voter"]
     return name in voters and nodes.request(name, "GET", "/health")["applied_index"] >= committed

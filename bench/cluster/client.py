@@ -1,10 +1,10 @@
-"""How fast the Python client is: calls of 64 tasks, many keys in one call, one large gather, and scans.
+"""Measure the Python client: calls from 64 tasks, bulk calls, one large gather, and scans.
 
-    python -m bench.cluster.client --rounds 3 --beside ../other-checkout
+    python -m bench.cluster.client --rounds 3 --against ../other-checkout
 
-Three nodes of this checkout serve; the client is this checkout's and, with --beside, in turn that of another one, whose
-compiled core is built. Each load runs in a process of its own. The processor time that the client uses for an operation
-says most about it, because the nodes share the machine. The bare loads are asyncio alone, without fastkv.
+The three nodes run this checkout. With --against, this checkout's client alternates with that of another checkout,
+which must be built. Each load runs in its own process. The client's CPU time per operation is the most reliable result,
+because the nodes share the machine. The bare-* loads measure asyncio alone, without fastkv.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ TIMEOUT_S = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One load by the client of one checkout."""
+    """The result of one load with the client of one checkout."""
 
     load: str
     client: str
@@ -41,17 +41,17 @@ class Run:
 
     @property
     def throughput(self) -> float:
-        """Operations, or items, a second."""
+        """Operations or items per second."""
         return self.done / self.seconds
 
     @property
     def cpu_us(self) -> float:
-        """The client's processor time for each."""
+        """The client's CPU time per operation or item."""
         return self.cpu_seconds / self.done * 1e6
 
 
 def main() -> int:
-    """A row for each load."""
+    """Print a row for each load."""
     parser = common.make_parser("client", __doc__, rounds=3)
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000)
@@ -73,7 +73,7 @@ def main() -> int:
 
 
 def measure(nodes: Nodes, client: Path, load: str, options: argparse.Namespace) -> Run:
-    """Carry out a load with the client of a checkout."""
+    """Run a load with the client of the given checkout."""
     environ = {**os.environ, "PYTHONPATH": str(client), "PYTHONSAFEPATH": "1"}
     name = "this" if client == CHECKOUT else "other"
     if load == "scan-command":
@@ -90,7 +90,7 @@ def measure(nodes: Nodes, client: Path, load: str, options: argparse.Namespace) 
 
 
 def count_lines(command: list[str], environ: dict[str, str]) -> int:
-    """What `command | wc -l` says. To keep all that it prints would take this process as long as it takes to print."""
+    """Count a command's output lines with `wc -l`. Reading them here would cost as much as printing them."""
     with subprocess.Popen(command, env=environ, stdout=subprocess.PIPE) as printing:
         counted = subprocess.check_output(["wc", "-l"], stdin=printing.stdout, timeout=TIMEOUT_S)
     if printing.returncode:
@@ -99,7 +99,7 @@ def count_lines(command: list[str], environ: dict[str, str]) -> int:
 
 
 def table(runs: list[Run], *, compared: bool) -> str:
-    """The medians of all rounds and, with another client beside, the median of the ratios."""
+    """Format the medians across rounds, and the median ratios if another client was measured."""
     head = ["load", "ops/s", "lowest", "highest", "client µs/op", *(["÷ other", "µs ÷ other"] if compared else [])]
     lines = [f"| {' | '.join(head)} |", "|---|" + "---:|" * (len(head) - 1)]
     for load in dict.fromkeys(run.load for run in runs):

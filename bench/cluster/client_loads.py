@@ -1,9 +1,9 @@
-"""One load on a running cluster by the Python client, in a process of its own; `bench.cluster.client` starts it.
+"""Run one load with the Python client against a running cluster. `bench.cluster.client` starts this as a subprocess.
 
     python client_loads.py ENDPOINTS LOAD SECONDS KEYS
 
-It prints how many operations it did, how long they took, and what processor time this process spent on them. It knows
-nothing of this checkout, so that it can measure the client of another one, which PYTHONPATH names.
+Prints the number of operations, the elapsed time and this process's CPU time. It imports nothing from `bench`, so it
+can measure the client of another checkout selected by PYTHONPATH.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ VALUE = b"v" * 128
 
 
 async def in_tasks(seconds: float, keys: list[str], call: Callable[[str], Awaitable[object]]) -> int:
-    """Calls of 64 tasks, each of which awaits one at a time."""
+    """Run `call` from 64 tasks, each with one call in flight, and return the number of calls."""
     until = time.monotonic() + seconds
     done = 0
 
@@ -42,37 +42,37 @@ async def in_tasks(seconds: float, keys: list[str], call: Callable[[str], Awaita
 
 
 async def put(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """Awaited puts of 64 tasks."""
+    """Run puts from 64 tasks."""
     return await in_tasks(seconds, keys, lambda name: kv.put(name, VALUE))
 
 
 async def get(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """Awaited gets of 64 tasks."""
+    """Run gets from 64 tasks."""
     return await in_tasks(seconds, keys, kv.get)
 
 
 async def gather(kv: fastkv.AsyncClient | NullClient, seconds: float, keys: list[str]) -> int:
-    """All puts in one gather."""
+    """Run all puts in one gather."""
     await asyncio.gather(*(kv.put(key, VALUE) for key in keys))
     return len(keys)
 
 
 async def chunks(kv: fastkv.AsyncClient | NullClient, seconds: float, keys: list[str]) -> int:
-    """The same puts, a thousand in a gather."""
+    """Run all puts, 1,000 per gather."""
     for first in range(0, len(keys), CHUNK):
         await asyncio.gather(*(kv.put(key, VALUE) for key in keys[first : first + CHUNK]))
     return len(keys)
 
 
 class NullClient:
-    """The least that a client can be, to show asyncio's own part: a put waits for a future, and nothing is sent."""
+    """A client that sends nothing and only awaits a future, to measure the overhead of asyncio itself."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[asyncio.Future[int]] = deque()
 
     async def put(self, key: str, value: bytes) -> int:
-        """Wait for a later turn of the loop."""
+        """Wait for a later event-loop iteration."""
         if not self._waiting:
             self._loop.call_soon(self._resolve)
         self._waiting.append(future := self._loop.create_future())
@@ -86,27 +86,27 @@ class NullClient:
 
 
 async def bare_gather(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """One gather, without fastkv."""
+    """Run `gather` without fastkv."""
     return await gather(NullClient(), seconds, keys)
 
 
 async def bare_chunks(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """A thousand in a gather, without fastkv."""
+    """Run `chunks` without fastkv."""
     return await chunks(NullClient(), seconds, keys)
 
 
 async def put_many(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """One call of `put_many`."""
+    """Write all keys with one call of `put_many`."""
     return (await kv.put_many([(key, VALUE) for key in keys])).keys
 
 
 async def get_many(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """One call of `get_many`."""
+    """Read all keys with one call of `get_many`."""
     return len([item for item in await kv.get_many(keys) if item])
 
 
 async def scan(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
-    """All items, one by one."""
+    """Iterate over all items."""
     return len([None async for _ in kv.scan()])
 
 
@@ -117,7 +117,7 @@ LOADS = {
 
 
 async def measured(endpoints: str, load: str, seconds: float, count: int) -> dict[str, float]:
-    """The figures of one load with so many keys of 16 bytes, behind a first call that connects and opens a session."""
+    """Measure one load on `count` keys of 16 bytes, after a warm-up that connects and opens a session."""
     keys = [f"key-{number:012}" for number in range(count)]
     async with fastkv.AsyncClient(endpoints) as kv:
         await asyncio.gather(*(kv.put(key, VALUE) for key in keys[:TASKS]))
@@ -127,7 +127,7 @@ async def measured(endpoints: str, load: str, seconds: float, count: int) -> dic
 
 
 def scan_synchronously(endpoints: str) -> dict[str, float]:
-    """The items of a synchronous client's scan."""
+    """Measure a scan with the synchronous client."""
     with fastkv.connect(endpoints) as kv:
         began, used = time.monotonic(), cpu_seconds()
         done = sum(1 for _ in kv.scan())
@@ -135,13 +135,13 @@ def scan_synchronously(endpoints: str) -> dict[str, float]:
 
 
 def cpu_seconds() -> float:
-    """What this process has used."""
+    """Return this process's CPU time."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     return used.ru_utime + used.ru_stime
 
 
 def main() -> None:
-    """Carry out the load, and print its figures."""
+    """Run the load and print the result as JSON."""
     endpoints, load, seconds, keys = sys.argv[1:]
     if load == "sync-scan":
         found = scan_synchronously(endpoints)

@@ -1,4 +1,4 @@
-"""What every program here has in common: some of its options, and the file of all that it measured."""
+"""Command-line options and JSON output shared by the cluster benchmarks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fastkv.cli.local_cluster.postgres import postgres_settings
 
 
 def make_parser(name: str, about: str | None, *, rounds: int = 0) -> argparse.ArgumentParser:
-    """The command line of `python -m bench.cluster.NAME`, with --rounds where there is a number of them by default."""
+    """Return the parser for `python -m bench.cluster.NAME`. A nonzero `rounds` adds --rounds with that default."""
     parser = argparse.ArgumentParser(
         prog=f"python -m bench.cluster.{name}", description=about, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -27,20 +27,23 @@ def make_parser(name: str, about: str | None, *, rounds: int = 0) -> argparse.Ar
 
 
 def add_postgres_option(parser: argparse.ArgumentParser) -> None:
-    """Add --postgres, for programs whose nodes may keep their stores there."""
+    """Add --postgres, for benchmarks whose nodes can use the PostgreSQL backend."""
     parser.add_argument(
         "--postgres", metavar="DSN", help="store the nodes' data in this database: postgresql://USER:PASSWORD@HOST/NAME"
     )
 
 
 def storage_settings(options: argparse.Namespace) -> dict[str, Any]:
-    """What --postgres adds to the nodes' settings."""
+    """Return the node settings that --postgres implies."""
     return {"storage": postgres_settings(options.postgres, options.data_dir.resolve())} if options.postgres else {}
 
 
 @contextmanager
 def record_results(options: argparse.Namespace) -> Iterator[dict[str, Any]]:
-    """What --output gets at the end, where it is given: it begins with the machine, and may hold dataclasses."""
+    """Yield a dictionary for results, which may include dataclasses, and write it to --output on exit.
+
+    It initially holds the description of the machine.
+    """
     options.data_dir.mkdir(parents=True, exist_ok=True)
     results: dict[str, Any] = {"machine": machine.describe(options.data_dir)}
     yield results

@@ -1,8 +1,8 @@
-"""A network with a delay between nodes, as a process of its own: `fastkv.chaos.proxy` with one rule for all.
+"""Run proxies that add a fixed delay between all nodes, using `fastkv.chaos.proxy`.
 
     python -m bench.cluster.delay_proxy --delay-ms 5 node-1=9101:9001 node-2=9102:9002
 
-Each node is reached at the first port, and listens on the second one.
+For each node, the proxy listens on the first port and forwards to the second.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from fastkv.chaos.proxy import Links, Rule, precise_loop
 
 
 def main() -> int:
-    """Until SIGTERM."""
+    """Run until SIGTERM."""
     parser = argparse.ArgumentParser(prog="python -m bench.cluster.delay_proxy", description=__doc__)
     parser.add_argument("--delay-ms", type=float, required=True, help="one-way delay between any two nodes")
     parser.add_argument("nodes", nargs="+", type=_node, metavar="NODE=PORT:PORT")
@@ -33,7 +33,7 @@ def _node(text: str) -> tuple[str, tuple[int, int]]:
 
 
 async def serve(nodes: dict[str, tuple[int, int]], delay_s: float) -> None:
-    """Stand between the nodes."""
+    """Run the proxies until SIGTERM."""
     links = Links(nodes)
     links.set_all(Rule(delay_s=delay_s))
     await links.start()

@@ -1,13 +1,12 @@
-"""What it costs that connections are encrypted, and that clients say who they are.
+"""Measure the cost of TLS and authentication.
 
     python -m bench.cluster.encryption
 
-Four ways are measured in turn, each with one thing more than the one before: an *open* cluster; one whose nodes are
-*linked* by TLS, without which nobody can be asked to sign in; clients that have *signed in*; and clients whose
-connections are *encrypted* as well.
+Four configurations are measured in turn, each adding to the previous one: an *open* cluster; *peer TLS* between the
+nodes, which authentication requires; *authenticated* clients; and clients whose connections are also *encrypted*.
 
-A ratio is the median of those of the rounds, which are many and short: a shared machine changes its speed within
-seconds. All gets come before the puts, whose checkpoints would go on beside whatever is measured next.
+Each ratio is the median of many short rounds, because the speed of a shared machine changes within seconds. All gets
+run before the puts, whose checkpoints would disturb the next measurement.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ RATIOS = (("authenticated", "peer TLS"), ("encrypted", "open"))
 
 
 def main() -> int:
-    """A line for each load."""
+    """Print a row for each load."""
     parser = common.make_parser("encryption", __doc__, rounds=12)
     parser.add_argument("--seconds", type=float, default=0.3, help="duration of each load (default: %(default)s)")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="(default: both)")

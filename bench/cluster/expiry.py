@@ -1,4 +1,4 @@
-"""What clients notice while a million keys end in the same second: the writes before and meanwhile, and leadership.
+"""Measure write latency and leader changes while a million keys expire in the same second.
 
     python -m bench.cluster.expiry --keys 1000000 --rounds 3
 """
@@ -19,17 +19,17 @@ BATCH_KEYS = 10_000
 LEADER_CHANGES = "fastkv_server_leader_changes_total"
 EXPIRED = "fastkv_keys_expired_total"
 SCRAPE_S = 0.5
-"""Not more often: writes wait for a scrape, too, and there is none before the keys are due."""
+"""Scrapes are infrequent because they also delay writes, and the undisturbed phase has none."""
 FILL_S_PER_KEY = 20e-6
-"""More than storing a key takes: so long before they are due, the first is stored."""
+"""An upper bound on the time to store a key, used to set the deadline after the end of the fill."""
 
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Many keys ended while 64 connections wrote."""
+    """One mass expiry under writes from 64 connections."""
 
     seconds: float
-    """From when they were due to when the last was gone."""
+    """The time from the deadline until the last key was deleted."""
     quiet_p99_us: float
     busy_p99_us: float
     busy_max_us: float
@@ -43,7 +43,7 @@ class Round:
 
 
 def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
-    """Store keys that are due together, write beside them until they are gone, and see how that went."""
+    """Store keys with a common deadline, and measure writes before and during their expiry."""
     leader = nodes.wait_for_leader()
     expired = nodes.metric(leader, EXPIRED)
     due = time.monotonic() + 2 + keys * FILL_S_PER_KEY + quiet_s
@@ -65,7 +65,7 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
 
 
 def main() -> int:
-    """A line for each round, and the median ratio."""
+    """Print each round and the median ratio."""
     parser = common.make_parser("expiry", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys that expire (default: %(default)s)")
     parser.add_argument("--quiet-seconds", type=float, default=5.0, help="duration of writes before the expiry")

@@ -1,9 +1,9 @@
-"""The leader is killed while clients write: how long nothing is acknowledged, and what becomes of the writes.
+"""Measure the write gap and failed writes when the leader is killed.
 
     python -m bench.cluster.failover --rounds 20
 
-Each round kills the leader with SIGKILL, waits until another node leads, starts the killed one again, and waits until
-it has caught up. A gap is the time between two acknowledgements that follow each other, of whichever writers.
+Each round kills the leader with SIGKILL, waits for a new leader, restarts the killed node and waits until it has
+rejoined. A gap is the time between two consecutive acknowledgements, across all writers.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from bench.cluster.nodes import Nodes, running
 from bench.cluster.writers import Writers
 
 SETTLE_S = 1.0
-"""Between one round and the next."""
+"""The duration of the measurement before and after the kill."""
 
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One leader killed."""
+    """The result of one leader kill."""
 
     writes: int
     failed: int
@@ -36,7 +36,7 @@ class Round:
 
 
 def main() -> int:
-    """The table of all rounds; 1 where a write failed."""
+    """Print each round. Return 1 if a write failed."""
     parser = common.make_parser("failover", __doc__, rounds=20)
     parser.add_argument("--writers", type=int, default=8)
     options = parser.parse_args()
@@ -49,7 +49,7 @@ def main() -> int:
 
 
 async def measure_all(nodes: Nodes, options: argparse.Namespace) -> list[Round]:
-    """Round after round, on one cluster."""
+    """Run all rounds on one cluster."""
     rounds = []
     print("| writes | failed | longest gap ms, undisturbed | after the kill |\n" + "|---:" * 4 + "|")
     for _ in range(options.rounds):
@@ -61,7 +61,7 @@ async def measure_all(nodes: Nodes, options: argparse.Namespace) -> list[Round]:
 
 
 async def measure(nodes: Nodes, writers: Writers) -> Round:
-    """Kill the leader, and bring it back."""
+    """Kill and restart the leader."""
     loop = asyncio.get_running_loop()
     leader = await loop.run_in_executor(None, nodes.wait_for_leader)
     await asyncio.sleep(SETTLE_S)

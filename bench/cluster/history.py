@@ -1,4 +1,4 @@
-"""What the history costs writes: a cluster that keeps one as it does by default, and one that keeps none, in turn."""
+"""Measure the cost of the revision history for writes, alternating between clusters with and without it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WITHOUT = {"history": {"bytes": 0}}
 
 
 def puts(nodes: Nodes, seconds: float, seed: int) -> float:
-    """Puts a second on 64 connections with 16 in flight on each. RuntimeError where one fails."""
+    """Return puts per second on 64 connections with 16 in flight each. Raises RuntimeError if a put fails."""
     result = runner.run(
         nodes.leader_address(), Workload({"put": 1}, keys=KEYS, seed=seed), connections=64, depth=16,
         count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed,
@@ -26,7 +26,7 @@ def puts(nodes: Nodes, seconds: float, seed: int) -> float:
 
 
 def main() -> int:
-    """The ratio of each pair, and their median."""
+    """Print the ratio of each round and the median."""
     parser = common.make_parser("history", __doc__, rounds=15)
     parser.add_argument("--seconds", type=float, default=1.0, help="duration of each load (default: %(default)s)")
     options = parser.parse_args()

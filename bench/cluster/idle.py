@@ -1,8 +1,8 @@
-"""What nodes that have nothing to do take of a processor: three that hear each other, and one that is alone.
+"""Measure the CPU usage of idle nodes, in a three-node and a single-node cluster.
 
     python -m bench.cluster.idle --seconds 20
 
-Three bare loops follow, which only send and answer heartbeats; then three members of etcd, if it is installed.
+For comparison, also measures three bare event loops that only exchange heartbeats, and etcd if it is installed.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from bench.processes import Servers
 from fastkv.chaos.ports import free_ports
 
 SETTLE_S = 5.0
-"""What a start brings with it is over by then."""
+"""Long enough for start-up work to finish."""
 ETCD_TIMEOUTS = {"heartbeat-interval": "25", "election-timeout": "125"}
-"""As near to fastkv's as it allows."""
+"""As close to fastkv's timeouts as etcd allows."""
 
 
 def main() -> int:
-    """A line for each node."""
+    """Print a row for each node."""
     parser = common.make_parser("idle", __doc__)
     parser.add_argument("--seconds", type=float, default=20.0, help="(default: %(default)s)")
     options = parser.parse_args()
@@ -40,7 +40,7 @@ def main() -> int:
 
 
 def measure_all(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, float]]]:
-    """Each cluster, and what `measure` finds."""
+    """Yield the name and the result of `measure` for each cluster."""
     for count in (3, 1):
         with running("idle", parent, count=count) as nodes:
             yield f"{count} nodes", measure(nodes.servers, nodes.wait_for_leader(), seconds)
@@ -58,14 +58,14 @@ def measure_all(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, f
 
 
 def start_bare(servers: Servers, name: str, role: str, *ports: int) -> None:
-    """Start one of `bare_heartbeats`, and wait until it is ready."""
+    """Start a `bare_heartbeats` process and wait until it is ready."""
     command = [sys.executable, "-m", "bench.cluster.bare_heartbeats", role, *map(str, ports)]
     servers.start(name, command, {"PYTHONPATH": str(CHECKOUT)})
     servers.until(lambda: "ready" in servers.output(name))
 
 
 def measure(servers: Servers, leader: str, seconds: float) -> dict[str, float]:
-    """The share of a processor that each server takes, the leader's under that name."""
+    """Return the fraction of a core that each server uses. The leader's key is "the leader"."""
     time.sleep(SETTLE_S)
     before, began = servers.cpu_seconds(), time.monotonic()
     time.sleep(seconds)

@@ -1,4 +1,4 @@
-"""A cluster of fastkv on 127.0.0.1, from this checkout, whose nodes can be stopped, emptied and started one by one."""
+"""A fastkv cluster on 127.0.0.1 whose nodes can be stopped, wiped and started individually."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ HTTP_TIMEOUT_S = 20.0
 
 
 class Nodes:
-    """`node-1` to `node-N`, on free ports, with their data, logs and configuration in `directory`.
+    """`node-1` to `node-N` on free ports, with their data, logs and configuration in `directory`.
 
-    They run the source of `checkout`. `settings` are sections of the configuration file besides `cluster` and
-    `logging`. With `delay_ms`, whatever a node says takes so long to another one; clients are as near as ever.
-    `credentials` are what HTTP requests have in `Authorization`.
+    The nodes run the code in `checkout`. `settings` are additional sections of the configuration file. `delay_ms`
+    delays all traffic between nodes, but not that of clients. `credentials` is the `Authorization` header of HTTP
+    requests.
     """
 
     def __init__(
@@ -67,15 +67,15 @@ class Nodes:
             "logging": {"level": "warning"},
             **self._settings,
         }
-        self._config(name).write_text(json.dumps(document))       # JSON is YAML
+        self._config(name).write_text(json.dumps(document))       # JSON is valid YAML
 
     def _config(self, name: str) -> Path:
         return self._directory / f"{name}.yaml"
 
-    # -- life --------------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start all of them, and wait for a leader. TimeoutError, with their logs, where none comes."""
+        """Start all nodes and wait for a leader. Raises TimeoutError, including the logs, if none is elected."""
         if self._delay_ms:
             ports = [f"{name}={self._link_ports[name]}:{self.raft_ports[name]}" for name in self.names]
             command = [sys.executable, "-m", "bench.cluster.delay_proxy", "--delay-ms", str(self._delay_ms), *ports]
@@ -85,8 +85,8 @@ class Nodes:
         self.wait_for_leader()
 
     def fill(self, keys: int, value_bytes: int = 128, *, connections: int = 16, depth: int = 64) -> None:
-        """Write every key once, through the leader. RuntimeError where one of them fails."""
-        from fastkv.loadgen import runner  # compiled: a node can be asked for before it is built
+        """Write every key once through the leader. Raises RuntimeError if a write fails."""
+        from fastkv.loadgen import runner  # imported late, so that this module works without a build
 
         found = runner.fill(
             self.leader_address(), keys=keys, value_bytes=value_bytes, connections=connections, depth=depth
@@ -95,12 +95,12 @@ class Nodes:
             raise RuntimeError(f"failed to store the initial keys: {found}")
 
     def start_one(self, name: str, *, join: bool = False) -> None:
-        """Start a node; with `join` it waits to be added, where its data directory is empty."""
+        """Start a node. With `join`, a node with an empty data directory waits to be added to the cluster."""
         environ = {
             "RAFT_NODE_ID": name,
             "KV_CONFIG": str(self._config(name)),
             "PYTHONPATH": str(self._checkout),
-            # An installed package has its bytecode: a second start does not translate the sources again.
+            # Cache bytecode as an installed package does, so that restarts do not recompile the sources.
             "PYTHONDONTWRITEBYTECODE": "",
         }
         if join:
@@ -108,7 +108,7 @@ class Nodes:
         self.servers.start(name, [sys.executable, "-m", "fastkv", "serve"], environ)
 
     def discard_rows(self) -> None:
-        """Delete the stopped nodes' rows in PostgreSQL, if any: the next cluster would refuse to replace them."""
+        """Delete the stopped nodes' rows in PostgreSQL, if any. The next cluster would refuse to replace them."""
         if self._settings.get("storage", {}).get("engine") == "postgres":
             from fastkv.config import load_config
             from fastkv.offline.postgres import discard
@@ -117,45 +117,45 @@ class Nodes:
                 discard(load_config(self._config(name), os.environ, {"node_id": name}))
 
     def wipe(self, name: str) -> None:
-        """Empty the data directory of a node that does not run."""
+        """Delete the data directory of a stopped node."""
         shutil.rmtree(self._data / name)
 
     def wait_for_leader(self) -> str:
-        """The leader, once every node knows it."""
+        """Wait until all nodes agree on a leader, and return its name."""
         return self.servers.until(self.leader)
 
-    # -- looking and asking --------------------------------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------------------------------------
 
     def address(self, name: str) -> str:
-        """Its raw-TCP port."""
+        """Return a node's binary protocol address."""
         return f"127.0.0.1:{self.raft_ports[name]}"
 
     def leader_address(self) -> str:
-        """The leader's raw-TCP port, once every node knows the leader."""
+        """Wait until all nodes agree on a leader, and return its binary protocol address."""
         return self.address(self.wait_for_leader())
 
     def http_address(self, name: str) -> str:
-        """Its HTTP port."""
+        """Return a node's HTTP address."""
         return f"127.0.0.1:{self._http_ports[name]}"
 
     @property
     def endpoints(self) -> str:
-        """All raw-TCP ports, as clients take them."""
+        """The binary protocol addresses of all nodes, comma-separated."""
         return ",".join(self.address(name) for name in self.names)
 
     def leader(self) -> str:
-        """Whom every node takes for the leader; empty while they do not agree, or one does not answer."""
+        """Return the leader that all nodes agree on, or "" if they disagree or one does not respond."""
         leaders = set()
         for name in self.names:
             try:
                 nodes = self.request(name, "GET", "/cluster/status")["nodes"]
-            except (OSError, ValueError, KeyError):     # KeyError: it refuses, as there is nobody yet who may ask
+            except (OSError, ValueError, KeyError):     # KeyError: the admin user does not exist yet
                 return ""
             leaders.add(next((other for other, node in nodes.items() if node["is_leader"]), ""))
         return leaders.pop() if len(leaders) == 1 else ""
 
     def request(self, name: str, method: str, path: str, document: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        """What a node answers over HTTP, whatever the status. OSError where it does not."""
+        """Send an HTTP request and return the JSON body, whatever the status. Raises OSError without a response."""
         body = None if document is None else json.dumps(document).encode()
         request = urllib.request.Request(
             f"http://{self.http_address(name)}{path}", body, self._headers, method=method
@@ -168,15 +168,15 @@ class Nodes:
         return parsed
 
     def leader_changes(self) -> int:
-        """How many have begun: one that a node has missed another has seen."""
+        """Return the number of leader changes: the maximum across nodes, since a node may miss one."""
         return int(max(self.metric(name, "fastkv_server_leader_changes_total") for name in self.names))
 
     def metric(self, name: str, metric: str) -> float:
-        """One of its metrics, by its whole name."""
+        """Return one metric of a node, by its full name including labels."""
         return self.metrics(name)[metric]
 
     def metrics(self, name: str) -> dict[str, float]:
-        """All of them at one moment, by their whole names."""
+        """Return all metrics of a node from one scrape, by full name including labels."""
         with urllib.request.urlopen(f"http://{self.http_address(name)}/metrics", timeout=HTTP_TIMEOUT_S) as response:
             lines = [line for line in response.read().decode().splitlines() if not line.startswith("#")]
         return {metric: float(value) for metric, value in (line.rsplit(" ", 1) for line in lines)}
@@ -193,7 +193,7 @@ def running(
     checkout: Path = CHECKOUT,
     credentials: bytes = b"",
 ) -> Iterator[Nodes]:
-    """Nodes that have a leader, in a directory of their own below `parent`; all of it is gone at the end."""
+    """Start a cluster in a temporary directory under `parent` and wait for a leader. Remove both on exit."""
     parent.mkdir(parents=True, exist_ok=True)
     with (
         tempfile.TemporaryDirectory(prefix=f"{purpose}-", dir=parent.resolve()) as directory,

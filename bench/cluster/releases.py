@@ -1,12 +1,11 @@
-"""Two checkouts side by side: how fast this one serves, as a ratio to another, a release before it for instance.
+"""Compare the performance of this checkout with another one, such as the previous release.
 
     git worktree add ../before v0.1 && (cd ../before && python setup.py build_ext --inplace)
     python -m bench.cluster.releases ../before --rounds 10
 
-Both clusters run all the time and are measured in turn, so that what else the machine does meets both. Where a process
-lies in memory depends on which one began, and shows in the figures; so half of the rounds are measured after the other
-checkout has started first, and half after this one has. The processor time that the nodes took for an operation says
-more than the throughput of a machine that others use, too.
+Both clusters run throughout and are measured alternately, so background load affects both equally. Memory placement
+depends on which cluster started first and affects the results, so each starts first in half of the rounds. On a shared
+machine, the nodes' CPU time per operation is more reliable than throughput.
 """
 
 from __future__ import annotations
@@ -26,21 +25,21 @@ from fastkv.loadgen.runner import Workload
 
 KEYS = 100_000
 IN_FLIGHT: Mapping[str, tuple[int, int]] = {"c1": (1, 1), "c64": (64, 1), "c64x16": (64, 16)}
-"""Connections, and how many requests each has under way."""
+"""The number of connections, and of requests in flight on each."""
 LOADS = tuple(f"{operation} {name}" for operation in ("put", "get") for name in IN_FLIGHT)
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """A load on one cluster."""
+    """The result of one load on one cluster."""
 
     throughput: float
     cpu_us: float
-    """Of all nodes, for an operation."""
+    """The CPU time of all nodes per operation."""
 
 
 def main() -> int:
-    """Measure, and print a line for each load."""
+    """Print a row for each load."""
     parser = common.make_parser("releases", __doc__, rounds=10)
     parser.add_argument("other", type=Path, help="the other checkout, with its extension modules built in place")
     parser.add_argument("--seconds", type=float, default=2.0, help="duration of each load (default: %(default)s)")
@@ -65,7 +64,7 @@ def main() -> int:
 
 
 def _compared(rounds: list[dict[str, Result]], what: str, digits: int) -> str:
-    """The medians of both sides, and that of their ratios."""
+    """Format the median of each side and the median ratio."""
     pairs = [(getattr(each["other"], what), getattr(each["this"], what)) for each in rounds]
     other, this = map(statistics.median, zip(*pairs, strict=True))
     ratio = statistics.median(mine / others for others, mine in pairs)

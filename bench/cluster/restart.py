@@ -1,10 +1,10 @@
-"""A node with a million keys and a long log is stopped, or killed, and started: how long until it serves again.
+"""Measure the restart time of a node with a million keys and a long log, after SIGTERM and after SIGKILL.
 
     python -m bench.cluster.restart --keys 1000000 --rounds 3
 
-The time runs from the start of the process until /readyz says that it knows a leader: the interpreter, the store, the
-log behind it, and finding the others. Then it runs on until the node has answered a linearizable read, for which it has
-to apply its log since the last checkpoint again. That is the same after a stop, which writes no checkpoint.
+The first time is from process start until /readyz reports a leader. It includes starting the interpreter, opening the
+store and the log, and connecting to the peers. The second is until the node serves a linearizable read, which requires
+replaying the log since the last checkpoint. That also applies after SIGTERM, which writes no checkpoint.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ TIMEOUT_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One node's return."""
+    """The result of one restart."""
 
     killed: bool
     wal_mb: float
@@ -38,7 +38,7 @@ class Round:
 
 
 def main() -> int:
-    """The table of all rounds, and the medians."""
+    """Print each round and the medians."""
     parser = common.make_parser("restart", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=128)
@@ -65,7 +65,7 @@ def main() -> int:
 
 
 def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round:
-    """Overwrite keys, end a follower, start it, and wait until it is ready."""
+    """Overwrite keys, then stop and restart a follower and wait until it is ready."""
     leader = nodes.wait_for_leader()
     written = runner.run(
         nodes.address(leader), Workload({"put": 1}, keys=options.keys, value_bytes=options.value_bytes),
@@ -93,7 +93,7 @@ def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round
 
 
 def is_ready(nodes: Nodes, name: str) -> bool:
-    """What /readyz says."""
+    """Return whether /readyz succeeds."""
     try:
         with urllib.request.urlopen(f"http://{nodes.http_address(name)}/readyz", timeout=1) as response:
             return bool(response.status == 200)

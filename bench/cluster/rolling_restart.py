@@ -1,9 +1,9 @@
-"""Every node is stopped and started in turn while clients write: how many writes fail, and the longest gap.
+"""Measure failed writes and the longest write gap during a rolling restart.
 
     python -m bench.cluster.rolling_restart --rounds 5
 
-A gap is the time between two acknowledgements that follow each other, of whichever writers: how long the whole cluster
-acknowledged nothing. The same is measured just before, undisturbed, because on a busy machine that is no zero either.
+A gap is the time between two consecutive acknowledgements, across all writers. It is also measured before the restart,
+because a busy machine causes gaps of its own.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from bench.cluster.writers import Writers
 
 QUIET_S = 3.0
 SETTLE_S = 1.0
-"""Between one node's return and the next one's stop."""
+"""The pause between one node's restart and the next node's stop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """All nodes restarted once."""
+    """The result of restarting every node once."""
 
     writes: int
     failed: int
     quiet_gap_ms: float
     longest_gap_ms: float
     gaps_ms: tuple[float, ...]
-    """The longest around each node's restart."""
+    """The longest gap during each node's restart."""
 
 
 def main() -> int:
-    """The table of all rounds; 1 where a write failed."""
+    """Print each round. Return 1 if a write failed."""
     parser = common.make_parser("rolling_restart", __doc__, rounds=5)
     parser.add_argument("--writers", type=int, default=64)
     parser.add_argument("--no-sessions", action="store_true", help="disable sessions (exactly-once retries)")
@@ -54,7 +54,7 @@ def main() -> int:
 
 
 async def measure_all(nodes: Nodes, options: argparse.Namespace) -> list[Round]:
-    """Round after round, on one cluster."""
+    """Run all rounds on one cluster."""
     rounds = []
     print("| writes | failed | longest gap ms, undisturbed | in each restart |\n" + "|---:" * 3 + "|---|")
     for _ in range(options.rounds):
@@ -67,7 +67,7 @@ async def measure_all(nodes: Nodes, options: argparse.Namespace) -> list[Round]:
 
 
 async def measure(nodes: Nodes, writers: Writers) -> Round:
-    """Restart every node once; the leader is the last, as an operator would have it."""
+    """Restart every node once, with the leader last, as an operator would."""
     loop = asyncio.get_running_loop()
     await asyncio.sleep(QUIET_S)
     quiet_gap_ms = writers.longest_gap_ms()

@@ -1,14 +1,14 @@
-"""How cost grows: with the number of keys, the size of values, connections, nodes, and the distance between nodes.
+"""Measure scaling with the number of keys, value size, connections, nodes, and the delay between nodes.
 
-    python -m bench.cluster.scaling --curves keys,values,connections,nodes,delay --seconds 5 --output growth.json
+    python -m bench.cluster.scaling --curves keys,values,connections,nodes,delay --seconds 5 --output scaling.json
     python -m bench.cluster.scaling --curves keys --keys 100000,10000000 --seconds 20
 
-Each point is a cluster of its own: started, filled, loaded, stopped. What is not the curve's own matter is 3 nodes,
-100,000 keys of 16 bytes, values of 128, 64 connections with 16 requests in flight each. Reads are linearizable, at the
-leader. The distance is a delay that proxies put between nodes, each way; clients are as near as ever.
+Each point uses a new cluster. The defaults are 3 nodes, 100,000 keys of 16 bytes, values of 128 bytes, and 64
+connections with 16 requests in flight each. Reads are linearizable and go to the leader. The delay is added by proxies
+in each direction between nodes, and does not apply to clients.
 
-The curve of keys also shows the first load of each cluster, which writes every key once, in order. With --postgres,
-the nodes keep their stores there; the server's processor time is not counted.
+The keys curve also shows the initial load of each cluster, which writes every key once in order. With --postgres, the
+nodes store their data in PostgreSQL, whose CPU time is not counted.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 
 RELAXED_TIMEOUTS: Mapping[str, Any] = {"raft": {"election_timeout_ms": 600, "heartbeat_timeout_ms": 100}}
-"""For nodes so far apart that 100 ms are two of their round trips."""
+"""For delays at which the default election timeout of 100 ms is only about two round trips."""
 FAR_MS = 20.0
 FILL_BYTES = 512 << 20
-"""No more than this is stored for a curve of value sizes."""
+"""The maximum data size for the value-size curve."""
 IN_FLIGHT_BYTES = 16 << 20
 KEYS = (10_000, 100_000, 1_000_000, 10_000_000)
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterSpec:
-    """A cluster, and what is in it."""
+    """The size of a cluster and its data."""
 
     nodes: int = 3
     keys: int = 100_000
@@ -48,7 +48,7 @@ class ClusterSpec:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """So many connections, with so many requests in flight on each."""
+    """An operation, a number of connections, and the requests in flight on each."""
 
     operation: str
     connections: int
@@ -60,7 +60,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """One load on one cluster of a curve."""
+    """The result of one load at one point of a curve."""
 
     curve: str
     x: float
@@ -70,12 +70,12 @@ class Point:
     p99_us: float
     p999_us: float
     cpu_us_each: float
-    """CPU time of all nodes together, for an operation."""
+    """The CPU time of all nodes per operation."""
     resident_mb: float
-    """Of the node that takes most."""
+    """The maximum across nodes."""
     tool_share: float
     failed: int
-    """Answers that were errors, and requests without one: a change of leaders in the middle costs those under way."""
+    """Error responses and requests without a response. A leader change fails the requests in flight."""
     leader_changes: int
 
 
@@ -84,9 +84,9 @@ FULL = (Load("put", 64, 16), Load("get", 64, 16))
 
 
 def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, ClusterSpec, tuple[Load, ...]]]:
-    """The points of a curve: x, the cluster, and the loads."""
+    """Yield the points of a curve: the x value, the cluster and the loads."""
     if name == "keys":
-        # Reads first: behind the puts, they would share the processors with the checkpoints that those have left.
+        # Run reads first. After the puts they would compete with checkpoints for CPU.
         yield from ((keys, ClusterSpec(keys=keys), (FIRST, *reversed(FULL))) for keys in sizes)
     elif name == "values":
         for value_bytes in (16, 128, 1024, 16 << 10, 128 << 10, 1 << 20):
@@ -112,7 +112,7 @@ CURVES = ("keys", "values", "connections", "nodes", "delay")
 def measure(
     name: str, x: float, spec: ClusterSpec, loads: tuple[Load, ...], seconds: float, parent: Path
 ) -> list[Point]:
-    """One cluster, and what its loads came to. RuntimeError where it could not be filled, or nothing was done."""
+    """Run the loads on a new cluster. Raises RuntimeError if the fill fails or no operation succeeds."""
     points = []
     settings = {**(spec.settings or {}), **(RELAXED_TIMEOUTS if spec.delay_ms >= FAR_MS else {})}
     with running("scaling", parent, count=spec.nodes, settings=settings, delay_ms=spec.delay_ms) as nodes:
@@ -127,7 +127,7 @@ def measure(
 
 
 def _load(name: str, x: float, spec: ClusterSpec, each: Load, seconds: float, nodes: Nodes, *, filled: bool) -> Point:
-    """`filled`: every key has been written, so none may be missing."""
+    """Run one load. If `filled` is true, every key has been written, so a missing key is an error."""
     leader = nodes.leader_address()
     leader_changes, before = nodes.leader_changes(), nodes.servers.cpu_seconds()
     if each == FIRST:
@@ -153,7 +153,7 @@ def _load(name: str, x: float, spec: ClusterSpec, each: Load, seconds: float, no
 
 
 def idle_connection_bytes(parent: Path, connections: int = 9000) -> float:
-    """What the leader's resident memory grows by for each connection that asks for nothing."""
+    """Return the growth of the leader's resident memory per idle connection."""
     with running("idle", parent) as nodes:
         nodes.fill(1000)
         leader = nodes.wait_for_leader()
@@ -169,7 +169,7 @@ def idle_connection_bytes(parent: Path, connections: int = 9000) -> float:
 
 
 def table(points: list[Point]) -> str:
-    """Markdown."""
+    """Format the points as a Markdown table."""
     lines = [
         "| curve | | load | ops/s | p50 µs | p99 µs | p99.9 µs | server µs/op | MB/node | tool CPU | failed "
         "| leader changes |",
@@ -185,7 +185,7 @@ def table(points: list[Point]) -> str:
 
 
 def main() -> int:
-    """The table of all curves; 1 where a point could not be measured."""
+    """Print the table of all curves. Return 1 if a point could not be measured."""
     parser = common.make_parser("scaling", __doc__)
     parser.add_argument("--curves", default=",".join(CURVES), help="any of %(default)s and idle")
     parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: %(default)s)")
@@ -206,7 +206,7 @@ def main() -> int:
                 stored = replace(spec, settings=common.storage_settings(options))
                 try:
                     points += measure(name, x, stored, loads, options.seconds, options.data_dir)
-                except RuntimeError as error:  # the other points are worth having
+                except RuntimeError as error:  # still measure the other points
                     print(f"{name} {x:g}: {error}", file=sys.stderr)
                     status = 1
         print(table(points))

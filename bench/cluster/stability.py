@@ -1,4 +1,4 @@
-"""Steady under load: leaders that stay, latency while checkpoints run, memory and goodput under too much load.
+"""Measure stability under load: leader changes, latency during checkpoints, and memory and goodput under overload.
 
     python -m bench.cluster.stability full --minutes 10
     python -m bench.cluster.stability first-load --minutes 10
@@ -7,15 +7,18 @@
     python -m bench.cluster.stability checkpoints --rounds 3
     python -m bench.cluster.stability overload --rounds 3
 
-The first four are closed loads, as fast as the cluster goes, with a line for each minute: how often leadership moved,
-how many writes had an unknown outcome, how many requests were refused, and how many syncs of the logs were slow.
-`full`: 64 connections with 16 puts in flight each, of keys that are there. `first-load`: the same into an empty
-cluster, of a million keys. `documents`: 16 connections that read and write 64 KiB. `large-values`: 4 that read and
-write 1,000,000 bytes.
+The first four are closed-loop loads at maximum throughput. For each minute they report leader changes, writes with an
+unknown outcome, rejected requests and slow WAL syncs.
 
-`checkpoints`: puts at half the rate that the cluster can do, on a cluster that writes checkpoints all the time and on
-one that writes none; latencies count from when a put was due. `overload`: puts at five times the rate that the cluster
-can do; what is refused has to be refused cheaply.
+* `full`: 64 connections with 16 puts in flight each, overwriting existing keys.
+* `first-load`: the same, writing a million keys into an empty cluster.
+* `documents`: 16 connections that read and write values of 64 KiB.
+* `large-values`: 4 connections that read and write values of 1,000,000 bytes.
+
+The other two are open-loop loads, whose latencies are measured from the scheduled send time.
+
+* `checkpoints`: puts at half the peak rate, on one cluster that checkpoints constantly and one that never does.
+* `overload`: puts at five times the peak rate, which shows whether rejecting a request is cheap.
 """
 
 from __future__ import annotations
@@ -38,18 +41,18 @@ from fastkv.loadgen import runner
 KEYS = 100_000
 SYNCS = "fastkv_wal_fsync_duration_seconds_count"
 FAST_SYNCS = 'fastkv_wal_fsync_duration_seconds_bucket{le="0.1"}'
-"""No longer than the default election timeout."""
+"""Syncs that took no longer than the default election timeout."""
 CHECKPOINTS = "fastkv_checkpoint_duration_seconds_count"
 NO_CHECKPOINTS: Mapping[str, Any] = {
     "storage": {"memtable_bytes": 4 << 30, "checkpoint_age_s": 86_400, "checkpoint_wal_bytes": 64 << 30}
 }
 MANY_CHECKPOINTS: Mapping[str, Any] = {"storage": {"checkpoint_age_s": 1}}
-"""At most a second after one is done the next begins."""
+"""Starts a checkpoint at most one second after the previous one finishes."""
 
 
 @dataclass(frozen=True)
 class Load:
-    """A closed load that goes on for minutes."""
+    """A closed-loop load that runs for minutes."""
 
     mix: str
     connections: int
@@ -57,7 +60,7 @@ class Load:
     keys: int
     value_bytes: int
     filled: int = 0
-    """Keys that are there before it begins."""
+    """The number of keys written before the load starts."""
 
 
 LOADS: Mapping[str, Load] = {
@@ -69,12 +72,12 @@ LOADS: Mapping[str, Load] = {
 
 
 def puts() -> Workload:
-    """What checkpoints and overload write."""
+    """Return the workload of the checkpoints and overload benchmarks."""
     return Workload({"put": 1}, keys=KEYS, value_bytes=128)
 
 
 def measure_by_minute(load: Load, directory: Path, minutes: float) -> dict[str, Any]:
-    """Measure a load on a cluster of its own, minute by minute."""
+    """Run a load on a new cluster, and report each minute."""
     found = []
     print("| minute | ops/s | p50 µs | p99 µs | max µs | changes | unknown | refused | syncs > 100 ms | MB/node |")
     print("|---:" * 10 + "|")
@@ -107,7 +110,7 @@ def _one_minute(load: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict[
         leader, workload, connections=load.connections, depth=load.depth, count=runner.UNLIMITED_COUNT,
         max_seconds=seconds, seed=seed,
     )  # fmt: skip
-    nodes.wait_for_leader()  # one that is being elected counts
+    nodes.wait_for_leader()  # count an election that is in progress
     errors = result["errors"]
     unknown = errors.get(Status.OUTCOME_UNKNOWN.name, 0)
     return {
@@ -120,7 +123,7 @@ def _one_minute(load: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict[
 
 
 def checkpoints(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
-    """Rounds of both clusters in turn."""
+    """Alternate between clusters with and without checkpoints."""
     rate = options.rate or _half_of_peak(directory)
     print("| | checkpoints | puts/s | p50 µs | p99 µs | p99.9 µs | max µs |")
     print("|---|" + "---:|" * 6)
@@ -148,7 +151,7 @@ def checkpoints(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
 
 
 def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
-    """Peak, and then five times as much."""
+    """Measure peak throughput, then offer a multiple of it."""
     print("| | offered/s | done/s | refused/s | unsent/s | p99 µs | MB/node before | after |")
     print("|---|" + "---:|" * 7)
     found = []
@@ -199,7 +202,7 @@ def _sum(nodes: Nodes, metric: str) -> float:
 
 
 def main() -> int:
-    """The table of what was asked for."""
+    """Run the selected benchmark and print its table."""
     parser = common.make_parser("stability", __doc__, rounds=3)
     parser.add_argument("what", choices=(*LOADS, "checkpoints", "overload"))
     parser.add_argument("--minutes", type=float, default=10, help="closed-loop duration (default: %(default)g)")

@@ -1,4 +1,4 @@
-"""Clients that write without pause, and notice how long the whole cluster acknowledges nothing."""
+"""Clients that write continuously and measure the gaps between acknowledgements."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import fastkv
 
 
 class Writers:
-    """Tasks that put without pause, and what they saw."""
+    """Tasks that put continuously, with their acknowledgements and failures."""
 
     def __init__(self, client: fastkv.AsyncClient, count: int) -> None:
         self.acknowledged = 0
@@ -36,12 +36,12 @@ class Writers:
                 self.acknowledged += 1
 
     def longest_gap_ms(self) -> float:
-        """The longest since this was asked last."""
+        """Return the longest gap since the previous call."""
         longest, self._longest = self._longest, 0.0
         return longest * 1000
 
     async def stop(self) -> None:
-        """Wait for what is under way, and print the first failures."""
+        """Wait for the writes in flight, and print the first few failures."""
         self._stopping = True
         await asyncio.gather(*self._tasks)
         for failure in self.failures[:5]:

@@ -1,4 +1,4 @@
-"""`python -m bench.compare`: see the package's docstring."""
+"""Compare the throughput, latency and CPU time of fastkv with those of other systems on this machine."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SYSTEMS: dict[str, type[System]] = {
     system.name: system for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp)
 }
 BUSY = 0.25
-"""The load average for each core above which something else is running."""
+"""The load average per core above which the machine is considered busy."""
 DEFAULT_LOADS = (
     "put-c1,put-c64,put-c64x16,get-c1,get-c64,get-c64x16,lease-get-c1,lease-get-c64,lease-get-c64x16,"
     "txn-c64x16,http-put-c1,http-get-c1,http-put-c64,http-get-c64"
@@ -34,7 +34,7 @@ DEFAULT_LOADS = (
 
 
 def parse(arguments: list[str]) -> argparse.Namespace:
-    """The command line, checked."""
+    """Parse and validate the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.compare", description=__doc__)
     parser.add_argument(
         "--systems", default="etcd,redis,fastkv", help=f"any of {', '.join(SYSTEMS)} (default: %(default)s)"
@@ -63,7 +63,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
 
 
 def missing(systems: list[System], loads: list[Load]) -> list[str]:
-    """What has to be installed first; nothing is installed here."""
+    """Return the missing dependencies. The benchmark never installs them."""
     found = [f"{system.name}: {what}" for system in systems if (what := system.missing())]
     if any(system.name == "etcd" for system in systems) and not all(load.over_http for load in loads):
         found += [f"gRPC load generator: {what}"] if (what := h2load.missing()) else []
@@ -73,7 +73,7 @@ def missing(systems: list[System], loads: list[Load]) -> list[str]:
 
 
 def measure(system: System, options: argparse.Namespace, data: Data, directory: Path) -> dict[str, Any]:
-    """One round of one rival: start it, fill it, load it, stop it."""
+    """Run one round for one system: start it, fill it, run the loads and stop it."""
     measured: dict[str, Measurement] = {}
     with Servers(directory) as servers:
         system.start(directory, servers)
@@ -86,7 +86,7 @@ def measure(system: System, options: argparse.Namespace, data: Data, directory: 
 
 
 def main(arguments: list[str]) -> int:
-    """0: all was measured; 1: a rival failed; 2: something is missing."""
+    """Return 0 on success, 1 if a system failed, or 2 if a dependency is missing."""
     options = parse(arguments)
     systems = [SYSTEMS[name]() for name in options.systems.split(",")]
     not_installed = missing(systems, options.loads)
@@ -105,7 +105,7 @@ def main(arguments: list[str]) -> int:
         print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
         rounds.append({})
         for system in systems:
-            # Inside the data directory, so that every rival writes to the same disk; removed when it is done.
+            # Inside the data directory, so that all systems write to the same disk.
             with tempfile.TemporaryDirectory(prefix=f"{system.name}-", dir=options.data_dir.resolve()) as directory:
                 try:
                     outcome = measure(system, options, data, Path(directory))

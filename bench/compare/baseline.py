@@ -1,4 +1,4 @@
-"""The floor: the programs of `bench/baseline/`, which do the least there is to do for a replicated, synced write."""
+"""The C baseline in `bench/baseline/`, which does the minimum work for a replicated, durable write."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SOURCES = Path(__file__).parents[1] / "baseline"
 
 
 class Baseline:
-    """A leader and two followers on 127.0.0.1. They keep no keys, hold no elections and check nothing."""
+    """A leader and two followers on 127.0.0.1. They store no keys, hold no elections and validate nothing."""
 
     name = "baseline"
 
@@ -35,7 +35,7 @@ class Baseline:
             self._serve(f"follower-{number}", "follower", port)
 
     def fill(self, data: Data) -> None:
-        """Start the leader: all that it knows of the data is the size of a request."""
+        """Start the leader, which needs only the request size from `data`."""
         self._serve("leader", "leader", self._port, self._request_bytes(data), *self._follower_ports)
 
     def _request_bytes(self, data: Data) -> int:
@@ -46,7 +46,7 @@ class Baseline:
         self._servers.until(lambda: "listening" in self._servers.output(name))
 
     def leader(self) -> str:
-        """The name of the leader's process."""
+        """Return the name of the leader's process."""
         return "leader"
 
     def supports(self, load: Load) -> bool:
@@ -71,7 +71,7 @@ class Baseline:
 
 
 class BaselineResp(Baseline):
-    """The same under redis-benchmark, which needs its share of the processors."""
+    """The baseline driven by redis-benchmark, which itself uses part of the CPU."""
 
     name = "baseline-resp"
 

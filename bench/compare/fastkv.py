@@ -1,4 +1,4 @@
-"""fastkv, three nodes, its own defaults, loaded with its compiled generator."""
+"""A three-node fastkv cluster with default settings, driven by fastkv's compiled load generator."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NODES = 3
 
 
 class FastKV:
-    """A cluster of three on 127.0.0.1, from this checkout."""
+    """A three-node cluster on 127.0.0.1 that runs this checkout."""
 
     name = "fastkv"
 
@@ -46,7 +46,7 @@ class FastKV:
             raise BenchmarkError(f"fastkv failed to store the initial keys: {result}")
 
     def leader(self) -> str:
-        """The name of the leader's process."""
+        """Return the name of the leader's process."""
         return self._nodes.wait_for_leader()
 
     def supports(self, load: Load) -> bool:

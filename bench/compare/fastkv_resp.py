@@ -1,4 +1,4 @@
-"""fastkv as Redis' clients see it: three nodes, the same tool and the same bytes as for Redis."""
+"""fastkv over the Redis protocol: three nodes, with the same load generator and requests as for Redis."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from bench.compare.system import Measurement
 
 
 class FastKVResp(FastKV):
-    """The leader's port, which speaks Redis' protocol as well."""
+    """A fastkv cluster whose leader is driven by redis-benchmark."""
 
     name = "fastkv-resp"
 

@@ -1,4 +1,4 @@
-"""The little of gRPC that prepared requests need: protobuf's fields, and the frame of a message."""
+"""The minimum of gRPC needed for pre-encoded requests: protobuf fields and message framing."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import struct
 
 
 def number_field(number: int, value: int) -> bytes:
-    """A protobuf field with a number that is not negative."""
+    """Encode a protobuf field with a non-negative integer."""
     return _varint(number << 3) + _varint(value)
 
 
 def field(number: int, value: bytes) -> bytes:
-    """A length-delimited protobuf field."""
+    """Encode a length-delimited protobuf field."""
     return _varint(number << 3 | 2) + _varint(len(value)) + value
 
 
@@ -25,5 +25,5 @@ def _varint(number: int) -> bytes:
 
 
 def framed(message: bytes) -> bytes:
-    """A gRPC message: not compressed, its length, itself."""
+    """Frame an uncompressed gRPC message."""
     return b"\0" + struct.pack(">I", len(message)) + message

@@ -1,10 +1,10 @@
-"""h2load, nghttp2's load tool: gRPC over HTTP/2, faster than any Go or Python client.
+"""A wrapper for h2load, nghttp2's load generator, which sends gRPC faster than any Go or Python client.
 
-It sends one body to one address for a whole run. So against etcd every put goes to one key, which is etcd's best case:
-the ratio that comes out is, if anything, too kind to etcd.
+h2load sends the same body for a whole run, so all puts to etcd go to one key. That is etcd's best case, so the
+resulting ratio favours etcd, if anything.
 
-Throughput and latency come from two runs: the log that latency is read from costs a write for each request, and at
-etcd's rates that is several per cent of a core that the servers need.
+Throughput and latency come from separate runs. The latency log costs one write per request, which at etcd's rates takes
+several percent of a core away from the servers.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _TRAFFIC = re.compile(r"traffic: .* \((\d+)\) data")
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a run of h2load says."""
+    """The result of an h2load run."""
 
     throughput: float
     succeeded: int
@@ -36,10 +36,10 @@ class Result:
     body_bytes: int
     cpu_seconds: float
     latencies_us: list[int]
-    """Sorted; empty unless asked for."""
+    """Sorted. Empty unless a log was requested."""
 
     def percentile_us(self, percent: float) -> float:
-        """BenchmarkError where no request was logged."""
+        """Return a latency percentile. Raises BenchmarkError if no requests were logged."""
         if not self.latencies_us:
             raise BenchmarkError("h2load logged no requests")
         return self.latencies_us[min(len(self.latencies_us) - 1, int(percent / 100 * len(self.latencies_us)))]
@@ -58,7 +58,7 @@ def run(
     headers: Sequence[str] = (),
     log: Path | None = None,
 ) -> Result:
-    """Load `url` for so many seconds; with `log`, latencies are taken, too. BenchmarkError where h2load fails."""
+    """Run a load against `url`, recording latencies if `log` is given. Raises BenchmarkError if h2load fails."""
     command = ["h2load", f"--duration={max(1, round(seconds))}", "--threads=1"]
     command += [f"--clients={load.connections}", f"--max-concurrent-streams={load.depth}"]
     command += [f"--header={header}" for header in headers]
@@ -82,6 +82,6 @@ def run(
 
 
 def _latencies_us(log: Path) -> list[int]:
-    """The third column of the log is a request's duration in microseconds."""
+    """Return the sorted latencies from the log's third column, in microseconds."""
     with log.open() as lines:
         return sorted(int(line.split("\t")[2]) for line in lines)

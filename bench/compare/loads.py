@@ -1,4 +1,4 @@
-"""The loads: `put-c64x16` is puts on 64 connections with 16 requests in flight on each; `c64` means `c64x1`."""
+"""Load definitions. `put-c64x16` is puts on 64 connections with 16 requests in flight each; `c64` means `c64x1`."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ _LOAD = re.compile(r"(put|get|lease-get|txn|http-put|http-get)-c(\d+)(?:x(\d+))?
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """One load. `http-…` goes through the JSON interface of those that have one, the others through the fastest.
+    """One load. `http-*` loads use a system's JSON API, and the others its fastest protocol.
 
-    `get` is linearizable by a round of the leader's for all that wait, `lease-get` by its lease, where there are
-    leases; the others do what they do for `get`. `txn` puts three keys at once, so that others see all or none.
+    `get` is linearizable through a batched ReadIndex round. `lease-get` uses the leader lease in systems that have one,
+    and is the same as `get` in the others. `txn` puts three keys atomically.
     """
 
     operation: Operation
@@ -26,7 +26,7 @@ class Load:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """ValueError where the text is no load."""
+        """Parse a load name. Raises ValueError if it is invalid."""
         match = _LOAD.fullmatch(text)
         if match is None:
             raise ValueError(f"invalid load {text!r}: expected a name such as put-c64x16, get-c1 or http-put-c64")
@@ -49,7 +49,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Data:
-    """What is stored: `keys` keys of 16 bytes, `key-000000000000` and on, with values of `value_bytes`."""
+    """The data set: `keys` keys of 16 bytes, starting at `key-000000000000`, with values of `value_bytes`."""
 
     keys: int
     value_bytes: int

@@ -1,4 +1,4 @@
-"""Redis, one node, every write fsynced before its answer (`appendfsync always`): no replication at all."""
+"""A single Redis server without replication, which syncs every write before replying (`appendfsync always`)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_CLIENTS = 16_384
 
 
 class Redis:
-    """One server on 127.0.0.1, loaded with redis-benchmark."""
+    """One server on 127.0.0.1, driven by redis-benchmark."""
 
     name = "redis"
 

@@ -1,4 +1,4 @@
-"""redis-benchmark, Redis' own load tool, against anything that speaks its protocol on a port of 127.0.0.1."""
+"""A wrapper for redis-benchmark, for any RESP server on 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def missing() -> str | None:
 
 
 def fill(port: int, data: Data) -> None:
-    """Store every key once. They are those that redis-benchmark asks for: `key:000000000000` and on, 16 bytes."""
+    """Write every key once, with the 16-byte names that redis-benchmark uses, starting at `key:000000000000`."""
     with socket.create_connection(("127.0.0.1", port), timeout=30) as client:
         for count, commands in _set_batches(data):
             client.sendall(commands)
@@ -39,8 +39,8 @@ def fill(port: int, data: Data) -> None:
 
 
 def run(port: int, servers: Servers, load: Load, data: Data, seconds: float) -> Measurement:
-    """Load a port for about that long; the CPU time is that of `servers`. BenchmarkError where an answer is an error."""
-    # It counts operations, not seconds: a short run says how many make up the time.
+    """Run a load for about `seconds`, measuring the CPU time of `servers`. Raises BenchmarkError on an error reply."""
+    # redis-benchmark takes a request count, not a duration, so estimate the count with a short run.
     warm_up = _benchmark(port, load, data, WARM_UP_OPERATIONS)
     count = max(WARM_UP_OPERATIONS, int(float(warm_up["rps"]) * seconds))
     cpu, used = servers.cpu_seconds(), resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -53,7 +53,7 @@ def run(port: int, servers: Servers, load: Load, data: Data, seconds: float) -> 
         p50_us=float(output["p50_latency_ms"]) * 1000,
         p99_us=float(output["p99_latency_ms"]) * 1000,
         p999_us=None,
-        failed=0,  # it stops at the first error
+        failed=0,  # redis-benchmark stops at the first error
         operations=count,
         seconds=elapsed_s,
         tool_cpu_seconds=after.ru_utime + after.ru_stime - used.ru_utime - used.ru_stime,
@@ -62,7 +62,7 @@ def run(port: int, servers: Servers, load: Load, data: Data, seconds: float) -> 
 
 
 def _benchmark(port: int, load: Load, data: Data, count: int) -> dict[str, str]:
-    """One row of redis-benchmark's CSV. Its latency is that of a whole pipeline of `depth` commands."""
+    """Run redis-benchmark and return its CSV row. Latencies are for a whole pipeline of `depth` commands."""
     command = ["redis-benchmark", "-p", str(port), "--csv", "-e", "-c", str(load.connections)]
     command += ["-P", str(load.depth), "-n", str(count), "-r", str(data.keys), "-d", str(data.value_bytes)]
     if load.operation == "txn":
@@ -77,7 +77,7 @@ def _benchmark(port: int, load: Load, data: Data, count: int) -> dict[str, str]:
 
 
 def set_command(number: int, value: bytes) -> bytes:
-    """A SET as redis-benchmark sends it."""
+    """Encode a SET as redis-benchmark sends it."""
     return b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%s\r\n" % (number, len(value), value)
 
 

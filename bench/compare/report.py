@@ -1,4 +1,4 @@
-"""From measurements to medians, ratios and a table."""
+"""Aggregation of measurements into medians, ratios and a table."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from statistics import median
 from bench.compare.system import Measurement
 
 REFERENCE_SYSTEMS = ("fastkv", "fastkv-resp")
-"""What the others are compared with: the first of these that was measured."""
+"""Ratios are relative to the first of these systems that was measured."""
 
-# rival -> load -> one measurement for each round
+# system -> load -> one measurement per round
 Measurements = Mapping[str, Mapping[str, Sequence[Measurement]]]
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A rival under a load: medians over the rounds."""
+    """The medians across rounds for one system and load."""
 
     load: str
     system: str
@@ -29,15 +29,15 @@ class Row:
     p999_us: float | None
     cpu_us_each: float
     tool_share: float
-    """CPU time of the load generator over the time of the run: near 1 it measured itself."""
+    """The load generator's CPU time divided by the duration. Near 1, the generator was the bottleneck."""
     failed: int
     ratio: float | None
-    """fastkv's throughput over this rival's; None for fastkv itself and where fastkv was not measured."""
+    """fastkv's throughput divided by this system's. None for fastkv itself, or if fastkv was not measured."""
     p99_ratio: float | None
 
 
 def rows(measured: Measurements, loads: Sequence[str]) -> list[Row]:
-    """A row for each load and rival that were measured, in the order of the loads."""
+    """Return a row for each measured load and system, ordered by load."""
     found = []
     reference = next((name for name in REFERENCE_SYSTEMS if name in measured), "")
     for load in loads:
@@ -75,7 +75,7 @@ RATIO_HEADINGS = ("fastkv ÷", "p99 ÷", "failed")
 
 
 def table(found: Sequence[Row]) -> str:
-    """A Markdown table, aligned so that it reads well on a terminal too."""
+    """Format the rows as a Markdown table, aligned for reading on a terminal."""
     cells = [[*HEADINGS, *RATIO_HEADINGS], *(_cells(row) for row in found)]
     widths = [max(len(line[i]) for line in cells) for i in range(len(cells[0]))]
     lines = [

@@ -1,4 +1,4 @@
-"""What every rival can do, and what a measurement says."""
+"""The interface of a compared system, and the result of a measurement."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ from bench.processes import Servers
 
 
 class BenchmarkError(Exception):
-    """A rival did not start, or did not do what it was asked: there is no figure then, instead of a wrong one."""
+    """A system or tool failed, so there is no valid result."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measurement:
-    """One load on one rival in one round."""
+    """The result of one load on one system in one round."""
 
     throughput: float
-    """Operations a second that were answered with success."""
+    """Successful operations per second."""
     p50_us: float
     p99_us: float
     p999_us: float | None
-    """None where the tool does not say."""
+    """None if the load generator does not report it."""
     failed: int
     operations: int
     seconds: float
     tool_cpu_seconds: float
-    """CPU time of the load generator: near `seconds`, it was the bottleneck."""
+    """The load generator's CPU time. Near `seconds`, the generator was the bottleneck."""
     server_cpu_seconds: dict[str, float]
-    """CPU time of each server process during the load."""
+    """The CPU time of each server process during the load."""
 
     @property
     def cpu_us_each(self) -> float:
-        """Server CPU time for one operation, all processes together, in µs."""
+        """The CPU time of all servers per operation, in µs."""
         return sum(self.server_cpu_seconds.values()) * 1e6 / max(self.operations, 1)
 
     def as_json(self) -> dict[str, Any]:
@@ -42,24 +42,24 @@ class Measurement:
 
 
 class System(Protocol):
-    """A store under measurement. Used as: missing, version, start, fill, run…, stop of the servers."""
+    """A system under test. The call order is `missing`, `version`, `start`, `fill`, then `run` for each load."""
 
     name: str
 
     def missing(self) -> str | None:
-        """What is not installed and how it is called; None where all is there."""
+        """Return a description of the missing dependency, or None if everything is installed."""
 
     def version(self) -> str:
-        """As the program itself says."""
+        """Return the version that the program reports."""
 
     def start(self, directory: Path, servers: Servers) -> None:
-        """Start with its data in `directory` and wait until it can serve. BenchmarkError where that fails."""
+        """Start with the data in `directory` and wait until it is ready. Raises BenchmarkError on failure."""
 
     def fill(self, data: Data) -> None:
-        """Store every key once."""
+        """Write every key once."""
 
     def supports(self, load: Load) -> bool:
-        """Whether it has the interface that the load uses."""
+        """Return whether the system has the API that the load uses."""
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
-        """Load it for about that long. BenchmarkError where what was done is not what was counted."""
+        """Run a load for about `seconds`. Raises BenchmarkError if the system did not do the counted work."""

@@ -1,7 +1,7 @@
-"""wrk: JSON over HTTP/1.1, one request after the other on each connection, the same for both HTTP faces.
+"""A wrapper for wrk, which sends JSON over HTTP/1.1 without pipelining, to both fastkv and etcd.
 
-It answers with its own figures; what it counts as an error (a status from 400 on, a socket that failed, a request that
-took too long) is no success here either. One body and one address for a whole run, as with `h2load`.
+wrk counts a status of 400 or above, a socket error or a timeout as a failure, and so does this module. Like `h2load`,
+it sends the same body to the same URL for a whole run.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ end
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a run of wrk says."""
+    """The result of a wrk run."""
 
     throughput: float
     succeeded: int
@@ -46,7 +46,7 @@ class Result:
     cpu_seconds: float
 
     def measurement(self, server_cpu_seconds: dict[str, float]) -> Measurement:
-        """The same, with what the servers spent on it."""
+        """Combine this result with the servers' CPU time."""
         return Measurement(
             throughput=self.throughput,
             p50_us=self.p50_us,
@@ -65,7 +65,7 @@ def missing() -> str | None:
 
 
 def run(url: str, load: Load, seconds: float, directory: Path, *, method: str, body: str = "") -> Result:
-    """Load `url` for so many seconds. BenchmarkError where wrk fails, or nothing was answered."""
+    """Run a load against `url`. Raises BenchmarkError if wrk fails or no request succeeds."""
     if load.depth != 1:
         raise BenchmarkError(f"{load}: HTTP supports only one request in flight per connection")
     script = directory / "wrk.lua"
@@ -96,5 +96,5 @@ def run(url: str, load: Load, seconds: float, directory: Path, *, method: str, b
 
 
 def _lua(text: str) -> str:
-    """A Lua string literal; every byte that could mean something is written as its number."""
+    """Return a Lua string literal, with every non-alphanumeric byte escaped."""
     return '"' + "".join(chr(c) if chr(c).isascii() and chr(c).isalnum() else f"\\{c:03}" for c in text.encode()) + '"'

@@ -1,4 +1,5 @@
-"""What watchers, keys that end and leases cost the writes beside them, in fastkv, etcd and Redis.
+"""The cost of watches, TTLs and leases for concurrent writes, in fastkv, etcd and Redis.
 
-`store.py` says what a store has to be able to do, and `background.py` keeps it busy with that. Each store has a file.
+`store.py` defines the interface that each system implements in its own module, and `background.py` the background
+loads.
 """

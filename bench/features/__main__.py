@@ -1,13 +1,14 @@
-"""What watchers, keys that end and leases cost the writes beside them.
+"""Measure how watches, TTLs and leases affect write throughput.
 
     python -m bench.features --rounds 5
     python -m bench.features --features watchers,ttls --stores fastkv,redis
 
-`watchers`: 1,000 connections that watch one prefix. `many-watchers`: 10,000 that watch ten. In both there are ten
-changes a second, of which each is told to 1,000. `ttls`: a million keys that end in the course of an hour, beside a
-million that stay. `leases`: 100,000 of a minute, each kept alive every 20 seconds.
+* `watchers`: 1,000 connections watch one prefix. There are ten changes per second.
+* `many-watchers`: 10,000 connections watch ten prefixes. Each of the ten changes per second goes to 1,000 of them.
+* `ttls`: a million keys expire over an hour, compared with a million keys without a TTL.
+* `leases`: 100,000 one-minute leases, each renewed every 20 seconds.
 
-Each round is 64 connections with 16 puts in flight on each, first without and then with the feature.
+Each round runs 64 connections with 16 puts in flight each, first without and then with the feature.
 """
 
 from __future__ import annotations
@@ -45,15 +46,15 @@ DATA = Data(100_000, 128)
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Puts without and with a feature."""
+    """Put throughput without (quiet) and with (busy) a feature."""
 
     store: str
     feature: str
     quiet: float
-    """Puts a second."""
+    """Puts per second."""
     busy: float
     kib_each: float
-    """Memory that all servers take for one of what there is, in KiB."""
+    """The memory of all servers per watcher, key or lease, in KiB."""
 
     @property
     def ratio(self) -> float:
@@ -62,7 +63,7 @@ class Round:
 
 @contextmanager
 def started(store: Store, directory: Path) -> Iterator[Servers]:
-    """A store that serves, with its data in a directory of its own below `directory`."""
+    """Start and fill a store in a temporary directory under `directory`."""
     with (
         tempfile.TemporaryDirectory(prefix=f"{store.name}-", dir=directory.resolve()) as own,
         Servers(Path(own)) as servers,
@@ -76,7 +77,7 @@ def started(store: Store, directory: Path) -> Iterator[Servers]:
 
 
 def measure(store: Store, servers: Servers, feature: str, count: int, seconds: float, rounds: int) -> Iterator[Round]:
-    """Rounds of a store that was started."""
+    """Run the rounds on a started store."""
     busy = FEATURES[feature][0](store, count)
     for _ in range(rounds):
         quiet = store.run(PUTS, DATA, seconds)
@@ -88,7 +89,7 @@ def measure(store: Store, servers: Servers, feature: str, count: int, seconds: f
 
 
 def table(rounds: list[Round]) -> str:
-    """Medians, a line for each feature of each store. Memory is that of the first round: later ones use it again."""
+    """Format the medians per feature and store. Memory is from the first round, because later rounds reuse it."""
     lines = ["| | | puts/s without | with | ratio | KiB each |", "|---|---|---:|---:|---:|---:|"]
     for feature, store in dict.fromkeys((each.feature, each.store) for each in rounds):
         own = [each for each in rounds if (each.feature, each.store) == (feature, store)]
@@ -101,7 +102,7 @@ def table(rounds: list[Round]) -> str:
 
 
 def main() -> int:
-    """0: all was measured; 2: something is missing."""
+    """Return 0 on success, or 2 if a dependency is missing."""
     parser = common.make_parser("features", __doc__, rounds=5)
     parser.prog = "python -m bench.features"
     parser.add_argument("--features", default=",".join(FEATURES), help="(default: %(default)s)")
@@ -113,7 +114,7 @@ def main() -> int:
         print("missing dependencies:", *not_installed, sep="\n  ", file=sys.stderr)
         return 2
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))        # a watcher is a connection
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))        # each watcher needs a connection
     found: list[Round] = []
     with common.record_results(options) as results:
         results["rounds"] = found

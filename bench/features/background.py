@@ -1,4 +1,4 @@
-"""Keeping a store busy: each class is a context manager, and what it does begins and ends with its block."""
+"""Background loads. Each is a context manager that is active for the duration of its block."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from bench.compare.system import BenchmarkError
 from bench.features.store import Store
 
 EXPIRY_SPAN_S = 3600
-"""The keys that end do so in the course of this time, evenly."""
+"""The deadlines of the expiring keys are spread evenly over this time."""
 BATCH_KEYS = 1000
-"""Keys that are due at the same moment."""
+"""The number of keys that share a deadline."""
 LEASE_S = 60
 TICKS_PER_SECOND = 10
 EVENT_TIMEOUT_S = 10.0
 
 
 class BackgroundLoad(ABC):
-    """`count` things that a store has beside the writes."""
+    """`count` watchers, keys or leases that exist while writes are measured."""
 
     def __init__(self, store: Store, count: int) -> None:
         self.store = store
@@ -39,7 +39,7 @@ class BackgroundLoad(ABC):
 
 
 class ExpiringKeys(BackgroundLoad):
-    """Keys with a time to live. Outside of the block they are there, too, but stay."""
+    """Keys with a TTL. Outside the block, the same keys exist without a TTL."""
 
     def __init__(self, store: Store, count: int) -> None:
         super().__init__(store, count)
@@ -59,7 +59,7 @@ class ExpiringKeys(BackgroundLoad):
 
 
 class ThreadedLoad(BackgroundLoad):
-    """What takes a thread of its own. An error there is raised at the end of the block."""
+    """A load that runs in its own thread. An error in the thread is raised at the end of the block."""
 
     def __enter__(self) -> Self:
         self._stopping = threading.Event()
@@ -86,15 +86,15 @@ class ThreadedLoad(BackgroundLoad):
 
     @abstractmethod
     def tick(self, number: int) -> None:
-        """What is done ten times a second."""
+        """Do one unit of work. Called ten times per second."""
 
     def wait(self, seconds: float) -> None:
-        """Let the time pass until the next turn."""
+        """Wait until the next tick."""
         self._stopping.wait(seconds)
 
 
 class RenewedLeases(ThreadedLoad):
-    """Leases, each kept alive when a third of its time is over."""
+    """Leases that are each renewed after a third of their TTL."""
 
     def __init__(self, store: Store, count: int) -> None:
         super().__init__(store, count)
@@ -107,14 +107,14 @@ class RenewedLeases(ThreadedLoad):
 
 
 class Watchers(ThreadedLoad):
-    """Connections that each watch one of `prefixes`, in which ten keys change every second, all together."""
+    """Connections that each watch one of `prefixes` prefixes. In total, ten keys change per second."""
 
     def __init__(self, store: Store, count: int, prefixes: int = 1) -> None:
         super().__init__(store, count)
         self._prefixes = [f"flag-{number}-" for number in range(prefixes)]
 
     def __enter__(self) -> Self:
-        """Returns when each of them has heard of a change."""
+        """Open the watches, and wait until each has received an event."""
         self._selector = selectors.DefaultSelector()
         silent: set[socket.socket] = set()
         for number in range(self.count):
@@ -142,13 +142,13 @@ class Watchers(ThreadedLoad):
         self.store.change(self._prefixes[number % len(self._prefixes)], number)
 
     def wait(self, seconds: float) -> None:
-        """Hear what there is meanwhile."""
+        """Receive events until the next tick."""
         until = time.monotonic() + seconds
         while (left := until - time.monotonic()) > 0:
             self._receive(left)
 
     def _receive(self, seconds: float) -> set[socket.socket]:
-        """Who has heard something: the first that do, after so long at most."""
+        """Wait up to `seconds` for events, and return the watchers that received any."""
         received = set()
         for key, _ in self._selector.select(seconds):
             watcher = key.fileobj

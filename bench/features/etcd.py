@@ -1,4 +1,4 @@
-"""The features of etcd. Its keys end with leases only, so a million that end one by one are nothing it is made for."""
+"""The feature benchmarks for etcd. It expires keys only through leases, so `ttls` does not apply."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ GRANT = Load("put", 64, 16)
 
 
 class EtcdStore(Etcd):
-    """Watchers use its JSON face, which streams; leases its gRPC, as its own clients do."""
+    """Uses etcd's streaming JSON gateway for watches, and gRPC for leases as etcd's own clients do."""
 
     features = frozenset({"watchers", "many-watchers", "leases"})
 
@@ -62,7 +62,7 @@ class EtcdStore(Etcd):
     def grant(self, count: int, ttl_s: int) -> Sequence[int]:
         body = self._directory / "grant.body"
         body.write_bytes(framed(number_field(1, ttl_s)))
-        self._response_suffix = number_field(3, ttl_s)       # missing for a lease that has ended
+        self._response_suffix = number_field(3, ttl_s)       # absent if the lease has expired
         leases: list[int] = []
         while len(leases) < count:
             h2load.run(f"{self._leader}/etcdserverpb.Lease/LeaseGrant", GRANT, 1, body=body, headers=GRPC_HEADERS)

@@ -1,4 +1,4 @@
-"""The features of fastkv, by its raw protocol."""
+"""The feature benchmarks for fastkv, over its binary protocol."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ RESPONSE_LIMIT_BYTES = 1 << 20
 
 
 class FastKVStore(FastKV):
-    """Watchers are spread over the nodes; everything else asks the leader."""
+    """Spreads watchers over the nodes, and sends everything else to the leader."""
 
     features = frozenset({"watchers", "many-watchers", "ttls", "leases"})
 
@@ -73,7 +73,7 @@ class FastKVStore(FastKV):
 
 
 def _request(connection: socket.socket, requests: Sequence[tuple[Opcode, bytes]]) -> list[bytes]:
-    """Send them all at once; the answers, in their order. BenchmarkError where one is not OK."""
+    """Pipeline the requests and return the responses in order. Raises BenchmarkError if any fails."""
     connection.sendall(b"".join(encode_frame(opcode, 0, 0, at, body) for at, (opcode, body) in enumerate(requests)))
     responses: dict[int, bytes] = {}
     reader = FrameReader(RESPONSE_LIMIT_BYTES)

@@ -1,4 +1,4 @@
-"""One gRPC stream with many messages in flight: cheaper for whoever asks than any gRPC client of Python's."""
+"""A pipelined gRPC stream, which uses less CPU than any Python gRPC client."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STREAM = 1
 
 
 class Stream:
-    """A call that takes and answers messages until it is closed, over a connection of its own."""
+    """A bidirectional streaming call on its own connection."""
 
     def __init__(self, address: tuple[str, int], path: str) -> None:
         from h2.connection import H2Connection
@@ -30,7 +30,7 @@ class Stream:
         self._socket.close()
 
     def request(self, messages: Sequence[bytes]) -> list[bytes]:
-        """Send messages; as many answers. BenchmarkError where the stream ends."""
+        """Send messages and return as many responses. Raises BenchmarkError if the stream closes."""
         self._http.send_data(STREAM, b"".join(map(framed, messages)))
         responses: list[bytes] = []
         while len(responses) < len(messages):
@@ -39,7 +39,7 @@ class Stream:
         return responses
 
     def _read(self) -> list[bytes]:
-        """The messages that come next, if they are whole."""
+        """Read from the socket and return the complete messages."""
         from h2.events import ConnectionTerminated, DataReceived, StreamEnded, StreamReset
 
         received = self._socket.recv(1 << 16)

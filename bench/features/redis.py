@@ -1,4 +1,4 @@
-"""The features of Redis: keys that end, and channels instead of watches."""
+"""The feature benchmarks for Redis: TTLs, and pub/sub in place of watches."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TIMEOUT_S = 30.0
 
 
 class RedisStore(Redis):
-    """Who changes a key says so on a channel, as programs on Redis do: its own notifications cost every write."""
+    """Publishes each change explicitly, as Redis applications do. Keyspace notifications would slow every write."""
 
     features = frozenset({"watchers", "many-watchers", "ttls"})
 
@@ -59,7 +59,7 @@ def _command(*words: str) -> bytes:
 
 
 def _request(connection: socket.socket, words: Sequence[str], expected: bytes) -> None:
-    """One command whose answer begins as expected; BenchmarkError where it does not."""
+    """Send a command. Raises BenchmarkError unless the reply starts with `expected`."""
     connection.sendall(_command(*words))
     response = _received(connection)
     if not response.startswith(expected):

@@ -1,4 +1,4 @@
-"""What a store can be kept busy with while it is written to."""
+"""The interface that the feature benchmarks need from a system."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from bench.processes import Servers
 
 
 class Store(Protocol):
-    """A rival with features. One that a store does not have is not in `features`, and its methods are not called."""
+    """A compared system with the given `features`. Methods for other features are never called."""
 
     name: str
     features: frozenset[str]
@@ -24,19 +24,19 @@ class Store(Protocol):
     def run(self, load: Load, data: Data, seconds: float) -> Measurement: ...
 
     def watch(self, prefix: str, number: int) -> socket.socket:
-        """The `number`th watcher: a connection that hears of every key with the prefix that changes from now on."""
+        """Open watcher `number`: a connection that receives all future changes under the prefix."""
 
     def change(self, prefix: str, number: int) -> None:
-        """Write one of the keys that are watched."""
+        """Write one of the watched keys."""
 
     def store(self, numbers: range, value: str, ttl_s: int | None) -> None:
-        """Write these keys, which nobody else writes; they end by themselves after so long, or stay."""
+        """Write keys that no other load uses, with an optional TTL."""
 
     def grant(self, count: int, ttl_s: int) -> Sequence[int]:
-        """New leases."""
+        """Grant `count` leases and return their IDs."""
 
     def keep_alive(self, leases: Sequence[int]) -> None:
-        """Let each of them begin anew. BenchmarkError where one has ended."""
+        """Renew the leases. Raises BenchmarkError if one has expired."""
 
     def close(self) -> None:
-        """Close the connections of its own; the watchers' are their user's."""
+        """Close the store's own connections. The caller closes the watchers."""

@@ -1,18 +1,18 @@
-"""Micro-benchmarks: what one operation costs in each module of the compiled core, and in the consensus core.
+"""Micro-benchmarks: the cost of one operation in each compiled module and in Raft.
 
     python -m pytest bench/micro
 
-It prints nanoseconds for an operation. `--benchmark-max-time 0.2` is a quick look, `-k "apply or memtable"` a part of
-it, `--benchmark-json FILE` keeps everything; pytest-benchmark's own table comes with `--benchmark-verbose`.
+Prints nanoseconds per operation. Use `--benchmark-max-time 0.2` for a quick run, `-k "apply or memtable"` to select
+benchmarks, `--benchmark-json FILE` to save all data, and `--benchmark-verbose` for pytest-benchmark's own table.
 
-* `bench_*`: one subject each; a docstring says what is measured, and why
-* `measure`: how a call becomes a figure; `conftest`: the table
-* `data`: keys, values and batches, the same in every run; `frontend`: connections on real sockets without an event loop
+* `bench_*`: one subject per module
+* `measure`: timing; `conftest`: the table
+* `data`: deterministic keys, values and batches; `frontend`: connections on real sockets without an event loop
 
-A figure includes the Python call where the node makes one too. Where it does not, because what the node uses is
-compiled on both sides, as many operations as possible are done in one call; what remains of the call is then in the
-figure, 20 to 40 ns of it. Compare figures of one machine, of the same size, and their minima first: those are what the
-code costs, and medians what it costs beside everything else that runs.
+A result includes the Python call if the node also makes one. If the node calls the code from compiled code, the
+benchmark does as many operations per call as possible, and the remaining call overhead of 20 to 40 ns is included.
+Compare only results from the same machine and batch size. The minimum is the cost of the code itself, and the median
+includes interference from other processes.
 
-The garbage collector is off while something is measured, so that no run pays for what another one left.
+The garbage collector is disabled during measurements, so that no run pays for the garbage of another.
 """

@@ -1,4 +1,4 @@
-"""Asking whether somebody may: what a check at the door adds to each request, by how many ranges they were granted."""
+"""The cost of a permission check per request, by the number of granted ranges."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LOOKUPS = 1000
 
 @pytest.mark.parametrize("ranges", [1, 64])
 def bench_covers(measure: Measure, ranges: int) -> None:
-    """One key that the last range has; the call from Python costs more than the answer."""
+    """Check a key in the last range. The call from Python costs more than the check."""
     grants = Grants()
     grants.replace([(key(2 * number), key(2 * number + 1)) for number in range(ranges)], [])
     start, end = key(2 * ranges - 2), key(2 * ranges - 2) + b"\0"

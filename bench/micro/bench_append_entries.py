@@ -1,4 +1,4 @@
-"""AppendEntries: filled by the leader, written, and taken apart by the follower."""
+"""AppendEntries: filling and encoding on the leader, and parsing on the follower."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_ENTRIES = 16384
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_encode_append(measure: Measure, size: int) -> None:
-    """The leader's side. The batch's checksum is known by then: the log has asked for it."""
+    """Encode on the leader. The batch's checksum is already cached from the WAL write."""
     batches = [(TERM, batch_of(size))]
     assert batches[0][1].checksum
     body = measure.repeat(lambda: encode_append(TERM, 99, TERM, 99, 90, 0, batches), operations=size)
@@ -26,7 +26,7 @@ def bench_encode_append(measure: Measure, size: int) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_parse_append(measure: Measure, size: int) -> None:
-    """The follower's side: one copy, the check of the entries, and the checksum."""
+    """Parse on the follower: one copy, validation of the entries, and the checksum."""
     body = encode_append(TERM, 99, TERM, 99, 90, 0, [(TERM, batch_of(size))])
 
     def parse() -> EntryBatch:
@@ -36,25 +36,25 @@ def bench_parse_append(measure: Measure, size: int) -> None:
 
 
 def log_of(segments: int, size: int) -> list[Segment]:
-    """A log's newest runs, all of the same batch."""
+    """Return the tail of a log, as segments that all hold the same batch."""
     batch = batch_of(size)
     return [Segment(1 + number * size, TERM, batch) for number in range(segments)]
 
 
 def bench_fill_with_the_newest_batch(measure: Measure) -> None:
-    """What a follower that keeps up is sent: one batch, whole; for each message."""
+    """Fill a message for an up-to-date follower with one whole batch. Time per message."""
     (newest,) = log_of(1, 16)
     assert measure.repeat(lambda: fill([newest], 1, MAX_BYTES, MAX_ENTRIES)) == [newest]
 
 
 def bench_fill_with_64_batches(measure: Measure) -> None:
-    """What a follower that is behind is sent; for each batch of 16 entries."""
+    """Fill a message for a lagging follower. Time per batch of 16 entries."""
     log = log_of(64, 16)
     assert len(measure.repeat(lambda: fill(log, 1, MAX_BYTES, MAX_ENTRIES), operations=64)) == 64
 
 
 def bench_fill_from_within_a_batch(measure: Measure) -> None:
-    """The rest of a batch of 1024, which has to be copied: what comes after a budget has cut it; for each entry."""
+    """Copy the rest of a batch of 1024 that a size limit had split. Time per entry."""
     log = log_of(1, 1024)
     (rest,) = measure.repeat(lambda: fill(log, 513, MAX_BYTES, MAX_ENTRIES), operations=512)
     assert (rest.first_index, rest.last_index) == (513, 1024)

@@ -1,4 +1,4 @@
-"""The apply loop: what one committed entry costs every node. The commonest is an overwrite in the active memtable."""
+"""The apply loop: the cost of a committed entry on every node. The common case is a memtable overwrite."""
 
 from __future__ import annotations
 
@@ -31,23 +31,23 @@ from fastkv.wire.transactions import Compare, encode_transaction, get_step, writ
 from tests.sim.memory_store import MemoryView
 
 ROUNDS = 20
-"""Of benchmarks that use keys up: as many as there are keys for."""
+"""The number of rounds for benchmarks that consume keys, limited by the keys available."""
 
 
 def supply(bodies: Iterator[bytes], size: int, kind: int = Kind.ENTRY_PUT) -> Callable[[], list[EntryBatch]]:
-    """Makes the batches of a round, which nobody has looked into before: a batch is applied once."""
+    """Return a function that builds fresh batches for each round, since a node applies each batch only once."""
     return lambda: batches_of(islice(bodies, ROUND_OPERATIONS), size, kind)
 
 
 @pytest.fixture(scope="module")
 def state() -> TableState:
-    """One for all that leave its keys as they are."""
+    """Return a state shared by the benchmarks that neither add nor delete keys."""
     return TableState()
 
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_overwrite(measure: Measure, state: TableState, size: int) -> None:
-    """With results, as on the node that clients wait at."""
+    """Overwrite and produce results, as on the node that the clients are connected to."""
     results = measure.fresh(state.apply, supply(endless_puts(), size), operations=ROUND_OPERATIONS)
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
     assert state.table.key_count == KEYS
@@ -55,7 +55,7 @@ def bench_overwrite(measure: Measure, state: TableState, size: int) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_overwrite_without_results(measure: Measure, state: TableState, size: int) -> None:
-    """As on a follower, where nobody waits."""
+    """Overwrite without producing results, as on a follower without waiting clients."""
 
     def apply(batches: list[EntryBatch]) -> int:
         before = state.table.revision
@@ -70,7 +70,7 @@ def bench_overwrite_without_results(measure: Measure, state: TableState, size: i
 
 @pytest.mark.parametrize("order", ["ascending", "random"])
 def bench_insert(measure: Measure, order: str) -> None:
-    """New keys beside 100,000 others."""
+    """Insert new keys into a table of 100,000."""
     state = TableState()
     count = ROUNDS * ROUND_OPERATIONS
     new = range(KEYS, KEYS + count) if order == "ascending" else distinct_numbers(count, first=KEYS)
@@ -80,7 +80,7 @@ def bench_insert(measure: Measure, order: str) -> None:
 
 
 def bench_delete(measure: Measure) -> None:
-    """A tombstone in the place of a record."""
+    """Replace records with tombstones."""
     state = TableState()
     bodies = (encode_command(Kind.ENTRY_DELETE, key(number)) for number in distinct_numbers(KEYS))
     deletes = supply(bodies, 1024, Kind.ENTRY_DELETE)
@@ -90,7 +90,7 @@ def bench_delete(measure: Measure) -> None:
 
 
 def bench_compare_and_set(measure: Measure) -> None:
-    """An overwrite on the condition that the key has a certain revision, which it has."""
+    """Overwrite with a revision condition that holds."""
     state = TableState()
     chosen = distinct_numbers(KEYS, seed=2)
     records = {number: state.table.get(key(number)) or b"" for number in chosen}
@@ -100,7 +100,7 @@ def bench_compare_and_set(measure: Measure) -> None:
 
 
 def bench_compare_and_set_mismatch(measure: Measure, state: TableState) -> None:
-    """The same with a revision that no key has."""
+    """Overwrite with a revision condition that fails."""
     refused = (put(number, compare=1 << 60) for number in numbers(50 * ROUND_OPERATIONS))
     results = measure.fresh(state.apply, supply(refused, 1024), operations=ROUND_OPERATIONS)
     assert statuses(results) == {Status.PRECONDITION_FAILED: ROUND_OPERATIONS}
@@ -108,15 +108,15 @@ def bench_compare_and_set_mismatch(measure: Measure, state: TableState) -> None:
 
 @pytest.fixture(scope="module")
 def stored(state: TableState) -> dict[bytes, bytes]:
-    """Every key, in a store that costs as little as a store can."""
+    """Return all records in a dictionary, the cheapest possible store."""
     with state.table.view(MemoryView({})) as view:
         return dict(view.items())
 
 
 def bench_overwrite_of_stored_keys(measure: Measure, state: TableState, stored: dict[bytes, bytes]) -> None:
-    """The first write to a key since the last checkpoints: it is fetched from the store, and its slot is new.
+    """Write keys that are in no memtable, which requires a store lookup and a new slot.
 
-    The store is a dictionary, so that this is what the table adds to the store's own time.
+    The store is a dictionary, so the result is the overhead that the table adds to the store's own time.
     """
     fresh = TableState(Table(stored.get, state.table.revision, KEYS, state.table.state_hash))
     writes = supply(map(put, distinct_numbers(KEYS)), 1024)
@@ -126,21 +126,21 @@ def bench_overwrite_of_stored_keys(measure: Measure, state: TableState, stored: 
 
 
 def bench_get(measure: Measure, state: TableState) -> None:
-    """A record from the active memtable, as a bytes object; reads of clients are in `bench_ingress`."""
+    """Get a record from the active memtable as bytes. `bench_ingress` measures client reads."""
     named, get = endless_keys(), state.table.get
     records = measure.repeat(lambda: list(map(get, islice(named, ROUND_OPERATIONS))), operations=ROUND_OPERATIONS)
     assert None not in records
 
 
 def bench_get_of_stored_keys(measure: Measure, stored: dict[bytes, bytes]) -> None:
-    """A record that no memtable has."""
+    """Get a record that is in no memtable."""
     named, get = endless_keys(), Table(stored.get, KEYS, KEYS).get
     records = measure.repeat(lambda: list(map(get, islice(named, ROUND_OPERATIONS))), operations=ROUND_OPERATIONS)
     assert None not in records
 
 
 def bench_transaction(measure: Measure, state: TableState) -> None:
-    """A comparison, two PUTs and a GET, in one entry each; for each transaction."""
+    """Apply transactions of one comparison, two PUTs and a GET. Time per transaction."""
     chosen = cycle(distinct_numbers(KEYS - 1))
 
     def transaction(number: int) -> bytes:

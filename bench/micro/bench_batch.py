@@ -1,4 +1,4 @@
-"""Requests that a client sends together: their frames, and the answers to them."""
+"""Client batches: encoding requests and dispatching their responses."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ COUNT = 256
 
 
 def bench_writes(measure: Measure) -> None:
-    """PUTs of a session; for each."""
+    """Encode PUTs with a session. Time per request."""
     pairs = [(key(number), value(number)) for number in range(COUNT)]
     batch = measure.repeat(lambda: encode_writes(Opcode.PUT, pairs, (77, 1)), operations=COUNT)
     assert len(batch) == COUNT
 
 
 def bench_responses(measure: Measure) -> None:
-    """Their answers, as they come from the socket; for each."""
+    """Dispatch the responses from the receive buffer. Time per response."""
     pairs = [(key(number), value(number)) for number in range(COUNT)]
     revision = (9).to_bytes(8, "little")
     responses = b"".join(

@@ -1,4 +1,4 @@
-"""A connection of the raw port, from received bytes to sent answers: what a node pays for a request beside the log."""
+"""A binary protocol connection, from received bytes to sent responses: the cost of a request, excluding the log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from fastkv._core.log.append_entries import encode_append
 
 @pytest.fixture(params=SHAPES, ids=[f"c{clients}x{depth}" for clients, depth in SHAPES])
 def shape(request: pytest.FixtureRequest) -> tuple[int, int]:
-    """Connections, and requests on each."""
+    """Return the number of connections and of requests on each."""
     shape: tuple[int, int] = request.param
     return shape
 
@@ -30,7 +30,7 @@ def frontend(shape: tuple[int, int]) -> Iterator[Frontend]:
 
 
 class RequestRounds:
-    """Requests of all clients at once, in each round for other keys; and their answers."""
+    """Rounds of simultaneous requests from all clients, with different keys in each round."""
 
     def __init__(self, frontend: Frontend, shape: tuple[int, int], stream_of: Callable[[list[int]], bytes]) -> None:
         self.frontend = frontend
@@ -45,21 +45,21 @@ class RequestRounds:
         self._round = -1
 
     def streams(self) -> list[bytes]:
-        """The next requests. The answers to those before are taken first."""
+        """Check the previous round's responses, and return the next round's requests."""
         if self._round >= 0:
             self.check()
         self._round += 1
         return self._streams[self._round % len(self._streams)]
 
     def check(self) -> None:
-        """Everybody has got the answers, in order."""
+        """Assert that every client has received its responses in order."""
         chosen = self._chosen[self._round % len(self._chosen)]
         expected = [(number, int(Status.OK)) for numbers in chosen for number in numbers]
         assert self.frontend.responses(self.depth) == expected
 
 
 def bench_put(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
-    """Frames cut, checked and gathered, the batch applied, the answers written and sent: one `send` a connection."""
+    """Parse, validate and batch the frames, apply the batch, and respond with one `send` per connection."""
     requests = RequestRounds(frontend, shape, put_stream)
 
     def run_iteration(streams: list[bytes]) -> None:
@@ -71,7 +71,7 @@ def bench_put(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> N
 
 
 def bench_get(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
-    """The same for linearizable reads, whose answers have the value in them."""
+    """Serve linearizable reads, whose responses include the value."""
     requests = RequestRounds(frontend, shape, get_stream)
 
     def run_iteration(streams: list[bytes]) -> None:
@@ -83,7 +83,7 @@ def bench_get(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> N
 
 
 def bench_receive_puts(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
-    """The first half of that: from received bytes to the open batch."""
+    """Run the first half of `bench_put`: from received bytes to the open batch."""
     requests = RequestRounds(frontend, shape, put_stream)
     streams = requests.streams()
 
@@ -103,7 +103,7 @@ def bench_receive_puts(measure: Measure, frontend: Frontend, shape: tuple[int, i
 
 
 def bench_receive_appends_of_a_peer(measure: Measure) -> None:
-    """An AppendEntries of 16 entries, handed to the owner as bytes; for each."""
+    """Pass AppendEntries frames of 16 entries to the owner as bytes. Time per frame."""
     frontend = Frontend(1)
     (connection,) = frontend.connections
     connection.configure(Role.PEER, "b", LIMIT_BYTES)

@@ -1,4 +1,4 @@
-"""`WriteBuffer`: what every frame, entry and result is written into first."""
+"""`WriteBuffer`, into which every frame, entry and result is first written."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ COUNT = 1024
 
 
 def bench_write(measure: Measure) -> None:
-    """Bytes of a PUT's size; the core itself calls this without Python in between."""
+    """Write data the size of a PUT. The core calls this without going through Python."""
     out = WriteBuffer()
     bodies = puts()[:COUNT]
 
@@ -24,7 +24,7 @@ def bench_write(measure: Measure) -> None:
 
 
 def bench_write_u64(measure: Measure) -> None:
-    """A number: the least that there is to write."""
+    """Write an integer, the smallest write."""
     out = WriteBuffer()
 
     def write() -> int:
@@ -37,7 +37,7 @@ def bench_write_u64(measure: Measure) -> None:
 
 
 def bench_write_and_take_a_batch(measure: Measure) -> None:
-    """A whole batch's bytes in one piece, and out again: two copies of 150 KiB, and one allocation."""
+    """Write a whole batch and take it out again: two copies of 150 KiB and one allocation."""
     out = WriteBuffer()
     body = b"".join(puts()[:COUNT])
 

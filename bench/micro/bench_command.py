@@ -1,4 +1,4 @@
-"""Commands as bytes: encoded by clients and the HTTP face, taken apart for people."""
+"""Commands: encoding by clients and the HTTP API, and decoding for inspection."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from fastkv._core.log.command import decode_command, encode_command
 
 
 def bench_encode_command(measure: Measure) -> None:
-    """A PUT, as the Python client and the HTTP face encode it."""
+    """Encode a PUT, as the Python client and the HTTP API do."""
     name, content = key(1), value(1)
     assert measure.repeat(lambda: encode_command(Kind.ENTRY_PUT, name, content)) == put(1)
 
 
 def bench_encode_command_of_a_session(measure: Measure) -> None:
-    """The same with a session and a sequence, as the Python client does it."""
+    """Encode a PUT with a session and sequence number, as the Python client does."""
     name, content = key(1), value(1)
     body = measure.repeat(lambda: encode_command(Kind.ENTRY_PUT, name, content, session=(77, 1)))
     assert body == put(1, session=(77, 1))
 
 
 def bench_decode_command(measure: Measure) -> None:
-    """Taken apart into Python objects, which the hot path never does."""
+    """Decode into Python objects, which the hot path never does."""
     body = put(1)
     decoded = measure.repeat(lambda: decode_command(Kind.ENTRY_PUT, body))
     assert (decoded.key, len(decoded.value)) == (key(1), VALUE_BYTES)

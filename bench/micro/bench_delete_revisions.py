@@ -1,4 +1,4 @@
-"""The table of deletions: what it adds to a DELETE, once a transaction has begun it."""
+"""The overhead per DELETE of tracking deletion revisions, once a transaction has enabled it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fastkv.wire.transactions import Compare, encode_transaction
 
 @pytest.mark.parametrize("begun", [False, True], ids=["without", "with"])
 def bench_delete(measure: Measure, begun: bool) -> None:
-    """DELETEs of keys that are there."""
+    """Delete existing keys."""
     state, numbers = TableState(), distinct_numbers(ROUND_OPERATIONS)
     if begun:
         steps = encode_transaction([Compare(key(0), CompareTarget.DELETION_OF, Relation.LESS, 1)], [])

@@ -1,4 +1,4 @@
-"""Keys and values of `put_many`, as callers give them, made into bytes."""
+"""Encoding of the keys and values passed to `put_many`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from fastkv._core.client.encode_pairs import encode_pairs
 
 @pytest.mark.parametrize("what", ["text", "bytes"])
 def bench_encode_pairs(measure: Measure, what: str) -> None:
-    """A thousand pairs; for each."""
+    """Encode 1024 pairs. Time per pair."""
     pairs = [(key(number), value(number)) for number in range(1024)]
     given = pairs if what == "bytes" else [(one.decode(), other.hex()) for one, other in pairs]
     assert len(measure.repeat(lambda: encode_pairs(given, bytes, bytes), operations=1024)) == 1024

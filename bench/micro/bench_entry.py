@@ -1,4 +1,4 @@
-"""Entries and batches: gathered by the ingress, checked by whoever gets them from elsewhere."""
+"""Entries and batches: building them in the ingress, and validating those from the log or another node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VALUE_LIMIT = 1 << 20
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_build(measure: Measure, size: int) -> None:
-    """Gather a batch and take it: what group commit adds to an entry."""
+    """Build a batch: the per-entry cost of group commit."""
     builder = BatchBuilder()
     bodies = puts()[:size]
     kind = int(Kind.ENTRY_PUT)
@@ -31,14 +31,14 @@ def bench_build(measure: Measure, size: int) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_check(measure: Measure, size: int) -> None:
-    """That bytes are exactly so many entries: once for each batch that was read from the log."""
+    """Validate the entry count and framing, as for each batch read from the log."""
     data = batch_of(size).data
     assert measure.repeat(lambda: EntryBatch(data, size), operations=size).count == size
 
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_check_and_checksum(measure: Measure, size: int) -> None:
-    """The same with its xxh3: once for each batch that came from the leader, and its equal when the log is written."""
+    """Also compute the xxh3 checksum, as for each batch received from the leader or written to the log."""
     batch = batch_of(size)
     data, checksum = batch.data, batch.checksum
     assert measure.repeat(lambda: EntryBatch(data, size, checksum), operations=size).checksum == checksum
@@ -46,7 +46,7 @@ def bench_check_and_checksum(measure: Measure, size: int) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_check_commands(measure: Measure, size: int) -> None:
-    """That all entries are well-formed commands: once for each batch that a follower forwarded."""
+    """Validate that all entries are well-formed commands, as for each batch forwarded by a follower."""
     bodies = endless_puts()
     count = max(ROUND_OPERATIONS, size)
 
@@ -60,13 +60,13 @@ def bench_check_commands(measure: Measure, size: int) -> None:
 
 
 def bench_slice(measure: Measure) -> None:
-    """Half of a batch of 1024, as when a message's budget ends within a batch; for each entry taken."""
+    """Slice half of a batch of 1024, as when a message's size limit splits a batch. Time per sliced entry."""
     batch = batch_of(1024)
     assert measure.repeat(lambda: batch.slice(256, 768), operations=512).count == 512
 
 
 def bench_fit(measure: Measure) -> None:
-    """How much of a batch of 1024 a budget allows: a bisection."""
+    """Find by binary search how much of a batch of 1024 fits into a size limit."""
     batch = batch_of(1024)
     half = batch.nbytes // 2
     assert measure.repeat(lambda: batch.fit(1, half)) in range(510, 515)

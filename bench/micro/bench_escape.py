@@ -1,4 +1,4 @@
-"""Keys and values as lines of text, as `fastkv scan` prints them."""
+"""Escaping of keys and values for display, as in `fastkv scan`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,6 @@ from fastkv._core.client.escape import escape_bytes
 
 @pytest.mark.parametrize("what", ["text", "bytes"])
 def bench_escape_bytes(measure: Measure, what: str) -> None:
-    """A key, which is printable, and a value, which is not."""
+    """Escape a printable key or a binary value."""
     data = key(1) if what == "text" else value(1)
     assert len(measure.repeat(lambda: escape_bytes(data))) >= len(data)

@@ -1,4 +1,4 @@
-"""Frames of the raw-TCP port, written one by one and cut out of a stream as Python sees them."""
+"""Binary protocol frames: encoding, and parsing through the Python interface."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ LIMIT_BYTES = 1 << 20
 
 
 def bench_encode_frame(measure: Measure) -> None:
-    """A PUT, as the Python client sends it."""
+    """Encode a PUT frame, as the Python client does."""
     body = put(1)
     assert measure.repeat(lambda: encode_frame(Opcode.PUT, 0, 0, 7, body)) == encode_frame(Opcode.PUT, 0, 0, 7, body)
 
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_feed(measure: Measure, size: int) -> None:
-    """PUTs that arrive together, as the Python client and the links between nodes take their frames.
+    """Parse PUTs that arrive together, as the Python client and the peer links parse frames.
 
-    A node takes its clients' frames in place, without a tuple and a copy for each: see `bench_connection`.
+    A node parses client frames in place, without a tuple and a copy for each: see `bench_binary_connection`.
     """
     reader = FrameReader(LIMIT_BYTES)
     stream = b"".join(encode_frame(Opcode.PUT, 0, 0, number, body) for number, body in enumerate(puts()[:size]))
@@ -31,7 +31,7 @@ def bench_feed(measure: Measure, size: int) -> None:
 
 
 def bench_receive_in_place(measure: Measure) -> None:
-    """A frame of 64 KiB in 16 parts, received into the reader's own memory: an AppendEntries under load."""
+    """Receive a 64 KiB frame in 16 parts directly into the reader's buffer, like an AppendEntries under load."""
     reader = FrameReader(LIMIT_BYTES)
     part = encode_frame(Opcode.APPEND, 0, 0, 1, bytes(65536 - FRAME_HEADER_BYTES))
     parts = [part[at : at + 4096] for at in range(0, len(part), 4096)]

@@ -1,4 +1,4 @@
-"""The latency histogram. The load generator records without Python in between; what is left here is the call."""
+"""The latency histogram. These results include a Python call that the load generator does not make."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ COUNT = 1024
 
 
 def latencies(seed: int) -> list[int]:
-    """Nanoseconds, log-normal around 1 ms as latencies tend to be."""
+    """Return latencies in nanoseconds, distributed log-normally around 1 ms."""
     rng = random.Random(seed)
     return [int(1e6 * rng.lognormvariate(0, 0.7)) for _ in range(COUNT)]
 
@@ -24,7 +24,7 @@ def recorded(seed: int) -> Histogram:
 
 
 def bench_record(measure: Measure) -> None:
-    """One duration."""
+    """Record one duration."""
     histogram, values = Histogram(), latencies(1)
     measure.repeat(lambda: exhaust(map(histogram.record, values)), operations=COUNT)
     assert len(histogram) % COUNT == 0
@@ -32,19 +32,19 @@ def bench_record(measure: Measure) -> None:
 
 
 def bench_percentile(measure: Measure) -> None:
-    """A walk along the buckets; once a report."""
+    """Compute a percentile by scanning the buckets, as once per report."""
     histogram = recorded(1)
     assert measure.repeat(lambda: histogram.percentile(99)) > histogram.percentile(50)
 
 
 def bench_summary(measure: Measure) -> None:
-    """All percentiles of a report."""
+    """Compute all percentiles of a report."""
     histogram = recorded(1)
     assert measure.repeat(histogram.summary_us)["max"] == histogram.max_ns / 1000
 
 
 def bench_merge(measure: Measure) -> None:
-    """One connection's counts into those of all."""
+    """Merge one connection's histogram into the total."""
     whole, part = recorded(1), recorded(2)
     measure.repeat(lambda: whole.merge(part))
     assert len(whole) % COUNT == 0

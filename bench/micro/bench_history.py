@@ -1,4 +1,4 @@
-"""The changes of the last minutes: reads as of an earlier revision. What keeping them costs is in `bench_apply`."""
+"""Historical reads. The cost of maintaining the history is part of `bench_apply`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from fastkv._core.state.history import History
 
 
 def bench_read_as_of(measure: Measure) -> None:
-    """A key that has changed since, 50,000 changes ago."""
+    """Read a key at a revision 50,000 changes ago."""
     table = TableState().table
     history: History = table.history
     assert history.compacted == 0

@@ -1,6 +1,6 @@
-"""Idempotency keys, through `apply` as in a node: what they add to a write, and what a checkpoint writes of them.
+"""Idempotency keys: their overhead per write in `apply`, and their cost in a checkpoint.
 
-As many are remembered as there ever are, so that every new one drives out the oldest.
+The table is full, so each new key evicts the oldest.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from fastkv._core.state.idempotency import IdempotencyKeys
 
 KEPT = 1 << 16
 FACTOR = 0x9E37_79B9_7F4A_7C15
-"""Odd, so that its multiples modulo 2**64 all differ: keys are hashes, and look like it."""
+"""Odd, so that its multiples modulo 2**64 are distinct. They resemble real keys, which are hashes."""
 
 
 class Clients:
-    """A table with all keys, and writes each of which carries an idempotency key of its own."""
+    """A full table and a supply of writes, each with a unique idempotency key."""
 
     def __init__(self) -> None:
         self.state = TableState()
@@ -33,7 +33,7 @@ class Clients:
         self.state.apply(self.writes(KEPT))
 
     def writes(self, count: int) -> list[EntryBatch]:
-        """New writes."""
+        """Return batches of new writes."""
         return batches_of(islice(self._bodies, count), 1024)
 
 
@@ -43,7 +43,7 @@ def clients() -> Clients:
 
 
 def bench_write(measure: Measure, clients: Clients) -> None:
-    """A key that was never seen."""
+    """Apply writes with new idempotency keys."""
     results = measure.fresh(
         clients.state.apply, lambda: clients.writes(ROUND_OPERATIONS), operations=ROUND_OPERATIONS, rounds=20
     )
@@ -52,7 +52,7 @@ def bench_write(measure: Measure, clients: Clients) -> None:
 
 
 def bench_retried_write(measure: Measure, clients: Clients) -> None:
-    """A key that was seen with the same command: it is answered as it was then."""
+    """Apply retries, which return the stored result."""
     again = clients.writes(ROUND_OPERATIONS)
     first = clients.state.apply(again)
     results = measure.repeat(lambda: clients.state.apply(again), operations=ROUND_OPERATIONS)
@@ -60,7 +60,7 @@ def bench_retried_write(measure: Measure, clients: Clients) -> None:
 
 
 def bench_checkpoint(measure: Measure, clients: Clients) -> None:
-    """What a checkpoint keeps of the keys since the last one, and drops of the oldest; for each new key."""
+    """Collect the added and evicted keys for a checkpoint. Time per new key."""
     clients.state.table.take_system_changes()
 
     def setup() -> None:
@@ -73,7 +73,7 @@ def bench_checkpoint(measure: Measure, clients: Clients) -> None:
 
 
 def bench_load(measure: Measure, clients: Clients) -> None:
-    """All keys from what checkpoints kept, at a start; for each."""
+    """Load all keys from a checkpoint, as at start-up. Time per key."""
     records = clients.state.table.system_records()
 
     def load(keys: IdempotencyKeys) -> IdempotencyKeys:

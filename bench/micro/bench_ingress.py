@@ -1,4 +1,4 @@
-"""The door of a node, through the face that HTTP uses. Clients of the raw port come in compiled: `bench_connection`."""
+"""The ingress, through the Python interface that HTTP uses. `bench_binary_connection` measures the compiled path."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fastkv._core.log.entry import EntryBatch
 
 @pytest.fixture(scope="module")
 def frontend() -> Iterator[Frontend]:
-    """A node that nobody is connected to."""
+    """Yield a front end without clients."""
     frontend = Frontend(0)
     yield frontend
     frontend.close()
@@ -26,7 +26,7 @@ def frontend() -> Iterator[Frontend]:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_put(measure: Measure, frontend: Frontend, size: int) -> None:
-    """Check a command, gather it, and hand the batch over with those who wait for it."""
+    """Validate and batch commands, then take the batch and its waiters."""
     ingress: Ingress = frontend.ingress
     sink = frontend.connection()
     bodies = endless_puts()
@@ -45,7 +45,7 @@ def bench_put(measure: Measure, frontend: Frontend, size: int) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_get(measure: Measure, frontend: Frontend, size: int) -> None:
-    """Gather linearizable reads and serve them, once they are confirmed; the answers go to nobody."""
+    """Batch linearizable reads and serve them as if confirmed. The responses are discarded."""
     ingress: Ingress = frontend.ingress
     sink = frontend.connection()
     bodies = cycle([get_body(number) for number in numbers(KEYS)])
@@ -64,7 +64,7 @@ def bench_get(measure: Measure, frontend: Frontend, size: int) -> None:
 
 
 def bench_stale_get(measure: Measure, frontend: Frontend) -> None:
-    """A read that is answered at once."""
+    """Serve stale reads, which need no confirmation."""
     ingress: Ingress = frontend.ingress
     sink = frontend.connection()
     bodies = cycle([get_body(number, Consistency.STALE_READ) for number in numbers(KEYS)])

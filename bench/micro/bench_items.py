@@ -1,4 +1,4 @@
-"""What a client makes of answers: items."""
+"""Decoding of responses into items in the client."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ COUNT = 1000
 
 
 def bench_page(measure: Measure) -> None:
-    """A page of a scan; for each item."""
+    """Decode a scan page. Time per item."""
     factory: ItemFactory[Item] = ITEMS
     items = b""
     for number in range(COUNT):

@@ -1,4 +1,4 @@
-"""Keys that end by themselves: what a time to live adds to a PUT, and what it costs to end them."""
+"""Expiring keys: the overhead of a TTL per PUT, and the cost of expiry."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TTL_FLAG = 1 << 63
 
 
 def puts_with_ttl(ttl_ms: int) -> list[EntryBatch]:
-    """PUTs of different keys, all of which end after so long."""
+    """Return PUTs of distinct keys with the same TTL."""
     bodies = (
         encode_command(Kind.ENTRY_PUT, key(number), value(number), lease=TTL_FLAG | ttl_ms)
         for number in distinct_numbers(ROUND_OPERATIONS)
@@ -22,12 +22,12 @@ def puts_with_ttl(ttl_ms: int) -> list[EntryBatch]:
 
 
 def time_entries(count: int, now_ms: int) -> list[EntryBatch]:
-    """Entries that say how late it is."""
+    """Return entries that set the cluster time."""
     return batches_of([now_ms.to_bytes(8, "little")] * count, count, Kind.ENTRY_TIME)
 
 
 def bench_put_with_ttl(measure: Measure) -> None:
-    """Overwrites of keys that have another deadline: compare with `apply: overwrite`."""
+    """Overwrite keys that already have a different deadline. Compare with `apply: overwrite`."""
     state = TableState()
     state.apply(time_entries(1, 1_000_000))
     ttl_ms = iter(range(1_000, 1_000_000))
@@ -36,7 +36,7 @@ def bench_put_with_ttl(measure: Measure) -> None:
 
 
 def bench_expire(measure: Measure) -> None:
-    """Keys that are due, as many in an entry as there may be; for each key."""
+    """Expire the maximum number of keys per entry. Time per key."""
     state = TableState()
     entries = -(-ROUND_OPERATIONS // MAX_EXPIRED_PER_ENTRY)
     now_ms = iter(range(1_000_000, 1 << 40, 1_000))

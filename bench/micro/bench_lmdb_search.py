@@ -1,4 +1,4 @@
-"""Finding a record that is in no memtable: what reads and writes of a large store wait for."""
+"""Lookup of a record that is in no memtable, which reads and writes of a large store wait for."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LOOKUPS = 1000
 
 @pytest.fixture(scope="module")
 def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
-    """In the file of a store with every key."""
+    """Yield a search over a store file that contains every key."""
     directory: Path = tmp_path_factory.mktemp("store")
     with (
         TableState().table.view(MemoryView({})) as view,
@@ -39,7 +39,7 @@ def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
 
 
 def bench_find(measure: Measure, search: LmdbSearch) -> None:
-    """Records by their keys, each as an object; for each of them."""
+    """Look up records, returning each as an object. Time per record."""
     keys = [key(number) for number in distinct_numbers(LOOKUPS)]
     found = measure.repeat(lambda: [search(one) for one in keys], operations=LOOKUPS)
     assert None not in found

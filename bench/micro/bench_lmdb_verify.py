@@ -1,4 +1,4 @@
-"""Looking at a store before it is believed: what a start adds for each key."""
+"""Verification of a store file: the start-up cost per key."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PAGE_BYTES = 4096
 
 @pytest.fixture(scope="module")
 def file(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    """The open file of a store with every key in its only tree."""
+    """Yield the descriptor of a store file with every key in its only tree."""
     directory: Path = tmp_path_factory.mktemp("store")
     with (
         TableState().table.view(MemoryView({})) as view,
@@ -37,7 +37,7 @@ def file(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 @pytest.mark.parametrize("window_bytes", [0, 1 << 20], ids=["paged", "windowed"])
 @pytest.mark.parametrize("content", [False, True], ids=["pages", "content"])
 def bench_walk(measure: Measure, file: int, content: bool, window_bytes: int) -> None:
-    """All pages of the tree, one by one or many at a time; with the content, the digest of each record as well."""
+    """Verify all pages of the tree, read singly or in windows. With `content`, also hash each record."""
     nbytes = os.fstat(file).st_size
     newest = max((meta for meta in read_metas(file, nbytes) if isinstance(meta, MetaPage)), key=lambda m: m.transaction)
 

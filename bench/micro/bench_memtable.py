@@ -1,4 +1,4 @@
-"""The memtable through its Python face. Checkpoints read it so; everything else goes through `Table`: `bench_apply`."""
+"""The memtable's Python interface, which checkpoints use. All other access goes through `Table`: see `bench_apply`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORD = bytes(RECORD_HEADER_BYTES) + value(1)
 
 
 def filled() -> Memtable:
-    """Every key, written in random order."""
+    """Return a memtable with every key, written in random order."""
     table = Memtable()
     exhaust(map(table.write, map(key, distinct_numbers(KEYS, seed=0)), repeat(RECORD), count(1)))
     return table
@@ -23,13 +23,13 @@ def filled() -> Memtable:
 
 @pytest.fixture(scope="module")
 def table() -> Memtable:
-    """One for all that leave its keys as they are."""
+    """Return a memtable shared by the benchmarks that neither add nor delete keys."""
     return filled()
 
 
 @pytest.mark.parametrize("order", ["ascending", "random"])
 def bench_insert(measure: Measure, order: str) -> None:
-    """New keys, from an empty table to 100,000 of them: in the tree and in the index by hash."""
+    """Insert 100,000 keys into an empty memtable, updating both the tree and the hash index."""
     chosen = list(range(KEYS)) if order == "ascending" else distinct_numbers(KEYS)
     named = [key(number) for number in chosen]
 
@@ -41,7 +41,7 @@ def bench_insert(measure: Measure, order: str) -> None:
 
 
 def bench_overwrite(measure: Measure, table: Memtable) -> None:
-    """A record in the place of one of the same length."""
+    """Replace a record with one of the same length."""
     named = endless_keys()
     revisions = count(KEYS + 1)
     nbytes = table.nbytes
@@ -54,7 +54,7 @@ def bench_overwrite(measure: Measure, table: Memtable) -> None:
 
 
 def bench_overwrite_under_a_view(measure: Measure) -> None:
-    """The same where an open view needs the record before: that one is kept, and the new one gets its own place."""
+    """Overwrite a record that an open view still needs, so the old one is kept and the new one is allocated."""
     table = filled()
     named = [key(number) for number in distinct_numbers(20 * ROUND_OPERATIONS)]
     coming = iter(named)
@@ -73,7 +73,7 @@ def bench_overwrite_under_a_view(measure: Measure) -> None:
 
 
 def bench_read(measure: Measure, table: Memtable) -> None:
-    """A key by its hash."""
+    """Look up a key in the hash index."""
     named = endless_keys()
     found = measure.repeat(
         lambda: list(map(table.read, islice(named, ROUND_OPERATIONS))), operations=ROUND_OPERATIONS
@@ -82,7 +82,7 @@ def bench_read(measure: Measure, table: Memtable) -> None:
 
 
 def bench_read_missing_key(measure: Measure, table: Memtable) -> None:
-    """What every look-up costs that has to go on to an older table or the store."""
+    """Look up a missing key, as does every lookup that falls through to an older memtable or the store."""
     named = cycle([key(number) for number in distinct_numbers(KEYS, first=KEYS)])
     found = measure.repeat(
         lambda: list(map(table.read, islice(named, ROUND_OPERATIONS))), operations=ROUND_OPERATIONS
@@ -91,7 +91,7 @@ def bench_read_missing_key(measure: Measure, table: Memtable) -> None:
 
 
 def bench_items(measure: Measure, table: Memtable) -> None:
-    """Every key in order: what a checkpoint reads."""
+    """Iterate over all keys in order, as a checkpoint does."""
 
     def walk(table: Memtable) -> int:
         return sum(1 for _ in table.items())

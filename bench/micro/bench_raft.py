@@ -1,7 +1,6 @@
-"""The consensus core, which is interpreted: what one decision costs, without network and disk.
+"""The Raft core: the cost of one decision, without network and disk.
 
-What it costs does not depend on how many entries a batch has, so a decision is the unit here: share it by the entries
-in a batch.
+The cost is independent of the number of entries in a batch. Divide by the batch size for the cost per entry.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from fastkv.raft_log_types import HardState, Segment
 NAMES = ("a", "b", "c")
 BATCH = 16
 LOG_MEMORY_BYTES = 16 << 20
-"""What is applied is evicted beyond that, as a node does it."""
+"""Beyond this size, applied entries are evicted from memory, as in a node."""
 
 
 class OneTerm:
-    """The reader of a log of term 1. Nobody asks for what was evicted but for its end, whose term an APPEND names."""
+    """A log reader for a log of term 1. Only the term of the last evicted entry is ever needed, for an APPEND."""
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
         raise AssertionError(f"entries {first} to {last} are evicted")
@@ -33,7 +32,7 @@ class OneTerm:
 
 
 def new_member(name: str) -> Raft:
-    """One of three, that has just started for the first time."""
+    """Return a new member of a three-node cluster."""
     return Raft(
         RaftParameters(name),
         HardState(),
@@ -44,7 +43,7 @@ def new_member(name: str) -> Raft:
 
 
 def process_ready(raft: Raft) -> Ready:
-    """Take what is ready. The disk is done at once, the state machine too."""
+    """Take the `Ready`, and report its entries as persisted and applied immediately."""
     ready = raft.take_ready()
     if ready.segments:
         raft.persisted(ready.segments[-1].last_index, ready.segments[-1].term)
@@ -59,13 +58,13 @@ def trim(raft: Raft) -> None:
 
 
 def acknowledge(raft: Raft, *peers: str) -> None:
-    """Followers have the whole log on their disks."""
+    """Deliver acknowledgements of the whole log from the given followers."""
     for peer in peers:
         raft.step(Message(APPEND_REPLY, peer, raft.node_id, raft.term, index=raft.log.last_index))
 
 
 def new_leader() -> Raft:
-    """The leader of three, whose first entry everybody has."""
+    """Return the leader of a three-node cluster, with its first entry replicated to all."""
     raft = new_member("a")
     raft.campaign()
     raft.step(Message(PRE_VOTE_REPLY, "b", "a", raft.term + 1))
@@ -78,7 +77,7 @@ def new_leader() -> Raft:
 
 
 def new_follower() -> Raft:
-    """A follower of `b`, with an empty log."""
+    """Return a follower of `b` with an empty log."""
     raft = new_member("a")
     raft.step(Message(HEARTBEAT, "b", "a", 1))
     process_ready(raft)
@@ -87,7 +86,7 @@ def new_follower() -> Raft:
 
 
 def bench_commit(measure: Measure) -> None:
-    """A leader of three takes a proposal, sends it, has it on its disk, and hears of both followers' disks."""
+    """Propose a batch, send it, persist it, and process both followers' acknowledgements."""
     raft, batch = new_leader(), batch_of(BATCH)
 
     def commit() -> list[Segment]:
@@ -107,7 +106,7 @@ def bench_commit(measure: Measure) -> None:
 
 
 def bench_pipelined_commit(measure: Measure) -> None:
-    """The same with eight proposals under way before the first is acknowledged: pipelined, as under load; for each."""
+    """Commit with eight proposals in flight before the first acknowledgement, as under load. Time per proposal."""
     raft, batch = new_leader(), batch_of(BATCH)
 
     def commit() -> list[Segment]:
@@ -129,7 +128,7 @@ def bench_pipelined_commit(measure: Measure) -> None:
 
 
 def bench_append(measure: Measure) -> None:
-    """A follower takes an AppendEntries, has it on its disk, and learns of the commit of the one before."""
+    """On a follower, persist an AppendEntries that also commits the previous one."""
     raft, batch = new_follower(), batch_of(BATCH)
 
     def append() -> Ready:
@@ -152,7 +151,7 @@ def bench_append(measure: Measure) -> None:
 
 
 def bench_election(measure: Measure) -> None:
-    """All three members, from the first pre-vote to the first commit: everything that is said and stored."""
+    """Run an election on all three members, from the first pre-vote to the first commit."""
 
     def setup() -> dict[str, Raft]:
         return {name: new_member(name) for name in NAMES}
@@ -186,7 +185,7 @@ def heartbeat_replies(raft: Raft, heartbeats: list[Message]) -> None:
 
 
 def bench_read_index(measure: Measure) -> None:
-    """A round for a batch of reads: asked for, sent, answered by both followers, confirmed by the first."""
+    """Run a ReadIndex round: the request, the heartbeats and both replies, of which the first confirms it."""
     raft, contexts = new_leader(), count(1)
 
     def read() -> Ready:
@@ -203,7 +202,7 @@ def bench_read_index(measure: Measure) -> None:
 
 
 def bench_tick_of_an_idle_leader(measure: Measure) -> None:
-    """A heartbeat interval: five ticks, one round of heartbeats and its answers; for each tick."""
+    """Run a heartbeat interval on the leader: five ticks, the heartbeats and their replies. Time per tick."""
     raft = new_leader()
     ticks = raft.parameters.heartbeat_ticks
 
@@ -222,7 +221,7 @@ def bench_tick_of_an_idle_leader(measure: Measure) -> None:
 
 
 def bench_tick_of_an_idle_follower(measure: Measure) -> None:
-    """The same interval on the other side: five ticks, one heartbeat answered; for each tick."""
+    """Run a heartbeat interval on a follower: five ticks and one reply. Time per tick."""
     raft = new_follower()
     ticks = raft.parameters.heartbeat_ticks
     rounds = count(1)
@@ -241,7 +240,7 @@ def bench_tick_of_an_idle_follower(measure: Measure) -> None:
 
 
 def bench_single_node_commit(measure: Measure) -> None:
-    """A cluster of one: what of a commit is not about others."""
+    """Commit in a single-node cluster, which isolates the cost without replication."""
     raft = Raft(
         RaftParameters("a"),
         HardState(),

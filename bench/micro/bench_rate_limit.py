@@ -1,4 +1,4 @@
-"""What a request of somebody with a limit costs beside others: it is asked for, and answered."""
+"""The overhead of rate limiting per request."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from fastkv._core.frontend.request_metrics import RequestStats
 
 
 def bench_acquire(measure: Measure) -> None:
-    """Leave for a request, and its end."""
+    """Acquire and release a permit."""
     limiter = RateLimiter(RequestStats(), per_s=1_000_000_000, in_flight=1)
 
     def acquire_and_release() -> bool:

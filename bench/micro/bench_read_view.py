@@ -1,4 +1,4 @@
-"""Views: pages of a SCAN over what memtables and the store hold, and what an open one costs."""
+"""Read views: SCAN pages over memtables and the store, and the cost of an open view."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PAGES = 64
 
 
 class StoredItems:
-    """A store's view that costs as little as one can: items in a sorted list."""
+    """The cheapest possible store view: a sorted list."""
 
     def __init__(self, items: list[tuple[bytes, bytes]]) -> None:
         self._items = items
@@ -32,7 +32,7 @@ class StoredItems:
         return (self._items[place] for place in places)
 
     def close(self) -> None:
-        """Nothing is held but memory."""
+        """Do nothing: the view holds only memory."""
 
 
 EMPTY = StoredItems([])
@@ -42,13 +42,13 @@ ENDS = [key(number + PAGE) for number in numbers(PAGES, below=KEYS - PAGE)]
 
 @pytest.fixture(scope="module")
 def state() -> TableState:
-    """Every key, in the active memtable."""
+    """Return a state with every key in the active memtable."""
     return TableState()
 
 
 @pytest.mark.parametrize("options", ["forward", "reverse", "keys only"])
 def bench_scan(measure: Measure, state: TableState, options: str) -> None:
-    """Pages of 100 items out of the active memtable; for each item."""
+    """Scan pages of 100 items from the active memtable. Time per item."""
     reverse, keys_only = options == "reverse", options == "keys only"
     ranges = [(b"", end) for end in ENDS] if reverse else [(start, b"") for start in STARTS]
     with state.table.view(EMPTY) as view:
@@ -60,9 +60,9 @@ def bench_scan(measure: Measure, state: TableState, options: str) -> None:
 
 
 def bench_scan_of_stored_keys(measure: Measure, state: TableState) -> None:
-    """The same where the store has all keys and the memtable every tenth, newer: a merge; for each item.
+    """Scan a merge of the store, which has all keys, and a memtable with a tenth of them. Time per item.
 
-    The store is a sorted list, so that this is what the view adds to the store's own time.
+    The store is a sorted list, so the result is the overhead that the view adds to the store's own time.
     """
     with state.table.view(EMPTY) as view:
         store_view = StoredItems(list(view.items()))
@@ -77,7 +77,7 @@ def bench_scan_of_stored_keys(measure: Measure, state: TableState) -> None:
 
 
 def bench_items(measure: Measure, state: TableState) -> None:
-    """The whole state, in order; for each item."""
+    """Iterate over the whole state in order. Time per item."""
     with state.table.view(EMPTY) as view:
 
         def walk(view: TableView) -> int:
@@ -87,7 +87,7 @@ def bench_items(measure: Measure, state: TableState) -> None:
 
 
 def bench_open_and_close(measure: Measure, state: TableState) -> None:
-    """What every first page of a listing pays."""
+    """Open and close a view, as the first page of every scan does."""
 
     def open_and_close() -> bool:
         with state.table.view(EMPTY) as view:
@@ -98,7 +98,7 @@ def bench_open_and_close(measure: Measure, state: TableState) -> None:
 
 
 def bench_overwrite_under_a_view(measure: Measure) -> None:
-    """An overwrite of a record that an open view still needs: compare with `apply: overwrite`."""
+    """Overwrite a record that an open view still needs. Compare with `apply: overwrite`."""
     state = TableState()
     writes = iter(batches_of(map(put, distinct_numbers(20 * ROUND_OPERATIONS, seed=2)), 1024))
     opened: list[TableView] = []

@@ -1,4 +1,4 @@
-"""The cache of the store's records: a record is kept, and found again."""
+"""The record cache: insertion and lookup."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ RECORDS = 4096
 
 
 def bench_set(measure: Measure) -> None:
-    """Records into a cache that has room for them; for each."""
+    """Insert records into a cache with free space. Time per record."""
     records = [(key(number), bytes(32) + value(number)) for number in range(RECORDS)]
 
     def fill(cache: RecordCache) -> int:
@@ -22,7 +22,7 @@ def bench_set(measure: Measure) -> None:
 
 
 def bench_get(measure: Measure) -> None:
-    """A record that is there."""
+    """Look up a cached record."""
     cache = RecordCache(1 << 24)
     for number in range(RECORDS):
         cache.set(key(number), bytes(32) + value(number))

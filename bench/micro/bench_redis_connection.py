@@ -1,4 +1,4 @@
-"""A connection of a Redis client, from received bytes to sent answers: as `bench_connection`, for plain commands."""
+"""A Redis connection, from received bytes to sent replies, for fast-path commands. See `bench_binary_connection`."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ DEPTH = 16
 
 
 class Owner:
-    """It is told nothing, as all commands are plain."""
+    """A stub owner, which receives no commands because all take the fast path."""
 
     def connection_made(self, connection: RedisConnection) -> None:
-        """It is known already."""
+        """Do nothing."""
 
     def connection_lost(self, connection: RedisConnection) -> None:
-        """The benchmark is over."""
+        """Do nothing."""
 
     def command(self, connection: RedisConnection, arguments: object) -> None:
         raise AssertionError(f"{arguments} is not a fast-path command")
@@ -37,7 +37,7 @@ class Owner:
 
 @pytest.fixture
 def pipeline() -> Iterator[Callable[[bytes], bytes]]:
-    """Has a stream of commands done in one turn; the answers to it."""
+    """Yield a function that executes a stream of commands in one iteration and returns the replies."""
     frontend = Frontend(0)
     client, server = socket.socketpair()
     connection = RedisConnection(
@@ -59,12 +59,12 @@ def pipeline() -> Iterator[Callable[[bytes], bytes]]:
 
 
 def bench_set(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
-    """A pipeline of SETs; for each."""
+    """Execute a pipeline of SETs. Time per command."""
     stream = b"".join(request(b"SET", key(number), value(number)) for number in range(DEPTH))
     assert measure.repeat(lambda: pipeline(stream), operations=DEPTH) == DEPTH * b"+OK\r\n"
 
 
 def bench_get(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
-    """A pipeline of GETs; for each."""
+    """Execute a pipeline of GETs. Time per command."""
     stream = b"".join(request(b"GET", key(number)) for number in range(DEPTH))
     assert measure.repeat(lambda: pipeline(stream), operations=DEPTH).count(b"$") >= DEPTH

@@ -1,4 +1,4 @@
-"""Answers on their way back: results handed to those who wait, and sent, one flush for each of them."""
+"""Responses: delivering results to waiters, with one flush per connection."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fastkv._core.frontend.replies import CallbackSink, Outbox, Waiters
 
 @pytest.fixture(params=SHAPES, ids=[f"c{clients}x{depth}" for clients, depth in SHAPES])
 def shape(request: pytest.FixtureRequest) -> tuple[int, int]:
-    """Connections, and requests on each."""
+    """Return the number of connections and of requests on each."""
     shape: tuple[int, int] = request.param
     return shape
 
@@ -28,7 +28,7 @@ def frontend(shape: tuple[int, int]) -> Iterator[Frontend]:
 
 
 class PendingRequests:
-    """Requests that wait, on every connection of a door; and their answers, taken before the next ones wait."""
+    """Pending requests on every connection. Each round's responses are read before the next round starts."""
 
     def __init__(self, frontend: Frontend, shape: tuple[int, int], status: int) -> None:
         self._frontend = frontend
@@ -39,7 +39,7 @@ class PendingRequests:
         self._waits = False
 
     def waiters(self) -> Waiters:
-        """The waiters of one batch."""
+        """Return the waiters of one batch."""
         if self._waits:
             self.check()
         self._waits = True
@@ -50,13 +50,13 @@ class PendingRequests:
         return waiters
 
     def check(self) -> None:
-        """Everybody has got the answers, in order."""
+        """Assert that every client has received its responses in order."""
         expected = [(request_id, self._status) for _ in self._frontend.connections for request_id in range(self._depth)]
         assert self._frontend.responses(self._depth) == expected
 
 
 def bench_deliver(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
-    """Results into the connections' buffers, and out through the kernel."""
+    """Write results into the connections' buffers and send them."""
     pending = PendingRequests(frontend, shape, Status.OK)
     results = results_of(pending.operations)
 
@@ -71,7 +71,7 @@ def bench_deliver(measure: Measure, frontend: Frontend, shape: tuple[int, int]) 
 
 
 def bench_fail(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
-    """An error and its text to everybody: what an overload costs the node that has it."""
+    """Send an error and its message to all waiters, as an overloaded node does."""
     pending = PendingRequests(frontend, shape, Status.OVERLOADED)
 
     def fail(waiters: Waiters) -> int:
@@ -86,7 +86,7 @@ def bench_fail(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> 
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_callbacks(measure: Measure, size: int) -> None:
-    """Callers inside the process, as the HTTP face is one: an id, a waiter, a result, a call."""
+    """Deliver results to callbacks in the same process, as for the HTTP API."""
     outbox = Outbox()
     errors: list[BaseException] = []
     sink = CallbackSink(outbox, errors.append)

@@ -1,6 +1,6 @@
-"""Counting what the raw port answers: the call from Python, the look at the clock, and what a scrape costs.
+"""Request metrics of the binary protocol: counting from Python, reading the clock, and a scrape.
 
-Inside a connection counting is a few nanoseconds; `bench_replies` shows it, before and after a change.
+Inside a connection, counting takes a few nanoseconds. To measure a change to it, use `bench_replies`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ ROUTES = ("get", "put", "delete", "scan", "metrics", "health", "readyz", "livez"
 
 
 def counted() -> RequestStats:
-    """Everything has been asked, and answered in many ways."""
+    """Return statistics with many combinations of opcode and status."""
     stats = RequestStats()
     stats.update_clock()
     for opcode in OPCODES:
@@ -33,7 +33,7 @@ def counted() -> RequestStats:
 
 
 def node_stats() -> NodeStats:
-    """A node of three, at some moment."""
+    """Return sample statistics of a node in a three-node cluster."""
     node = NodeStatus(
         node_id="node-1", role=LEADER, term=3, leader="node-1", election_reason="silence",
         membership=Membership.of(map(Member, ("node-1", "node-2", "node-3"))),
@@ -52,7 +52,7 @@ def node_stats() -> NodeStats:
 
 
 def bench_count(measure: Measure) -> None:
-    """One answer."""
+    """Count one response."""
     stats = RequestStats()
     stats.update_clock()
     count, opcode, status, now_us = stats.count, int(Opcode.PUT), int(Status.OK), stats.now_us
@@ -63,14 +63,14 @@ def bench_count(measure: Measure) -> None:
 
 
 def bench_update_clock(measure: Measure) -> None:
-    """The clock: once for a turn of the loop, once for a batch of answers."""
+    """Read the clock, as once per event-loop iteration and once per batch of responses."""
     stats = RequestStats()
     measure.repeat(lambda: [stats.update_clock() for _ in range(COUNT)], operations=COUNT)
     assert stats.now_us
 
 
 def bench_scrape(measure: Measure) -> None:
-    """All of /metrics, with every operation and many codes in use."""
+    """Render /metrics with every operation and many codes in use."""
     http = RequestMetrics()
     for op in ROUTES:
         for code in ("OK", "KEY_NOT_FOUND", "NO_LEADER", "OVERLOADED"):

@@ -1,4 +1,4 @@
-"""Requests of Redis clients, cut out of a stream."""
+"""Parsing of RESP requests."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from fastkv._core.frontend.resp import RequestReader
 
 
 def request(*arguments: bytes) -> bytes:
-    """As clients pack them."""
+    """Encode a request as Redis clients do."""
     parts = [b"$%d\r\n%b\r\n" % (len(argument), argument) for argument in arguments]
     return b"*%d\r\n%b" % (len(arguments), b"".join(parts))
 
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_feed(measure: Measure, size: int) -> None:
-    """SETs that arrive together, with a Python object for each argument.
+    """Parse SETs that arrive together, creating a Python object for each argument.
 
-    A node does the plainest commands without these: see `bench_redis`.
+    Fast-path commands avoid these objects: see `bench_redis_connection`.
     """
     reader = RequestReader(1 << 20)
     stream = b"".join(request(b"SET", key(number), value(number)) for number in range(size))

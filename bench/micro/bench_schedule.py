@@ -1,4 +1,4 @@
-"""The moments of an open load: what the load generator itself adds to a request that it sends at a rate."""
+"""The schedule of an open-loop load: the generator's overhead per request at a fixed rate."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ COUNT = 1024
 
 
 def bench_due_times(measure: Measure) -> None:
-    """A random number and a logarithm for each."""
+    """Generate send times, each from a random number and a logarithm."""
     schedule = Schedule(100_000.0, 64, 16, 1, 1_000_000)
     due_times = measure.repeat(lambda: schedule.due_times(COUNT), operations=COUNT)
     assert due_times == sorted(due_times)

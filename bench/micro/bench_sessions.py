@@ -1,6 +1,6 @@
-"""Client sessions: what exactly once adds to a write, and what a checkpoint writes of them.
+"""Client sessions: the overhead of exactly-once per write, and the cost of sessions in a checkpoint.
 
-A hundred sessions, each with the results of its newest 1024 writes, as many as are ever remembered.
+There are 100 sessions, each holding the maximum of 1024 results.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ LIMIT = 4096
 
 
 class Clients:
-    """A table with all keys, and the sessions, used in random order."""
+    """A table with all keys, and sessions that are used in random order."""
 
     def __init__(self) -> None:
         self.state = TableState()
@@ -33,7 +33,7 @@ class Clients:
         self.state.apply(batches_of(self._round_robin(SESSION_WINDOW), 1024))
 
     def _round_robin(self, writes: int) -> Iterator[bytes]:
-        """So many writes of each session."""
+        """Yield `writes` writes for each session."""
         for _ in range(writes):
             yield from map(self._next, self.ids)
 
@@ -42,7 +42,7 @@ class Clients:
         return put(self._rng.randrange(KEYS), session=(session, self._sequences[session]))
 
     def writes(self, count: int) -> list[EntryBatch]:
-        """New writes."""
+        """Return batches of new writes."""
         return batches_of(map(self._next, self._rng.choices(self.ids, k=count)), 1024)
 
 
@@ -52,7 +52,7 @@ def clients() -> Clients:
 
 
 def bench_write(measure: Measure, clients: Clients) -> None:
-    """A new write. The result of the oldest one that its session remembers goes."""
+    """Apply new writes, each of which evicts its session's oldest result."""
     results = measure.fresh(
         clients.state.apply, lambda: clients.writes(ROUND_OPERATIONS), operations=ROUND_OPERATIONS, rounds=20
     )
@@ -60,7 +60,7 @@ def bench_write(measure: Measure, clients: Clients) -> None:
 
 
 def bench_retried_write(measure: Measure, clients: Clients) -> None:
-    """A write that was applied before: it is answered as it was then."""
+    """Apply retries, which return the stored result."""
     again = clients.writes(ROUND_OPERATIONS)
     first = clients.state.apply(again)
     results = measure.repeat(lambda: clients.state.apply(again), operations=ROUND_OPERATIONS)
@@ -68,7 +68,7 @@ def bench_retried_write(measure: Measure, clients: Clients) -> None:
 
 
 def bench_open(measure: Measure) -> None:
-    """A new session where as many are open as may be: the one that was used longest ago goes."""
+    """Open sessions at the session limit, each of which evicts the least recently used one."""
     state = TableState()
     opening = batches_of([encode_session(LIMIT)] * LIMIT, 1024, Kind.ENTRY_SESSION)
     state.apply(opening)
@@ -78,7 +78,7 @@ def bench_open(measure: Measure) -> None:
 
 
 def bench_checkpoint(measure: Measure, clients: Clients) -> None:
-    """What a checkpoint keeps of a session that was used since the last one: 16 KiB, whatever was new; for each."""
+    """Serialize the sessions used since the last checkpoint, always 16 KiB each. Time per session."""
 
     def setup() -> None:
         clients.state.apply(batches_of(clients._round_robin(1), 1024))
@@ -90,7 +90,7 @@ def bench_checkpoint(measure: Measure, clients: Clients) -> None:
 
 
 def bench_load(measure: Measure, clients: Clients) -> None:
-    """Sessions from what a checkpoint kept, at a start; for each."""
+    """Load sessions from a checkpoint, as at start-up. Time per session."""
     records = clients.state.table.system_records()
 
     def load(sessions: Sessions) -> Sessions:

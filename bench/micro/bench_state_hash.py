@@ -1,4 +1,4 @@
-"""The state hash from a state alone: what a node computes when it starts or has installed a snapshot."""
+"""The state hash computed from scratch, as at start-up or after installing a snapshot."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ def state() -> TableState:
 
 
 def bench_hash_of(measure: Measure, state: TableState) -> None:
-    """The sum over all keys with their records; for each. The apply loop digests each record it writes the same way."""
+    """Hash all records. Time per record. The apply loop hashes each record that it writes in the same way."""
     with state.table.view(MemoryView({})) as view:
         items = list(view.items())
     assert measure.fresh(hash_of, lambda: items, operations=KEYS, rounds=20) == state.table.state_hash
 
 
 def bench_hash_points(measure: Measure, state: TableState) -> None:
-    """The hashes that a node tells the others, a few times a second."""
+    """Get the hashes that a node sends to its peers a few times per second."""
     points = measure.repeat(state.table.hash_points)
     assert points[-1][0] == state.index // 64 * 64

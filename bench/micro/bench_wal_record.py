@@ -1,4 +1,4 @@
-"""Records of the write-ahead log: the header that every append writes, and what a start reads back."""
+"""WAL records: encoding the header of each append, and parsing records at start-up."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TERM = 3
 
 
 def record_of(batch: EntryBatch, position: int, first_index: int, previous_chain: int) -> tuple[bytes, int]:
-    """A record's header, and its chain."""
+    """Return a record's header and chain value."""
     return encode_record_header(
         ENTRIES,
         batch.nbytes,
@@ -33,7 +33,7 @@ def record_of(batch: EntryBatch, position: int, first_index: int, previous_chain
 
 
 def log_of(records: int, size: int) -> bytes:
-    """Records one after the other, each chained to the one before."""
+    """Return consecutive records, each chained to the previous one."""
     batch = batch_of(size)
     data, chain = bytearray(), 0
     for number in range(records):
@@ -43,7 +43,7 @@ def log_of(records: int, size: int) -> bytes:
 
 
 def bench_encode_header(measure: Measure) -> None:
-    """Interpreted: once for each record, whatever the number of its entries. The batch knows its checksum by then."""
+    """Encode a header in Python, once per record regardless of its size. The batch's checksum is already cached."""
     batch = batch_of(16)
     assert batch.checksum
     header, _ = measure.repeat(lambda: record_of(batch, START, 1, 0))
@@ -52,7 +52,7 @@ def bench_encode_header(measure: Measure) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_parse(measure: Measure, size: int) -> None:
-    """One record, with both checksums; for each entry in it."""
+    """Parse one record and verify both checksums. Time per entry."""
     data = log_of(1, size)
     fields = measure.repeat(lambda: parse_record(data, 0, START, SALT), operations=size)
     assert fields is not None
@@ -61,7 +61,7 @@ def bench_parse(measure: Measure, size: int) -> None:
 
 @pytest.mark.parametrize("size", [1, 16])
 def bench_follow_run(measure: Measure, size: int) -> None:
-    """A run of records at a start: 1024 entries, in records of a quiet cluster or a moderate load; for each entry."""
+    """Read 1024 entries at start-up, in records typical of a light or moderate load. Time per entry."""
     data = log_of(1024 // size, size)
     found = measure.repeat(
         lambda: follow_run(data, 0, START, SALT, 0, 0, TERM, max_bytes=1 << 30), operations=1024

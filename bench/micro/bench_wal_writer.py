@@ -1,7 +1,7 @@
-"""The log writer's thread: what a durable record costs, disk included, and what of it the event loop pays.
+"""The WAL writer thread: the cost of a durable record including the disk, and the event loop's share of it.
 
-On a real disk, in `data/bench`, into a file that is made as the log's segments are: whole and zeroed beforehand, so
-that a sync has no metadata to write.
+Writes to a real file in `data/bench`. Like a WAL segment, the file is zero-filled in advance, so that a sync has no
+metadata to write.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ GROUP = 16
 
 
 class Record:
-    """So many entries, on their way to the disk."""
+    """A record with the given number of entries."""
 
     def __init__(self, entries: int) -> None:
         self.entries = entries
@@ -37,7 +37,7 @@ class Record:
 
 
 class Log:
-    """A writer and its file; records go behind each other, and at the end begin anew."""
+    """A writer and its file. Records are written consecutively and wrap around at the end."""
 
     def __init__(self, fd: int, writer: WalWriter) -> None:
         self._fd = fd
@@ -55,7 +55,7 @@ class Log:
         self._offset += record.nbytes
 
     def wait(self) -> int:
-        """Until everything is durable, and the signal of it is taken."""
+        """Wait until all records are durable, and consume the notification."""
         assert self.writer.wait(self.ticket, TIMEOUT_S)
         return self.writer.collect()
 
@@ -76,7 +76,7 @@ def log() -> Iterator[Log]:
 
 @pytest.mark.parametrize("size", SIZES)
 def bench_durable(measure: Measure, log: Log, size: int) -> None:
-    """One record, written and synced; for each entry in it. Nearly all of it is the disk's time."""
+    """Write and sync one record, which is dominated by the disk. Time per entry."""
     record = Record(size)
 
     def write(_: None) -> int:
@@ -88,7 +88,7 @@ def bench_durable(measure: Measure, log: Log, size: int) -> None:
 
 
 def bench_group_commit(measure: Measure, log: Log) -> None:
-    """Sixteen records of one entry that share a sync; for each. Compare with `durable[1]`."""
+    """Write 16 single-entry records that share a sync. Time per record. Compare with `durable[1]`."""
     record = Record(1)
 
     def write(_: None) -> int:
@@ -101,7 +101,7 @@ def bench_group_commit(measure: Measure, log: Log) -> None:
 
 
 def bench_submit_and_wake(measure: Measure, log: Log) -> None:
-    """What the event loop pays for a record: it submits and goes on. The thread is idle before."""
+    """Submit a record and wake the idle thread, which is the event loop's cost per record."""
     record = Record(16)
 
     def submit_and_wake(_: int) -> int:
@@ -114,7 +114,7 @@ def bench_submit_and_wake(measure: Measure, log: Log) -> None:
 
 
 def bench_submit(measure: Measure, log: Log) -> None:
-    """Queueing alone, without waking the thread; for each record."""
+    """Enqueue records without waking the thread. Time per record."""
     record = Record(1)
     count = 1000
 

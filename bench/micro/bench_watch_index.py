@@ -1,4 +1,4 @@
-"""Telling watchers what has changed: what each change costs the node, by how many interests there are."""
+"""Matching changes to watchers: the cost per change, by the number of watch groups."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ CHANGES = 1000
 
 @pytest.mark.parametrize("watched", [1, 10_000])
 def bench_collect(measure: Measure, watched: int) -> None:
-    """A thousand changes, of which hardly any concerns somebody; for each change."""
+    """Match 1,000 changes that no watcher wants. Time per change."""
     table = TableState().table
     index = WatchIndex()
     for number in range(watched):
@@ -23,7 +23,7 @@ def bench_collect(measure: Measure, watched: int) -> None:
 
 
 def bench_collect_for_a_prefix(measure: Measure) -> None:
-    """A thousand changes, all of which somebody wants; for each change."""
+    """Match 1,000 changes that are all under a watched prefix. Time per change."""
     table = TableState().table
     index, everything = WatchIndex(), WatchGroup(b"key-", b"key.")
     index.add(everything)

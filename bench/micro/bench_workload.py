@@ -1,6 +1,6 @@
-"""What a load asks for. `sample` makes bytes objects, which the load generator does not: it writes into its buffers.
+"""Request generation. `sample` allocates bytes objects, whereas the load generator writes directly into its buffers.
 
-So these figures are upper bounds of what choosing a request costs, and their differences are those of the mixtures.
+The results are therefore upper bounds, but the differences between the mixes are accurate.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ COUNT = 1024
 
 @pytest.mark.parametrize("mix", ["reads", "writes", "ycsb-a", "ycsb-d", "ycsb-e"])
 def bench_sample(measure: Measure, mix: str) -> None:
-    """The next request: its kind, its key, its frame."""
+    """Generate the kind, key and frame of the next request."""
     shares, distribution = MIXES[mix]
     workload = Workload(
         shares, distribution=distribution, keys=KEYS, key_bytes=KEY_BYTES, value_bytes=VALUE_BYTES, seed=1

@@ -1,4 +1,4 @@
-"""Finds the benchmarks, hands out `measure`, and prints the table."""
+"""Benchmark discovery, the `measure` fixture and the summary table."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ROWS = pytest.StashKey[list[Row]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Benchmarks are `bench_*` in `bench_*.py`. Their table replaces pytest-benchmark's, which is in other units."""
+    """Collect `bench_*` functions in `bench_*.py`, and suppress pytest-benchmark's table, which uses other units."""
     config.addinivalue_line("python_files", "bench_*.py")
     config.addinivalue_line("python_functions", "bench_*")
     config.option.benchmark_quiet = True
@@ -21,14 +21,14 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture
 def measure(request: pytest.FixtureRequest, benchmark: BenchmarkFixture) -> Measure:
-    """Measures the benchmark that asks for it."""
+    """Return the `Measure` for the requesting benchmark."""
     subject = request.path.stem.removeprefix("bench_")
     name = request.node.name.removeprefix("bench_")
     return Measure(benchmark, f"{subject}: {name}", request.config.stash[ROWS])
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    """Nanoseconds for an operation, in the order in which they were measured."""
+    """Print nanoseconds per operation, in execution order."""
     rows = config.stash[ROWS]
     if rows:
         terminalreporter.section("nanoseconds per operation")

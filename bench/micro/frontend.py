@@ -1,7 +1,7 @@
-"""Connections on real sockets, and a node behind them that does in one turn what was asked; without an event loop.
+"""A node's front end on real sockets, without an event loop, which serves all requests in one iteration.
 
-So that a benchmark measures what is ours: the bytes are put where the event loop would have received them, and the
-answers leave through the kernel.
+This isolates fastkv's own code: requests are copied directly into the receive buffers, and responses are sent through
+the kernel.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from fastkv._core.frontend.replies import Outbox
 LIMIT_BYTES = 1 << 24
 SOCKET_BUFFER_BYTES = 1 << 21
 READ_BYTES = 65536
-"""What one read of a socket brings at most."""
+"""The maximum size of one socket read."""
 
 SHAPES = ((1, 1), (1, 16), (64, 16))
-"""Connections, and requests in flight on each: as in the loads `c1`, `c1x16` and `c64x16`."""
+"""Connections and requests in flight on each, as in the loads `c1`, `c1x16` and `c64x16`."""
 
 
 class SocketTransport(asyncio.Transport):
-    """A transport that only shows its socket: a connection sends by itself while the kernel takes everything."""
+    """A transport that only exposes its socket, to which a connection writes directly while the kernel has space."""
 
     def __init__(self, made: socket.socket) -> None:
         super().__init__()
@@ -39,7 +39,7 @@ class SocketTransport(asyncio.Transport):
         return self._socket if name == "socket" else default
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """There is no such buffer."""
+        """Do nothing: there is no write buffer."""
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         raise AssertionError(f"the socket buffer has no space for {len(data)} bytes: use fewer requests")
@@ -48,11 +48,11 @@ class SocketTransport(asyncio.Transport):
         return False
 
     def close(self) -> None:
-        """The door closes the socket."""
+        """Do nothing: `Frontend.close` closes the socket."""
 
 
 class Frontend:
-    """So many clients of a node that holds every key."""
+    """A node that holds every key, with the given number of connected clients."""
 
     def __init__(self, clients: int) -> None:
         self.state = TableState()
@@ -83,7 +83,7 @@ class Frontend:
         self._clients.append((client, FrameReader(LIMIT_BYTES)))
 
     def connection(self) -> BinaryConnection:
-        """One that nobody is connected to: what it is answered is dropped at once."""
+        """Return a connection without a socket, whose responses are discarded."""
         return BinaryConnection(
             self.outbox, self.ingress, self, hello_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
         )
@@ -94,13 +94,13 @@ class Frontend:
         for made in self._sockets:
             made.close()
 
-    # -- the owner of the connections --------------------------------------------------------------------------------
+    # -- connection owner interface ------------------------------------------------------------------------------------
 
     def connection_made(self, connection: BinaryConnection) -> None:
-        """It is known already."""
+        """Do nothing."""
 
     def connection_lost(self, connection: BinaryConnection) -> None:
-        """The door is closing."""
+        """Do nothing."""
 
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         raise AssertionError("unexpected HELLO")
@@ -114,13 +114,13 @@ class Frontend:
     def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:
         raise AssertionError(text)
 
-    # -- what happens ------------------------------------------------------------------------------------------------
+    # -- request processing --------------------------------------------------------------------------------------------
 
     def _woken(self) -> None:
         self.wakes += 1
 
     def receive(self, streams: list[bytes]) -> None:
-        """What each client has sent arrives."""
+        """Feed each connection the bytes of its client."""
         for connection, stream in zip(self.connections, streams, strict=True):
             for at in range(0, len(stream), READ_BYTES):
                 part = stream[at : at + READ_BYTES]
@@ -128,7 +128,7 @@ class Frontend:
                 connection.buffer_updated(len(part))
 
     def run_iteration(self) -> None:
-        """Do what was asked, and send the answers: what a node does in a turn, but for consensus and the log."""
+        """Execute the pending requests and send the responses, as a node does but without Raft and the WAL."""
         self.ingress.reset_wake()
         writes, reads = self.ingress.take_writes(), self.ingress.take_reads()
         if writes is not None:
@@ -142,7 +142,7 @@ class Frontend:
         self.outbox.flush()
 
     def responses(self, count: int) -> list[tuple[int, int]]:
-        """Request id and status of `count` answers to each client, in their order."""
+        """Read `count` responses from each client, and return their request IDs and statuses in order."""
         found: list[tuple[int, int]] = []
         for client, reader in self._clients:
             mine: list[tuple[int, int]] = []
@@ -153,15 +153,15 @@ class Frontend:
 
 
 def get_body(number: int, consistency: int = Consistency.LINEARIZABLE) -> bytes:
-    """The body of a GET of key `number`."""
+    """Return the body of a GET of key `number`."""
     return struct.pack("<BBH", consistency, 0, len(key(number))) + key(number)
 
 
 def put_stream(chosen: list[int]) -> bytes:
-    """Frames of PUTs."""
+    """Return PUT frames for the given key numbers."""
     return b"".join(encode_frame(Opcode.PUT, 0, 0, number, put(number)) for number in chosen)
 
 
 def get_stream(chosen: list[int]) -> bytes:
-    """Frames of GETs."""
+    """Return GET frames for the given key numbers."""
     return b"".join(encode_frame(Opcode.GET, 0, 0, number, get_body(number)) for number in chosen)

@@ -1,4 +1,4 @@
-"""How a call becomes a figure: nanoseconds for each of the operations that it does."""
+"""Timing of a call, in nanoseconds per operation."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ T = TypeVar("T")
 State = TypeVar("State")
 
 ROUND_OPERATIONS = 4096
-"""How many operations a round on fresh state does, at least: so many that the clock's own cost does not count."""
+"""The minimum number of operations per round on fresh state, which makes the cost of the clock negligible."""
 
 
 class Row(NamedTuple):
@@ -28,7 +28,7 @@ class Row(NamedTuple):
 
 
 class Measure:
-    """Measures one call, once. `rows` gets the figure, unless pytest-benchmark is disabled."""
+    """Times one benchmark, and appends the result to `rows` unless pytest-benchmark is disabled."""
 
     def __init__(self, benchmark: BenchmarkFixture, name: str, rows: list[Row]) -> None:
         self._benchmark = benchmark
@@ -36,7 +36,7 @@ class Measure:
         self._rows = rows
 
     def repeat(self, call: Callable[[], T], *, operations: int = 1) -> T:
-        """Call again and again, for as long as pytest-benchmark says; what the last call answered."""
+        """Call repeatedly for as long as pytest-benchmark decides, and return the last result."""
         self._benchmark.extra_info["operations"] = operations
         result: T = self._benchmark(call)
         self._record(operations)
@@ -45,7 +45,7 @@ class Measure:
     def fresh(
         self, call: Callable[[State], T], setup: Callable[[], State], *, operations: int, rounds: int = 50
     ) -> T:
-        """Call once a round, each time with what `setup` makes, which is not measured; what the last call answered."""
+        """Call once per round on a new result of `setup`, which is not timed. Return the last result."""
         self._benchmark.extra_info["operations"] = operations
         pedantic: Any = self._benchmark.pedantic
         result: T = pedantic(call, setup=lambda: ((setup(),), {}), rounds=rounds)
@@ -62,7 +62,7 @@ class Measure:
 
 
 def table(rows: Iterable[Row]) -> list[str]:
-    """The lines of the table, aligned."""
+    """Return the aligned lines of the table."""
     header = ("", "operations/call", "ns/operation (min)", "(median)", "operations/s")
     cells = [
         (row.name, f"{row.operations:,}", f"{row.min_ns:,.1f}", f"{row.median_ns:,.1f}",

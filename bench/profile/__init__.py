@@ -1,8 +1,8 @@
-"""The account of a request: where its microseconds go, on each of three nodes.
+"""Profile where a request spends its time on each of three nodes.
 
-    python -m bench.profile --rivals fastkv,floor --loads put-c1,put-c64,get-c1
+    python -m bench.profile --systems fastkv,baseline --loads put-c1,put-c64,get-c1
 
-Each load runs three times. First nothing watches it but the scheduler's own counters (`threads`). Then `perf` samples
-what the processors run, and then it notes each system call with its time (`perf`, `way`); that makes requests slower.
-It needs `perf` (Debian: linux-perf) and the right to watch the kernel, which root has.
+Each load runs three times: first with only the scheduler's counters (`schedstat`), then with CPU sampling by `perf`,
+and finally with a trace of system calls (`perf`, `critical_path`), which slows requests down. Requires `perf` (Debian:
+linux-perf) and permission to trace the kernel, for example as root.
 """

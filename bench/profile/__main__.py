@@ -1,4 +1,4 @@
-"""`python -m bench.profile`: see the package's docstring."""
+"""The entry point of `python -m bench.profile`. See the package's docstring."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ TRACED_S = 0.5
 
 
 def main() -> int:
-    """A table for each rival and load."""
+    """Print a table for each system and load."""
     parser = argparse.ArgumentParser(
         "python -m bench.profile", description=profile.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -61,7 +61,7 @@ def main() -> int:
 
 
 def heartbeats(seconds: float) -> Measurement:
-    """No load: each heartbeat counts as a request."""
+    """Measure an idle cluster, counting each heartbeat as a request."""
     time.sleep(seconds)
     rate = 1000 / RaftSettings().heartbeat_timeout_ms
     return Measurement(rate, 0, 0, None, 0, round(rate * seconds), seconds, 0, {})
@@ -75,7 +75,7 @@ def show(
     seconds: float,
     recorded: Path,
 ) -> None:
-    """Measure one load, which `run` makes for so many seconds, and print its account."""
+    """Profile one load and print its table. `run` generates the load for a given number of seconds."""
     leader = pids[system.leader()]
     before = {pid: schedstat.read_counters(pid) for pid in pids.values()}
     measured = run(seconds)

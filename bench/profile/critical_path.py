@@ -1,4 +1,4 @@
-"""The way of a single put through the nodes, told by the times of their system calls."""
+"""The critical path of a single put through the nodes, reconstructed from the times of their system calls."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ STAGES = (
 
 
 def stage_times_us(calls: Sequence[Call], leader: int) -> list[float]:
-    """The median time of each of the `STAGES`. `calls` are those of a load of one connection, sorted by their start."""
+    """Return the median duration of each stage. `calls` must be from a one-connection load, sorted by start time."""
     client = _client_fd([call for call in calls if call.pid == leader and call.on_loop])
     starts = [at for at, call in enumerate(calls) if (call.pid, call.kind, call.fd) == (leader, "receive", client)]
     paths = [path for start, end in pairwise(starts) if (path := _stage_starts(calls[start : end + 1], leader, client))]
@@ -30,14 +30,14 @@ def stage_times_us(calls: Sequence[Call], leader: int) -> list[float]:
 
 
 def _client_fd(calls: Sequence[Call]) -> int:
-    """The client's socket: the newest of those that are both read and written all the time."""
+    """Return the client's socket: the highest descriptor among those that are frequently both read and written."""
     both = Counter(call.fd for call in calls if call.kind == "receive")
     both &= Counter(call.fd for call in calls if call.kind == "send")
     return max(fd for fd, count in both.items() if 2 * count > max(both.values()))
 
 
 def _stage_starts(calls: Sequence[Call], leader: int, client: int) -> list[float] | None:
-    """When each leg begins, by the follower that syncs first. None if these calls do not show a whole way."""
+    """Return the start time of each stage, following the follower that syncs first, or None if incomplete."""
 
     def first(pid: int, kind: str, after_us: float) -> float:
         alike = (call for call in calls if (call.pid, call.kind) == (pid, kind) and call.began_us >= after_us)

@@ -1,4 +1,4 @@
-"""What `perf` sees of processes while they work: whose code runs, and their system calls."""
+"""Recording and parsing of `perf` data: CPU samples and system calls."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ COMPONENTS = {
     "kernel": r"\[kernel", "Cython core": r"/_core/", "mypyc modules": r"__mypyc",
     "Python runtime": r"python[\d.]*(\.so[\d.]*)?\)", "libc, uvloop": "",
 }  # fmt: skip
-"""Whose code a file has: the first of these that its name matches."""
+"""Components by file name pattern. The first match wins."""
 KINDS = {
     "read": "receive", "recvfrom": "receive", "write": "send", "sendto": "send", "writev": "send",
     "pwritev": "store", "pwrite64": "store", "fdatasync": "sync", "futex": "lock",
 }  # fmt: skip
-"""The system calls that are told apart. Threads wait for each other by `futex`, also for the interpreter's lock."""
+"""The system calls that are classified. Threads wait for each other and for the GIL with `futex`."""
 SAMPLES = ["-e", "cpu-clock", "-F", "2999"]
 CALLS = ["-m", "64M", "-e", ",".join([*(f"syscalls:sys_enter_{name}" for name in KINDS), "raw_syscalls:sys_exit"])]
 
@@ -31,7 +31,7 @@ _EVENT = re.compile(r"\s*(\d+)/(\d+)\s+([\d.]+):\s+(?:syscalls:sys_enter_(\w+):(
 
 
 class Call(NamedTuple):
-    """A system call. Of one that is not among `KINDS`, only the end is known."""
+    """A system call. If it is not in `KINDS`, only its end time is known."""
 
     began_us: float
     ended_us: float
@@ -42,7 +42,7 @@ class Call(NamedTuple):
 
 
 def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[], Result]) -> Result:
-    """Do some work while `perf` records these processes."""
+    """Call `work` while `perf` records the given processes."""
     command = ["perf", "record", "-q", "-B", "-N", "-D", "-1", "--control", "fd:0,1", "-o", str(into), *events]
     command += ["-p", ",".join(map(str, pids))]
     pipe = subprocess.PIPE
@@ -60,7 +60,7 @@ def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[]
 
 
 def script_lines(recorded: Path, fields: str) -> list[str]:
-    """A line for each event, with these fields."""
+    """Return the output of `perf script`: one line per event, with the given fields."""
     done = subprocess.run(["perf", "script", "-i", recorded, "-F", fields], capture_output=True, encoding="latin-1")
     if done.returncode:
         raise BenchmarkError(f"perf script failed: {done.stderr}")
@@ -68,7 +68,7 @@ def script_lines(recorded: Path, fields: str) -> list[str]:
 
 
 def samples(lines: Iterable[str]) -> dict[int, Counter[str]]:
-    """How often each process was found in each of the `COMPONENTS`, from lines of `pid,ip,dso`."""
+    """Count each process's samples by component, from lines of `pid,ip,dso`."""
     found: dict[int, Counter[str]] = defaultdict(Counter)
     for line in lines:
         pid, _, file = line.split(maxsplit=2)
@@ -77,7 +77,7 @@ def samples(lines: Iterable[str]) -> dict[int, Counter[str]]:
 
 
 def calls(lines: Iterable[str]) -> Iterator[Call]:
-    """The system calls in lines of `pid,tid,time,event,trace`, as they end."""
+    """Yield the system calls in order of completion, from lines of `pid,tid,time,event,trace`."""
     in_flight: dict[str, tuple[float, str, int]] = {}
     for event in filter(None, map(_EVENT.match, lines)):
         pid, thread, seconds, name, fd = event.groups()

@@ -1,4 +1,4 @@
-"""What the scheduler has counted for the threads of a process (`/proc/PID/task`)."""
+"""Scheduler statistics for the threads of a process, from `/proc/PID/task`."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from pathlib import Path
 
 
 def read_counters(pid: int) -> Counter[str]:
-    """Microseconds on a processor and in the queue for one, and wake-ups: of the loop, and of the other threads."""
+    """Return total CPU time and wake-ups, and run-queue time of the event loop and other threads, in µs."""
     found: Counter[str] = Counter()
     for task in Path(f"/proc/{pid}/task").iterdir():
         try:
             ran_ns, queued_ns, _ = map(int, (task / "schedstat").read_text().split())
             slept = re.findall(r"^voluntary_ctxt_switches:\s*(\d+)", (task / "status").read_text(), re.MULTILINE)
         except (FileNotFoundError, ProcessLookupError):
-            continue        # the thread has ended
+            continue        # the thread has exited
         group = "loop" if task.name == str(pid) else "threads"
         found.update({"ran": ran_ns // 1000, f"{group} queued": queued_ns // 1000, "wake-ups": int(slept[0])})
     return found

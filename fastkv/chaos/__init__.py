@@ -1,14 +1,19 @@
-"""Faults on clusters of real processes, and verdicts on what came of them: `fastkv chaos`, docs/chaos.md.
+"""Fault injection on clusters of real processes, and checks of the results. See `fastkv chaos` and docs/chaos.md.
 
-A run, from the outside in:
+A run:
 
-* `run` puts it together; `modes` says which faults and which clients, `record` is what is left, `check_run` the verdict;
-* `faults` are what is done to a `cluster` of processes on a `network`: `links` and their proxies, or `namespaces`;
-* `clients` work on it all the while through `doors` (the library, `http_door`), and `history` records them;
-* `watchers` follow the changes, and `told` holds what they hear against that history;
-* `lookout` sees who leads, `resources` what nodes take of their machine, `convergence` what each holds in the end;
-* `timeline`, `chart` and `progress` show it.
+* `run` drives it, `scenarios` defines its faults and clients, `run_record` holds its observations, and `run_checker`
+  decides whether it passed.
+* `faults` are injected into a `cluster` of processes on a `network`, implemented by `proxy` or `namespaces`.
+* `workload` runs the clients through `client_adapters` (the client library or `http_client`), and `history` records
+  their operations.
+* `watchers` watch the keys, and `watch_checker` compares their events with the history.
+* `monitor` samples the leader and each node's `resources`; `convergence` compares the replicas at the end.
+* `timeline`, `chart` and `progress` display the run.
 
-The check of a history, usable by itself: `operations` and `history` say what one is; `linearizability` decides, by
-`wing_gong` for each key and `revisions` over all; `window`, `finding`, `lines` and `verdict` explain.
+The linearizability checker, which also works on its own:
+
+* `operations` and `history` define a history, and `decompose` reduces it to single-key operations.
+* `linearizability` checks it, with `wing_gong` for each key and `revision_checker` across keys.
+* `counterexample`, `anomalies`, `formatting` and `report` explain a violation.
 """

@@ -1,6 +1,7 @@
-"""What kind of violation a window shows, where that can be proved from it: stale read, lost write, duplicate apply, …
+"""Classification of a linearizability violation: stale read, lost write, duplicate apply and so on.
 
-The verdict does not depend on it. What has several explanations is given the name that they share.
+The verdict does not depend on the classification. A violation with several possible causes gets a name that covers all
+of them.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from fastkv.chaos.wing_gong import text
 
 
 class AnomalyKind(enum.Enum):
-    """The names of violations."""
+    """The kinds of violation. The values appear in JSON output."""
 
     STALE_READ = "stale read"
     LOST_WRITE = "lost acknowledged write"
@@ -31,14 +32,14 @@ class AnomalyKind(enum.Enum):
 
 
 class Anomaly(NamedTuple):
-    """A kind of violation, and what shows it."""
+    """A kind of violation and the evidence for it."""
 
     kind: AnomalyKind
     reason: str
 
 
 def classify(window: Window, history: Iterable[Operation]) -> Anomaly:
-    """The violation that a window of a key shows; `history` is all of that key's."""
+    """Classify the violation in a window. `history` holds all operations on the window's key."""
     ops = sorted(history, key=lambda op: op.called)
     shown = sorted(window.operations, key=lambda op: op.called)
     for check in (_check_values, _check_counters, _check_updates, _check_revisions, _check_older_state):
@@ -48,7 +49,7 @@ def classify(window: Window, history: Iterable[Operation]) -> Anomaly:
 
 
 def revision_anomaly(first: Operation, second: Operation) -> Anomaly:
-    """The violation that `revisions.contradiction` found."""
+    """Describe a pair of operations returned by `revision_checker.contradiction`."""
     if first.revision == second.revision:
         return Anomaly(AnomalyKind.REVISIONS, f"revision {first.revision} was assigned twice")
     return Anomaly(
@@ -58,15 +59,15 @@ def revision_anomaly(first: Operation, second: Operation) -> Anomaly:
 
 
 def writers(value: object, history: Iterable[Operation]) -> list[Operation]:
-    """The puts and cas that wrote a value, or tried to."""
+    """Return the put and cas operations that wrote `value` or attempted to."""
     return [op for op in history if op.f in ("put", "cas") and op.outcome is not False and text(op.argument) == value]
 
 
-# -- what each look is for ---------------------------------------------------------------------------------------------
+# -- checks ------------------------------------------------------------------------------------------------------------
 
 
 def _check_values(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
-    """A read shows a value that the key cannot have had, or not at that revision."""
+    """Find reads of a value that the key cannot have had, or cannot have had at that revision."""
     if any(op.f == "incr" for op in ops):
         return
     seen: dict[str, int] = {}
@@ -90,7 +91,7 @@ def _check_values(shown: Sequence[Operation], ops: Sequence[Operation]) -> Itera
 
 
 def _check_counters(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
-    """A counter counts more than its increments."""
+    """Find counter values that exceed the sum of the increments."""
     if any(op.f in ("put", "cas") for op in ops):
         return
     increments = [op for op in ops if op.f == "incr" and not op.failed]
@@ -108,7 +109,7 @@ def _check_counters(shown: Sequence[Operation], ops: Sequence[Operation]) -> Ite
 
 
 def _check_updates(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
-    """A write built on a state that was no longer there."""
+    """Find writes based on a state that had already been overwritten."""
     accepted = [op for op in shown if op.f == "cas" and op.outcome is True]
     for op in accepted:
         for other in shown:
@@ -126,7 +127,7 @@ def _check_updates(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iter
 
 
 def _check_revisions(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
-    """A write got a revision that another one had."""
+    """Find writes that were assigned a revision that was already in use."""
     for second in shown:
         if second.open or second.f == "get" or second.outcome is False or second.revision < 0:
             continue
@@ -135,14 +136,14 @@ def _check_revisions(shown: Sequence[Operation], ops: Sequence[Operation]) -> It
             if first.open or first.revision < second.revision:
                 continue
             if first.returned < second.called or (wrote and first.revision == second.revision):
-                # Whoever gave it again did not know of the write that had it.
+                # The node that reused the revision did not have the earlier write.
                 lost = first.returned < second.called and wrote
                 kind = AnomalyKind.LOST_WRITE if lost else AnomalyKind.REVISIONS
                 yield Anomaly(kind, f"revision {second.revision} was assigned when {first.revision} already existed")
 
 
 def _check_older_state(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
-    """An answer shows an older state than an earlier answer did."""
+    """Find responses that show an older state than an earlier response."""
     for late in shown:
         if late.open or (late.f != "get" and late.outcome is not False):
             continue
@@ -155,7 +156,7 @@ def _check_older_state(shown: Sequence[Operation], ops: Sequence[Operation]) -> 
 
 
 def _classify_older_state(early: Operation, late: Operation, ops: Sequence[Operation]) -> Anomaly:
-    """`late` saw an older state than `early`, which had returned before."""
+    """Classify the case that `late` saw an older state than `early`, which returned before `late` was called."""
     reason = f"revision {early.revision} existed, but a later {late.f} saw "
     reason += f"revision {late.revision}" if late.revision > 0 else "no key"
     after = [op for op in ops if op.called > late.returned and not op.open and not op.failed and op.revision >= 0]
@@ -170,7 +171,7 @@ def _classify_older_state(early: Operation, late: Operation, ops: Sequence[Opera
 
 
 def _observed_revision(op: Operation) -> int:
-    """The revision that the key had when an answered operation took effect; of a write, as far as that says."""
+    """Return the key's revision when a completed operation took effect, as far as the operation reveals it."""
     return op.expected if op.f == "cas" and op.outcome is True else op.revision
 
 

@@ -1,6 +1,6 @@
-"""The timeline of a run as a picture: operations a second, latencies and leaders, with the faults as bands behind.
+"""The chart of a run: throughput, latency and leaders over time, with faults as shaded bands.
 
-Drawn by matplotlib, which is no part of a plain installation.
+Requires matplotlib, an optional dependency.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ BANDS = {
 }  # fmt: skip
 PARTITION = "#4a90d9"
 MAX_LABELED_FAULTS = 45
-"""With more faults than so many, their names would only cover each other."""
+"""With more faults than this, the labels would overlap."""
 
 
 def draw(timeline: dict[str, Any], path: Path) -> None:
-    """Write a PNG. PrerequisiteError if matplotlib is not installed."""
+    """Write the chart as a PNG file. Raises PrerequisiteError if matplotlib is not installed."""
     try:
         import matplotlib
     except ImportError:

@@ -1,7 +1,6 @@
-"""The ways in which the clients of a run reach the cluster: the client library, and HTTP.
+"""Adapters through which the workload reaches the cluster: the client library and HTTP.
 
-Whatever a door is made of, an operation ends in one of three ways: with its answer, with `NotDone`, or with
-`OutcomeUnknown`.
+With either adapter, an operation returns its response, raises `NotDone` or raises `OutcomeUnknown`.
 """
 
 from __future__ import annotations
@@ -21,46 +20,46 @@ from fastkv.client.transaction import Transaction
 from fastkv.errors import LeaseNotFound, NotDone, OutcomeUnknown, PreconditionFailed
 
 TIMEOUT_S = 5.0
-"""How long an operation may take, with all its tries."""
+"""Timeout of an operation, including all retries."""
 ATTEMPT_TIMEOUT_S = 1.0
-"""How long one try over HTTP may take."""
+"""Timeout of a single HTTP attempt."""
 RETRY_DELAY_S = (0.02, 0.1)
 NOT_DONE_CODES = frozenset({"NO_LEADER", "OVERLOADED", "UNAVAILABLE", "SHUTTING_DOWN", "NOT_LEADER", "CORRUPT_STATE"})
-"""Errors of HTTP that say that a write was not done, and that another try, or another node, may have more luck."""
+"""HTTP error codes which guarantee that a write was not executed, and after which a retry may succeed."""
 
 
 class Read(NamedTuple):
-    """The value and revision of a key; None and 0 if there is no key."""
+    """The value and revision of a key, or None and 0 if the key does not exist."""
 
     value: str | None
     revision: int
 
 
 class ClientAdapter(Protocol):
-    """A way into the cluster, for one operation at a time."""
+    """A client of the cluster that runs one operation at a time."""
 
     kind: str
     node: str | None
-    """The one node that it leads to; None where it leads to whichever works."""
+    """The node that the client is pinned to, or None if it uses any available node."""
 
     async def get(self, key: str, consistency: ConsistencyName) -> Read:
         """Read a key."""
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
-        """Store a value; the revision. PreconditionFailed where the key has another revision than the expected one."""
+        """Store a value and return the revision. Raises PreconditionFailed if the key is not at `expected`."""
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
-        """Store those that have a value, and read the others, at one revision: that, and what was read."""
+        """Atomically write the keys that have a value and read the others. Return the revision and the reads."""
 
     async def delete(self, key: str) -> int | None:
-        """Delete a key: the revision, -1 if the answer does not name it, None if there was no key."""
+        """Delete a key. Return the revision, -1 if the response omits it, or None if the key did not exist."""
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close the connections."""
 
 
 class LibraryAdapter:
-    """`fastkv.AsyncClient`."""
+    """An adapter for `fastkv.AsyncClient`."""
 
     def __init__(self, kind: str, endpoints: str, node: str | None) -> None:
         self.kind = kind
@@ -74,7 +73,7 @@ class LibraryAdapter:
         return Read(item.text, item.revision)
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
-        """See `ClientAdapter`. Every other key that ends does so with a lease, and not by a time of its own."""
+        """See `ClientAdapter`. Expiring keys alternate between a lease and a per-key TTL."""
         ttl = None if ttl_ms is None else ttl_ms / 1000
         if ttl is None or not next(self._with_lease):
             return await self._client.put(key, value, if_revision=expected, ttl=ttl)
@@ -107,7 +106,7 @@ class LibraryAdapter:
 
 
 class HttpAdapter:
-    """HTTP to one node after the other. A write has an `Idempotency-Key`, so that any node can take it again."""
+    """An adapter for HTTP. Each write has an `Idempotency-Key`, so it can be retried on any node."""
 
     def __init__(self, addresses: Sequence[str], rng: random.Random) -> None:
         self.kind = "http"
@@ -148,7 +147,7 @@ class HttpAdapter:
         return None if response.status == 404 else int(response.json()["revision"])
 
     async def _request(self, method: str, path: str, body: bytes = b"") -> Response:
-        """Send a request to one node after the other until one answers."""
+        """Send a request, retrying on the next node until there is a definite response or the timeout passes."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + TIMEOUT_S
         headers = {} if method == "GET" else {"Idempotency-Key": uuid.UUID(int=self._rng.getrandbits(128)).hex}

@@ -1,7 +1,7 @@
-"""The nodes of a run: real processes on a network that can fail, with settings that make snapshots frequent.
+"""The nodes of a run: real processes on a faulty network, configured to take snapshots frequently.
 
-Whoever ends a process says so first, so that one that ends by itself is noticed. All of them end with this process,
-however it ends: the kernel sees to that.
+Code that stops a process sets `exit_expected` first, so that crashes can be detected. The kernel kills all nodes when
+this process exits, for whatever reason.
 """
 
 from __future__ import annotations
@@ -38,9 +38,10 @@ _libc = ctypes.CDLL(None)
 
 
 def settings(log_bytes: int) -> dict[str, dict[str, Any]]:
-    """The nodes' settings: they cut the log every second, and keep `log_bytes` of it, so that snapshots are frequent.
+    """Return node settings that make snapshots frequent: compact the log every second, and retain only `log_bytes`.
 
-    They have to hold what is written while a snapshot is fetched: else whoever fetches one needs the next one after it.
+    `log_bytes` must cover the writes made during a snapshot transfer. Otherwise a follower needs another snapshot as
+    soon as it has installed one.
     """
     return {
         "raft": {
@@ -56,7 +57,7 @@ def settings(log_bytes: int) -> dict[str, dict[str, Any]]:
 
 
 class ClusterError(FastKVError):
-    """The cluster fails to do something; the text says what, and where its logs are."""
+    """A cluster operation failed. The message names the operation and the location of the logs."""
 
     code = "CLUSTER_FAILED"
 
@@ -64,7 +65,7 @@ class ClusterError(FastKVError):
 async def eventually(
     probe: Callable[[], Awaitable[Result | None]], *, timeout_s: float, what: str, logs: Path
 ) -> Result:
-    """Ask until the answer is true, as there are no events between processes. ClusterError if it is not in time."""
+    """Poll `probe` until it returns a true value, and return that value. Raises ClusterError on timeout."""
     deadline = time.monotonic() + timeout_s
     while True:
         answer = await probe()
@@ -76,7 +77,7 @@ async def eventually(
 
 
 class Node:
-    """One node's process."""
+    """The process of one node."""
 
     def __init__(self, name: str, network: Network, directory: Path) -> None:
         self.name = name
@@ -85,18 +86,18 @@ class Node:
         self.data_path = directory / "data" / name
         self.process: subprocess.Popen[bytes] | None = None
         self.exit_expected = True
-        """Whether nobody is to wonder where it is not running."""
+        """Whether the node was stopped on purpose or has not been started."""
         self.paused = False
         self._network = network
         self._config = directory / f"{name}.yaml"
 
     @property
     def pid(self) -> int | None:
-        """The id of the process, if it runs."""
+        """The process ID, or None if the node is not running."""
         return self.process.pid if self.process is not None and self.process.poll() is None else None
 
     def start(self, *, join: bool = False) -> None:
-        """Start the process; with `join` it waits to be added, where its data directory is empty."""
+        """Start the process. With `join`, a node with an empty data directory waits to be added to the cluster."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith(NOT_INHERITED)}
         environ |= {"RAFT_NODE_ID": self.name, "KV_CONFIG": str(self._config)}
         if join:
@@ -105,32 +106,32 @@ class Node:
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ,
-                start_new_session=True,     # a Ctrl-C is for the run, which stops its nodes
+                start_new_session=True,     # Ctrl-C must reach only the run, which stops its nodes
                 preexec_fn=_die_with_parent,
             )  # fmt: skip
         self.exit_expected = self.paused = False
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal; nothing where the process is gone."""
+        """Send a signal. Does nothing if the process has exited."""
         if self.process is not None:
             self.process.send_signal(number)
             self.paused = number == signal.SIGSTOP or (self.paused and number != signal.SIGCONT)
 
     async def kill(self) -> None:
-        """kill -9."""
+        """Send SIGKILL and wait for the process to exit."""
         self.exit_expected = True
         self.signal(signal.SIGKILL)
         await self.wait()
 
     async def stop(self) -> int:
-        """A clean stop; the exit status. ClusterError where it takes too long."""
+        """Stop the node gracefully and return its exit status. Raises ClusterError on timeout."""
         self.exit_expected = True
         self.signal(signal.SIGCONT)
         self.signal(signal.SIGTERM)
         return await self.wait()
 
     async def wait(self) -> int:
-        """Wait for the end of the process; its exit status. ClusterError if it does not end."""
+        """Wait for the process to exit and return its status. Raises ClusterError on timeout."""
         process = self.process
         assert process is not None
 
@@ -141,14 +142,17 @@ class Node:
         return (await eventually(status, timeout_s=STOP_TIMEOUT_S, what=what, logs=self.log_path))[0]
 
     def wipe(self) -> None:
-        """Empty its data directory, while it does not run."""
+        """Delete the data directory. The node must not be running."""
         assert self.pid is None
         shutil.rmtree(self.data_path, ignore_errors=True)
 
     async def request(
         self, path: str, *, method: str = "GET", document: Mapping[str, Any] | None = None, timeout_s: float = 2.0
     ) -> tuple[int, dict[str, Any]]:
-        """Status and answer over HTTP; (0, {}) where there is none. A question of its own: others may be under way."""
+        """Send an HTTP request and return the status and JSON body, or (0, {}) if there is no valid response.
+
+        Each call opens its own connection, because calls may be concurrent.
+        """
         body = b"" if document is None else json.dumps(document).encode()
         client = HttpClient(self.address.http)
         try:
@@ -161,7 +165,7 @@ class Node:
 
 
 class Cluster:
-    """The cluster of a run: its nodes, and how to change them."""
+    """The nodes of a run, with operations to start, stop, add and remove them."""
 
     def __init__(self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES) -> None:
         self.directory = directory
@@ -169,7 +173,7 @@ class Cluster:
         self._settings = settings(log_bytes)
         self.nodes = {name: Node(name, network, directory) for name in network.addresses}
         self.unexpected_exits: list[str] = []
-        """What was noticed of processes that nobody had ended."""
+        """A message for each node that crashed or did not stop cleanly."""
 
     @property
     def names(self) -> list[str]:
@@ -178,7 +182,7 @@ class Cluster:
 
     @property
     def endpoints(self) -> str:
-        """All raw-TCP addresses, as clients take them."""
+        """The binary protocol addresses of all nodes, comma-separated."""
         return ",".join(address.raft for address in self.network.addresses.values())
 
     def _write_config(self, name: str) -> None:
@@ -192,17 +196,17 @@ class Cluster:
             "security": {"insecure": not addresses[name].host.startswith("127.")},
             **self._settings,
         }  # fmt: skip
-        (self.directory / f"{name}.yaml").write_text(json.dumps(document))      # JSON is YAML
+        (self.directory / f"{name}.yaml").write_text(json.dumps(document))      # JSON is valid YAML
 
     async def start(self) -> None:
-        """Start all nodes, and wait for a leader that all know. ClusterError where none comes."""
+        """Start all nodes and wait until they agree on a leader. Raises ClusterError on timeout."""
         for name, node in self.nodes.items():
             self._write_config(name)
             node.start()
         await self.wait_for_leader(timeout_s=START_TIMEOUT_S)
 
     async def close(self) -> None:
-        """End every process, cleanly where it lets itself be ended so."""
+        """Stop every node, and kill those that do not stop gracefully."""
         for node in self.nodes.values():
             node.exit_expected = True
             if node.pid is not None:
@@ -216,7 +220,7 @@ class Cluster:
                 await node.kill()
 
     def kill_all(self) -> None:
-        """kill -9 for all, at once: for ends that are no end of a run."""
+        """Kill all nodes immediately, to clean up after an aborted run."""
         for node in self.nodes.values():
             node.exit_expected = True
             if node.process is not None:
@@ -224,7 +228,7 @@ class Cluster:
                 node.process.wait()
 
     def check_exits(self) -> None:
-        """Note nodes that have ended by themselves."""
+        """Record the nodes that have exited unexpectedly."""
         for node in self.nodes.values():
             if not node.exit_expected and node.process is not None and node.process.poll() is not None:
                 node.exit_expected = True
@@ -232,27 +236,30 @@ class Cluster:
                     f"{node.name} exited unexpectedly with status {node.process.returncode}; see {node.log_path}"
                 )
 
-    # -- who leads -----------------------------------------------------------------------------------------------------
+    # -- leadership ----------------------------------------------------------------------------------------------------
 
     async def statuses(
         self, names: Sequence[str] | None = None, *, timeout_s: float = 1.0
     ) -> dict[str, dict[str, Any]]:
-        """`GET /cluster/status` of each node that answers."""
+        """Return `GET /cluster/status` of each node that responds."""
         nodes = [self.nodes[name] for name in (names or self.names)]
         responses = await asyncio.gather(*(node.request("/cluster/status", timeout_s=timeout_s) for node in nodes))
         return {node.name: answer for node, (status, answer) in zip(nodes, responses, strict=True) if status == 200}
 
     async def leader(self, *, timeout_s: float = 1.0) -> tuple[str, int]:
-        """Who says of itself that it leads, and in which term; of two, the later term's. ("", 0) for nobody."""
+        """Return the name and term of the node that claims leadership in the highest term, or ("", 0) if none does."""
         claims = [(0, "")]
         for name, reported in (await self.statuses(timeout_s=timeout_s)).items():
-            if reported["is_leader"] and name in reported["nodes"]:     # one that was just removed may still lead
+            if reported["is_leader"] and name in reported["nodes"]:     # a just-removed node may still lead
                 claims.append((reported["nodes"][name]["term"], name))
         term, name = max(claims)
         return name, term
 
     async def wait_for_leader(self, *, timeout_s: float = START_TIMEOUT_S) -> str:
-        """The leader, once every node that is to run answers and knows it. ClusterError where that does not come."""
+        """Wait until all nodes that should be running agree on a leader, and return it.
+
+        Raises ClusterError on timeout.
+        """
 
         async def agreed() -> str | None:
             self.check_exits()
@@ -264,10 +271,10 @@ class Cluster:
 
         return await eventually(agreed, timeout_s=timeout_s, what="an agreed leader", logs=self.directory)
 
-    # -- who belongs to it ---------------------------------------------------------------------------------------------
+    # -- membership ----------------------------------------------------------------------------------------------------
 
     async def voters(self) -> set[str]:
-        """The voters, as the leader or who is nearest to it says; empty while nobody answers."""
+        """Return the voters according to the first node that responds, or an empty set if none does."""
         for node in self.nodes.values():
             if node.pid is not None and not node.paused:
                 status, answer = await node.request("/cluster/members")
@@ -276,7 +283,7 @@ class Cluster:
         return set()
 
     async def remove(self, name: str) -> None:
-        """Remove a member: its process ends by itself, and that is in order. ClusterError where it does not."""
+        """Remove a member, whose process is then expected to exit. Raises ClusterError on timeout."""
         self.nodes[name].exit_expected = True
 
         async def removed() -> bool:
@@ -292,7 +299,7 @@ class Cluster:
             await self.nodes[name].stop()
 
     async def add(self, name: str) -> None:
-        """Add a node that was started with `join`, and wait until it votes. ClusterError where that does not come."""
+        """Add a node that was started with `join`, and wait until it is a voter. Raises ClusterError on timeout."""
         address = self.nodes[name].address
         member = {"id": name, "raft": address.raft, "http": address.http}
 
@@ -313,5 +320,5 @@ class Cluster:
 
 
 def _die_with_parent() -> None:
-    """In the child, before it becomes a node: let the kernel kill it when the run ends."""
+    """Ask the kernel to kill this process when its parent exits. Runs in the child, before exec."""
     _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""Whether the nodes agree at the end of a run, without faults, and have all acknowledged writes."""
+"""The final check of a run: once faults stop, all replicas must be equal and contain every acknowledged write."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ SCAN_TIMEOUT_S = 30.0
 MAX_REPORTED = 5
 
 Content = dict[str, tuple[str | None, int]]
-"""What a node holds: each key's value (the word that it was filled from) and revision."""
+"""A node's data: the value token and the revision of each key."""
 
 
 @dataclass
 class Convergence:
-    """The comparison of all nodes. They agree if `divergence` is empty."""
+    """The result of comparing all nodes. They have converged if `divergence` is empty."""
 
     leader: str = ""
     settled_s: float = 0.0
-    """How long it took until one leader was known to all."""
+    """Time until all nodes agreed on a leader."""
     divergence: list[str] = field(default_factory=list)
     lost: list[str] = field(default_factory=list)
-    """Acknowledged keys that are not there, or hold something else."""
+    """Acknowledged keys that are missing or have the wrong value."""
     acknowledged: int = 0
-    """Keys that were written once, and acknowledged."""
+    """The number of acknowledged write-once keys."""
     keys: int = 0
-    """In the end, on each node."""
+    """The final number of keys on each node."""
 
 
 async def check_convergence(cluster: Cluster, acknowledged: Mapping[str, str]) -> Convergence:
-    """Look at every node. `acknowledged` are the keys that were written once, with what they have to hold."""
+    """Compare all nodes. `acknowledged` maps the write-once keys to their expected tokens."""
     found = Convergence(acknowledged=len(acknowledged))
     began = time.monotonic()
     try:
@@ -58,7 +58,10 @@ async def check_convergence(cluster: Cluster, acknowledged: Mapping[str, str]) -
 
 
 async def _compare_nodes(cluster: Cluster) -> tuple[dict[str, Content], list[str]] | None:
-    """Each node's content, and the differences. None if a key has changed meanwhile: some end after the load has."""
+    """Return each node's content and the differences between nodes.
+
+    Returns None if a key changed during the scans, which happens because keys still expire after the workload stops.
+    """
     before = await _equal_indexes(cluster)
     differing = compare_states(before)
     contents: dict[str, Content] = {}
@@ -74,7 +77,7 @@ async def _compare_nodes(cluster: Cluster) -> tuple[dict[str, Content], list[str
 
 
 async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:
-    """`GET /health` of every node, once all have applied the same entries."""
+    """Wait until all nodes have the same applied index, and return `GET /health` of each."""
 
     async def equal() -> dict[str, dict[str, Any]] | None:
         responses = await asyncio.gather(*(node.request("/health") for node in cluster.nodes.values()))
@@ -87,7 +90,7 @@ async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:
 
 
 async def _content(endpoint: str) -> Content:
-    """All keys and values of one node's own store."""
+    """Return all keys and values in one node's local store."""
     async with AsyncClient(endpoint, timeout=SCAN_TIMEOUT_S, follow_leader=False) as client:
         return {
             item.key.decode(): (token_of(item.text), item.revision)
@@ -96,7 +99,7 @@ async def _content(endpoint: str) -> Content:
 
 
 def compare_states(states: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """Differences between the state hashes of nodes at the same entry, and nodes that report a problem."""
+    """Report differing state hashes and failed state checks. All nodes must be at the same applied index."""
     differing = []
     hashes = {name: state["state_hash"] for name, state in states.items()}
     if len(set(hashes.values())) > 1:
@@ -109,7 +112,7 @@ def compare_states(states: Mapping[str, Mapping[str, Any]]) -> list[str]:
 
 
 def compare_contents(contents: Mapping[str, Content]) -> list[str]:
-    """Differences between the nodes' contents, for a few keys."""
+    """Report differences between the nodes' contents, naming the first few keys."""
     differing = []
     first = next(iter(contents), "")
     for other in list(contents)[1:]:
@@ -122,7 +125,7 @@ def compare_contents(contents: Mapping[str, Content]) -> list[str]:
 
 
 def lost(acknowledged: Mapping[str, str], content: Content) -> list[str]:
-    """Acknowledged keys that a node lacks, or has with another value."""
+    """Report acknowledged keys that a node lacks or has with a different value."""
     found = []
     for key, token in acknowledged.items():
         held = content.get(key)

@@ -1,13 +1,13 @@
-"""The smallest part of a key's history that is impossible by itself, and so proves that it is not linearizable.
+"""A minimal counterexample: the smallest window of a key's history that is not linearizable by itself.
 
-Whatever is left out only ever makes a history easier to explain, so that what is still impossible then is the reason:
+Each reduction only relaxes the history, so a violation that remains is also a violation in the full history:
 
-* Nothing is looked at after some answer; what was under way then has an open outcome.
-* Nothing is looked at before some moment. The key may have been in any state then, as far as writes from before can
-  have left it in; what was under way is a write with an open outcome, or a read that is dropped.
-* A read, or what changed nothing, is dropped; a write that was done is taken for one with an open outcome (`hidden`).
+* Drop everything after some response. Operations in flight at that time become open.
+* Drop everything before some time. The key may start in any state that the earlier writes could have produced. Writes
+  in flight at that time become open, and reads in flight are dropped.
+* Drop a read or an operation that changed nothing, or treat a successful write as open (`Window.hidden`).
 
-Leaving out one more of what is left explains the rest.
+The result is minimal: removing any one more operation makes the window linearizable.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ from fastkv.chaos.operations import FOREVER, UNSEEN, Operation
 from fastkv.chaos.wing_gong import MISSING, Ambiguous, State, Verdict, check_key, text
 
 UNKNOWN_STATE = State("\0something", UNSEEN)
-"""The key is there, with a value and at a revision that nobody was told."""
+"""The key exists, with an unknown value and revision."""
 
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """Operations in the order of their calls, what else may have been written, and where it may have begun."""
+    """Part of a key's history, in call order, with the writes outside it that may affect it."""
 
     operations: list[Operation]
     hidden: list[Operation] = field(default_factory=list)
-    """Writes with an open outcome; they would be an explanation, and are none."""
+    """Open writes that the checker may use to explain the window. They are not displayed."""
     before: list[Operation] = field(default_factory=list)
-    """Writes from before its beginning, which may have left anything that they can leave."""
+    """Writes before the window, which determine the possible initial states."""
 
     @property
     def starts(self) -> list[State]:
-        """The states that the key may have been in at its beginning; but for those that explain no more than others."""
+        """The possible initial states, omitting those that explain nothing that the others do not."""
         return _starts(self.before, self.operations)
 
     def is_violation(self) -> bool:
-        """Whether no order explains it, from whichever state."""
+        """Return whether the window is non-linearizable from every possible initial state."""
         ops = [*self.operations, *self.hidden]
         try:
             return all(check_key(ops, start=start) is Verdict.VIOLATION for start in self.starts)
@@ -47,7 +47,7 @@ class Window:
             return False
 
     def without(self, *left_out: Operation) -> Window:
-        """The same window without some of its operations."""
+        """Return a copy of the window without the given operations."""
         dropped = {id(op) for op in left_out}
         hidden = [_as_open(op) for op in left_out if _may_change(op)]
         kept = [op for op in self.operations if id(op) not in dropped]
@@ -55,7 +55,7 @@ class Window:
 
 
 def smallest_window(ops: Iterable[Operation]) -> Window:
-    """The window of one key's history, which is not linearizable."""
+    """Return a minimal window of one key's history, which must be non-linearizable."""
     whole = [op for op in ops if not op.failed and (_may_change(op) or not op.open)]
     prefix = _trim_end(sorted(whole, key=lambda op: op.called))
     return _minimize(_trim_start(prefix))
@@ -70,17 +70,17 @@ def _as_open(op: Operation) -> Operation:
 
 
 def _window(ops: Iterable[Operation], before: Sequence[Operation] = ()) -> Window:
-    """A window of answered operations; open ones prove nothing by themselves."""
+    """Build a window of the completed operations. Open operations alone prove nothing, so they are hidden."""
     ops = list(ops)
     answered = [op for op in ops if not op.open]
     return Window(answered, [op for op in ops if op.open and op.f != "get"], list(before))
 
 
-# -- the end -----------------------------------------------------------------------------------------------------------
+# -- trimming the end --------------------------------------------------------------------------------------------------
 
 
 def _trim_end(ops: Sequence[Operation]) -> list[Operation]:
-    """Leave out everything after the first answer that has no explanation."""
+    """Drop everything after the first response that makes the history non-linearizable."""
     ends = sorted({op.returned for op in ops if not op.open})
     low, high = 0, len(ends) - 1
     while low < high:
@@ -96,14 +96,14 @@ def _until(ops: Sequence[Operation], end: int) -> list[Operation]:
     return [op if op.returned <= end else _as_open(op) for op in ops if op.called <= end]
 
 
-# -- the beginning -----------------------------------------------------------------------------------------------------
+# -- trimming the start ------------------------------------------------------------------------------------------------
 
 
 def _trim_start(ops: Sequence[Operation]) -> Window:
-    """Nothing from before the last moment from which on there is no explanation."""
+    """Return the window with the latest start that is still non-linearizable."""
     best = _window(ops)
     if any(op.f == "incr" for op in ops) and any(op.f == "cas" for op in ops):
-        return best         # too many values that a counter may have begun with
+        return best         # the counter has too many possible initial values
     moments = sorted({op.called for op in ops})
     low, high = 1, len(moments) - 1
     while low <= high:
@@ -128,7 +128,7 @@ def _starts(before: Sequence[Operation], kept: Sequence[Operation]) -> list[Stat
     written = {op.revision: op for op in kept if not op.open and _may_change(op) and op.revision > 0}
     seen = _seen(kept)
     lowest = min([*written, *seen], default=0)
-    # A revision that was seen can be the first state's only if it is the lowest.
+    # Only the lowest observed revision can be that of the initial state.
     if lowest in seen and lowest not in written:
         starts += [State(value, lowest) for value in seen[lowest] if _may_have_left(before, value, lowest)]
     elif lowest in written and written[lowest].f == "incr" and before:
@@ -140,7 +140,7 @@ def _starts(before: Sequence[Operation], kept: Sequence[Operation]) -> list[Stat
 
 
 def _seen(ops: Iterable[Operation]) -> dict[int, set[str | None]]:
-    """The revisions that somebody saw, and the values seen with them."""
+    """Return the observed revisions and the values observed at each."""
     seen: dict[int, set[str | None]] = defaultdict(set)
     for op in ops:
         if op.open:
@@ -161,13 +161,13 @@ def _may_have_left(before: Sequence[Operation], value: str | None, revision: int
     )
 
 
-# -- what is between ---------------------------------------------------------------------------------------------------
+# -- minimizing --------------------------------------------------------------------------------------------------------
 
 
 def _minimize(window: Window) -> Window:
-    """As much left out as can be: halves, then quarters, … and at last single operations (Zeller's delta debugging).
+    """Remove as many operations as possible: halves, then quarters, down to single ones (Zeller's delta debugging).
 
-    An operation that is needed stays needed when others are left out, so one look at each size is enough.
+    A necessary operation stays necessary when others are removed, so one pass per size is enough.
     """
     size = len(window.operations)
     while size:

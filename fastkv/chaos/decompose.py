@@ -1,9 +1,9 @@
-"""Transactions, and keys that end, as operations of single keys: what the search for an order knows.
+"""Decomposition of transactions and TTL puts into the single-key operations that the checker understands.
 
-* A *txn* is one read or put for each of its keys, all under way at the same time. Its puts have one revision, and its
-  reads saw what there was just before: `find_torn_txn` looks whether that is so.
-* If a txn has no answer and somebody has read what it wrote, then all of it was done, by the time of that read.
-* A *ttl* is a put, and an *end*: from its deadline on, the key may be gone, as long as it has that value.
+* A *txn* becomes one concurrent get or put per key. Its puts share a revision, and its reads must see the state
+  immediately before that revision, which `find_torn_txn` checks.
+* If a txn has no response but a client read one of its writes, the whole txn was applied by the time of that read.
+* A *ttl* becomes a put and an *expire*: from the deadline on, the key may disappear while it still has that value.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from fastkv.chaos.operations import FOREVER, Operation
 
 NS_PER_MS = 1_000_000
 ROUNDING_MS = 5
-"""The cluster's time is in whole milliseconds, and each new leader may round it once more."""
+"""Tolerance for expiry: cluster time has millisecond resolution, and each new leader may round it again."""
 
 
 def split_ttl(op: Operation, ttl_ms: int) -> list[Operation]:
-    """A put of a key that lives so long: the put, and its end, which comes no sooner than so long after the call."""
+    """Split a put with a TTL into the put and its expiry, which occurs no earlier than `ttl_ms` after the call."""
     put = replace(op, f="put")
     if op.failed:
         return [put]
@@ -31,7 +31,7 @@ def split_ttl(op: Operation, ttl_ms: int) -> list[Operation]:
 
 
 def split_txn(op: Operation, request: Mapping[str, str | None], read: Mapping[str, Any]) -> list[Operation]:
-    """A transaction: what it does to each of its keys. `read` has [value, revision] of those that it only reads."""
+    """Split a transaction into one operation per key. `read` holds [value, revision] for each key that it reads."""
     parts = []
     for key, value in request.items():
         if value is not None:
@@ -44,7 +44,7 @@ def split_txn(op: Operation, request: Mapping[str, str | None], read: Mapping[st
 
 
 def resolve_observed_txns(history: Iterable[Operation]) -> list[Operation]:
-    """The same history, in which a transaction without an answer has one if somebody has read what it wrote."""
+    """Return the history with each open transaction marked as completed if a client read one of its writes."""
     history = list(history)
     open_puts: dict[int, list[Operation]] = defaultdict(list)
     for op in history:
@@ -66,7 +66,7 @@ def resolve_observed_txns(history: Iterable[Operation]) -> list[Operation]:
 
 
 def find_torn_txn(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
-    """A write that came between what a transaction read and what it wrote, and that read; None if there is none."""
+    """Find a write between a transaction's read and its commit. Return the write and the read, or None."""
     writes: dict[str, dict[int, Operation]] = defaultdict(dict)
     revisions: dict[int, int] = {}
     reads: list[Operation] = []
@@ -81,7 +81,7 @@ def find_torn_txn(history: Iterable[Operation]) -> tuple[Operation, Operation] |
     ordered = {key: sorted(found) for key, found in writes.items()}
     for read in reads:
         if not read.op_id or read.op_id not in revisions:
-            continue                # a plain read
+            continue                # not part of a transaction
         known = ordered.get(read.key, [])
         following = bisect_right(known, read.revision)
         if following < len(known) and known[following] < revisions[read.op_id]:

@@ -1,7 +1,7 @@
-"""The faults, each a function: begin the fault, hold it for a while, undo it.
+"""The faults. Each is a function that injects the fault, holds it for some time and reverts it.
 
-A fault is told its `FaultStep`: how long it lasts, and numbers from which it picks whom it meets. It returns whom it met.
-Whatever happens in between, it leaves no rule and no paused process behind.
+A fault receives a `FaultStep` with its duration and the random numbers that select its target, and returns a
+description of the target. Even if it is cancelled or fails, it leaves no network rule and no paused process behind.
 """
 
 from __future__ import annotations
@@ -20,49 +20,49 @@ from fastkv.chaos.proxy import CLIENT, Rule
 BLOCKED = Rule(blocked=True)
 FLAP_S = 0.25
 STATUS_S = 0.7
-"""Longer than the interval at which nodes send their status."""
+"""Longer than the interval at which nodes broadcast their status."""
 T = TypeVar("T")
 
 
 class FaultStep(NamedTuple):
-    """A fault that is due, with its random draws."""
+    """A scheduled fault with its random parameters."""
 
     gap_s: float
-    """How long the cluster is left in peace before it."""
+    """The fault-free time before the fault."""
     kind: str
     hold_s: float
     first: float
     second: float
-    """From 0 to 1: what is picked among those that may be picked."""
+    """`first` and `second` are random numbers from 0 to 1 that select the target and the intensity."""
 
 
 def pick(among: Sequence[T], number: float) -> T:
-    """The item at a place from 0 to 1."""
+    """Return the item at a relative position from 0 to 1."""
     return among[min(int(number * len(among)), len(among) - 1)]
 
 
 @dataclass
 class FaultContext:
-    """The cluster that faults act on."""
+    """The cluster that faults are injected into."""
 
     cluster: Cluster
     hold: Callable[[float], Awaitable[None]] = asyncio.sleep
     leader_kills: list[tuple[float, float]] = field(default_factory=list)
-    """When a leader was killed, and when it was started again, by `time.monotonic`."""
+    """The kill and restart times of each killed leader, from `time.monotonic`."""
 
     async def leader(self) -> str:
-        """The leader; the fault waits until there is one."""
+        """Wait for a leader and return its name."""
         return await self.cluster.wait_for_leader()
 
     async def pick_node(self, role: str, number: float) -> str:
-        """The leader, a follower, or any node."""
+        """Select a node by `role`: "leader", "follower" or "any"."""
         leader = await self.leader()
         if role == "leader":
             return leader
         return pick([name for name in self.cluster.names if role == "any" or name != leader], number)
 
     async def apply_rules(self, rules: dict[tuple[str, str], Rule], hold_s: float) -> None:
-        """Apply rules of the network for a while."""
+        """Apply network rules for `hold_s` seconds, then remove them."""
         network = self.cluster.network
         try:
             await network.set(rules)
@@ -71,16 +71,16 @@ class FaultContext:
             await network.set({})
 
 
-# -- processes ---------------------------------------------------------------------------------------------------------
+# -- process faults ----------------------------------------------------------------------------------------------------
 
 
 async def kill_leader(context: FaultContext, step: FaultStep) -> str:
-    """kill -9, and a new start after a while."""
+    """Kill the leader with SIGKILL, and restart it later."""
     return await _kill(context, step, "leader")
 
 
 async def kill_follower(context: FaultContext, step: FaultStep) -> str:
-    """kill -9, and a new start after a while."""
+    """Kill a follower with SIGKILL, and restart it later."""
     return await _kill(context, step, "follower")
 
 
@@ -96,7 +96,7 @@ async def _kill(context: FaultContext, step: FaultStep, role: str) -> str:
 
 
 async def kill_all(context: FaultContext, step: FaultStep) -> str:
-    """kill -9 for every node at once: acknowledged writes are on the disks."""
+    """Kill all nodes simultaneously, to check that acknowledged writes are durable."""
     nodes = list(context.cluster.nodes.values())
     await asyncio.gather(*(node.kill() for node in nodes))
     await context.hold(step.hold_s)
@@ -106,12 +106,12 @@ async def kill_all(context: FaultContext, step: FaultStep) -> str:
 
 
 async def pause_leader(context: FaultContext, step: FaultStep) -> str:
-    """SIGSTOP for longer than an election takes: another one leads when it goes on."""
+    """Pause the leader for longer than an election takes, so that another node leads when it resumes."""
     return await _pause(context, step, "leader")
 
 
 async def pause_follower(context: FaultContext, step: FaultStep) -> str:
-    """SIGSTOP: the follower reads everything late."""
+    """Pause a follower, so that it receives all messages late."""
     return await _pause(context, step, "follower")
 
 
@@ -126,9 +126,9 @@ async def _pause(context: FaultContext, step: FaultStep, role: str) -> str:
 
 
 async def pause_followers(context: FaultContext, step: FaultStep) -> str:
-    """SIGSTOP all followers and kill the leader, whose last status waits for them; then restart every node.
+    """Pause all followers and kill the leader, whose last status waits in their sockets. Then restart every node.
 
-    A follower that treats that status as current makes the time lag, and the restart then expires keys early.
+    If a follower treats that status as current, cluster time lags, and the restart then expires keys early.
     """
     leader = context.cluster.nodes[await context.leader()]
     followers = [node for node in context.cluster.nodes.values() if node is not leader]
@@ -148,7 +148,7 @@ async def pause_followers(context: FaultContext, step: FaultStep) -> str:
 
 
 async def rolling_restart(context: FaultContext, step: FaultStep) -> str:
-    """Every node in turn is stopped cleanly and started again."""
+    """Gracefully stop and restart each node in turn."""
     for node in context.cluster.nodes.values():
         status = await node.stop()
         if status != 0:
@@ -159,7 +159,7 @@ async def rolling_restart(context: FaultContext, step: FaultStep) -> str:
 
 
 async def replace_member(context: FaultContext, step: FaultStep) -> str:
-    """A member is removed, its disk emptied, and it comes back as a new member under the same name."""
+    """Remove a member, delete its data, and add it again under the same name."""
     cluster = context.cluster
     node = cluster.nodes[await context.pick_node("any", step.first)]
     await cluster.remove(node.name)
@@ -170,11 +170,11 @@ async def replace_member(context: FaultContext, step: FaultStep) -> str:
     return node.name
 
 
-# -- links that work badly ---------------------------------------------------------------------------------------------
+# -- degraded links ----------------------------------------------------------------------------------------------------
 
 
 def _between(one: Sequence[str], other: Sequence[str], rule: Rule) -> dict[tuple[str, str], Rule]:
-    """The rule in both directions."""
+    """Return rules that apply `rule` in both directions between two groups of nodes."""
     rules = {}
     for a in one:
         for b in other:
@@ -184,7 +184,7 @@ def _between(one: Sequence[str], other: Sequence[str], rule: Rule) -> dict[tuple
 
 
 async def slow_links(context: FaultContext, step: FaultStep) -> str:
-    """All frames from and to a node take 5 to 45 ms longer."""
+    """Delay all traffic to and from one node by 5 to 45 ms."""
     name = await context.pick_node("any", step.first)
     rule = Rule(delay_s=0.005 + 0.04 * step.second)
     await context.apply_rules(_between([name], context.cluster.names, rule), step.hold_s)
@@ -192,14 +192,14 @@ async def slow_links(context: FaultContext, step: FaultStep) -> str:
 
 
 async def lossy_links(context: FaultContext, step: FaultStep) -> str:
-    """All links lose 1 to 6 % of what they carry."""
+    """Drop 1 to 6 % of the traffic on all links between nodes."""
     rule = Rule(loss=0.01 + 0.05 * step.second)
     await context.apply_rules(_between(context.cluster.names, context.cluster.names, rule), step.hold_s)
     return f"all, {rule.loss:.0%}"
 
 
 async def half_open(context: FaultContext, step: FaultStep) -> str:
-    """The connections between two nodes, or from clients to a node, stay up and deliver nothing."""
+    """Make the leader's connections to a follower or to the clients half-open: established, but delivering nothing."""
     leader = await context.leader()
     others = [name for name in context.cluster.names if name != leader]
     one, other = (leader, CLIENT) if step.first < 0.5 else (leader, pick(others, step.second))
@@ -212,11 +212,11 @@ async def half_open(context: FaultContext, step: FaultStep) -> str:
     return f"{one} and {other or 'clients'}"
 
 
-# -- links that are cut ------------------------------------------------------------------------------------------------
+# -- partitions --------------------------------------------------------------------------------------------------------
 
 
 async def one_way(context: FaultContext, step: FaultStep) -> str:
-    """One direction between the leader and a follower is cut; the other works."""
+    """Block one direction between the leader and a follower."""
     leader = await context.leader()
     follower = pick([name for name in context.cluster.names if name != leader], step.first)
     source, target = (leader, follower) if step.second < 0.5 else (follower, leader)
@@ -225,21 +225,21 @@ async def one_way(context: FaultContext, step: FaultStep) -> str:
 
 
 async def isolate_leader(context: FaultContext, step: FaultStep) -> str:
-    """The leader is cut off from the other nodes, but not from clients."""
+    """Partition the leader from the other nodes, but not from clients."""
     leader = await context.leader()
     await context.apply_rules(_between([leader], context.cluster.names, BLOCKED), step.hold_s)
     return leader
 
 
 async def isolate_node(context: FaultContext, step: FaultStep) -> str:
-    """A node is cut off from all others and from clients."""
+    """Partition a node from all other nodes and from clients."""
     name = await context.pick_node("any", step.first)
     await context.apply_rules(_between([name], [*context.cluster.names, CLIENT], BLOCKED), step.hold_s)
     return name
 
 
 async def split(context: FaultContext, step: FaultStep) -> str:
-    """The nodes fall into a majority and a minority."""
+    """Partition the nodes into a majority and a minority."""
     names = context.cluster.names
     start = int(step.first * len(names))
     rotated = [*names[start:], *names[:start]]
@@ -250,7 +250,7 @@ async def split(context: FaultContext, step: FaultStep) -> str:
 
 
 async def bridge(context: FaultContext, step: FaultStep) -> str:
-    """Two halves that hear each other only through one node, which hears everybody."""
+    """Partition the nodes into two halves and one bridge node that can reach both."""
     leader = await context.leader()
     followers = [name for name in context.cluster.names if name != leader]
     middle = pick(followers, step.first)
@@ -261,14 +261,14 @@ async def bridge(context: FaultContext, step: FaultStep) -> str:
 
 
 async def cut_clients(context: FaultContext, step: FaultStep) -> str:
-    """Clients do not reach the leader, and the nodes do not notice."""
+    """Partition the clients from the leader, leaving the links between nodes intact."""
     leader = await context.leader()
     await context.apply_rules(_between([leader], [CLIENT], BLOCKED), step.hold_s)
     return leader
 
 
 async def flapping(context: FaultContext, step: FaultStep) -> str:
-    """The leader is cut off and connected again, several times a second."""
+    """Repeatedly isolate and reconnect the leader, several times per second."""
     leader = await context.leader()
     for _ in range(max(2, int(step.hold_s / (2 * FLAP_S)))):
         await context.apply_rules(_between([leader], context.cluster.names, BLOCKED), FLAP_S)
@@ -277,13 +277,13 @@ async def flapping(context: FaultContext, step: FaultStep) -> str:
 
 
 class Fault(NamedTuple):
-    """A fault, and the abilities of the network that it needs."""
+    """A fault and its requirements."""
 
     inject: Callable[[FaultContext, FaultStep], Awaitable[str]]
     needs_traffic: bool = False
-    """It counts only where something was kept from its target."""
+    """Whether the fault counts only if it blocked some traffic."""
     needs: str | None = None
-    """The ability that the network must have."""
+    """The capability that the network must have."""
 
 
 FAULTS = {
@@ -306,4 +306,4 @@ FAULTS = {
     "cut-clients": Fault(cut_clients, needs_traffic=True),
     "flapping": Fault(flapping, needs_traffic=True),
 }
-"""All there are, by the names that verdicts and charts use."""
+"""All faults, by the names used in results and charts."""

@@ -1,4 +1,4 @@
-"""Operations as lines for a person: time, client, request, answer, node."""
+"""Human-readable formatting of operations: time, client, request, response and node."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ NS_PER_MS = 1_000_000
 
 
 def window_lines(window: Window, *, begin: int = 0, per_ms: int = NS_PER_MS) -> list[str]:
-    """A window of one key, with the states that the key may have had before."""
+    """Format a window, preceded by the key's possible initial states."""
     before = " or ".join(_state(state) for state in window.starts)
     return [f"before: {before}", *operation_lines(window.operations, begin=begin, per_ms=per_ms)]
 
 
 def operation_lines(ops: Sequence[Operation], *, begin: int = 0, per_ms: int = NS_PER_MS) -> list[str]:
-    """One line each, in columns. Times are milliseconds since `begin`."""
+    """Format one aligned line per operation. Times are in milliseconds since `begin`."""
     rows = [
         (
             f"{(op.called - begin) / per_ms:,.3f}",
@@ -37,7 +37,7 @@ def operation_lines(ops: Sequence[Operation], *, begin: int = 0, per_ms: int = N
 
 
 def format_request(op: Operation) -> str:
-    """The request of an operation, as text."""
+    """Format the request of an operation."""
     return {
         "get": "get",
         "put": f"put {op.argument!r}",
@@ -49,7 +49,7 @@ def format_request(op: Operation) -> str:
 
 
 def format_response(op: Operation) -> str:
-    """The answer of an operation, as text."""
+    """Format the response of an operation."""
     if op.failed:
         return "not done"
     if op.open:

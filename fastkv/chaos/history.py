@@ -1,22 +1,22 @@
-"""Histories as files: the requests and answers of clients, one JSON object on each line, written as they happen.
+"""History files: the requests and responses of clients as JSON Lines, written as they occur.
 
 ```
 {"client":"c1","op_id":7,"t":81230945,"ev":"invoke","f":"cas","key":"k3","in":[41,"c1-7"],"out":null,"node":"node-2",…}
 {"client":"c1","op_id":7,"t":82911007,"ev":"ok","f":"cas","key":"k3","in":null,"out":true,"node":"node-2","rev":57,…}
 ```
 
-Every line has the eleven fields of `FIELDS`; what is not known is null. `ev` is one of:
+Every line has all eleven `FIELDS`, with null for unknown values. `ev` is one of:
 
-* `invoke`: the request is about to be sent. `in` is what it is asked with: null for get and del, the value for put,
-  [revision expected, value] for cas, how much for incr, [milliseconds, value] for ttl, a put of a key that ends. A
-  txn has an empty `key`, and here all its keys: with the value that it puts, or null where it only reads.
-* `ok`: it was answered. `out` and `rev` are as `operations` says; `rev` may be null only for a del. The `out` of a txn
-  has [value, revision] of each key that it only reads.
-* `fail`: it was provably not done, and never will be.
-* `info`: nobody knows. It stays open for ever, and its client goes on under another name. So does what has no answer
-  when the history ends.
+* `invoke`: the request is about to be sent. `in` is its input: null for get and del, the value for put, [expected
+  revision, value] for cas, the amount for incr, and [milliseconds, value] for ttl (a put with a TTL). A txn has an
+  empty `key`, and `in` maps each of its keys to the value to put, or to null for a read.
+* `ok`: the response arrived. `operations` defines `out` and `rev`; `rev` may be null only for a del. The `out` of a txn
+  maps each key that it reads to [value, revision].
+* `fail`: the operation was definitely not executed and never will be.
+* `info`: the outcome is unknown. The operation stays open forever, and its client continues under a new name. An
+  operation without a response at the end of the history also stays open.
 
-Values are text. A checker is fastest where no value is written twice to one key.
+Values are strings. Checking is fastest if no value is written twice to the same key.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ OUTPUTS: dict[str, tuple[type, ...]] = {
 
 
 class HistoryError(FastKVError):
-    """The file is no possible history; the text names the line that shows it."""
+    """The history file is invalid. The message names the offending line."""
 
     code = "INVALID_HISTORY"
 
@@ -93,9 +93,9 @@ def _check_output(f: str, out: object, revision: int | None) -> None:
 
 
 class Recorder:
-    """Writes a history. Any thread may use it; a line is in the file when the call that wrote it returns.
+    """A thread-safe writer of history files. Each line is in the file when the call that wrote it returns.
 
-    FileExistsError where the file is there: two runs are two histories.
+    Raises FileExistsError if the file exists, so that two runs never share a history.
     """
 
     def __init__(self, path: Path | str, clock: Callable[[], int] = time.monotonic_ns) -> None:
@@ -107,7 +107,7 @@ class Recorder:
         self._open: dict[int, tuple[str, str, str]] = {}
 
     def invoke(self, client: str, f: str, key: str, value: Input = None, *, node: str | None = None) -> int:
-        """An operation is about to be sent; the number to answer it by. `value` is the line's `in`."""
+        """Record that an operation is about to be sent, and return its ID. `value` is the `in` field."""
         _check_function(f)
         _check_input(f, value)
         with self._lock:
@@ -120,21 +120,21 @@ class Recorder:
         self, op_id: int, out: Output = None, *, rev: int | None = None, node: str | None = None,
         term: int | None = None,
     ) -> None:  # fmt: skip
-        """It was answered. `rev` is the revision that the answer carries, and may be left out only for a del."""
+        """Record a response. `rev` is the revision in the response, and may be omitted only for a del."""
         self._complete(op_id, "ok", out, node, rev, term)
 
     def fail(self, op_id: int, *, node: str | None = None, term: int | None = None) -> None:
-        """The operation was not done, and never will be. If that is not certain, use `info`."""
+        """Record that the operation was not executed and never will be. If that is not certain, use `info`."""
         self._complete(op_id, "fail", None, node, None, term)
 
     def info(self, op_id: int, *, node: str | None = None, term: int | None = None) -> str:
-        """The outcome is unknown. Returns the name under which the client goes on."""
+        """Record that the outcome is unknown. Return the new name that the client must use from now on."""
         client = self._complete(op_id, "info", None, node, None, term)
         incarnation = INCARNATION.match(client)
         return f"{incarnation[1]}.{int(incarnation[2]) + 1}" if incarnation else f"{client}.1"
 
     def close(self) -> None:
-        """Close the file. Operations without an answer stay open for ever."""
+        """Close the file. Operations without a response stay open forever."""
         with self._lock:
             if self._file >= 0:
                 os.close(self._file)
@@ -162,16 +162,16 @@ class Recorder:
         return client
 
     def _write(self, client: str, op_id: int, ev: str, *rest: object) -> None:
-        """One line, with one call: what a crash can cut off is the last one only."""
+        """Write one line without buffering, so that a crash can truncate only the last line."""
         line = orjson.dumps(dict(zip(FIELDS, (client, op_id, self._clock(), ev, *rest), strict=True))) + b"\n"
         while line:
             line = line[os.write(self._file, line) :]
 
 
 def read_history(path: Path | str) -> list[Operation]:
-    """The operations of a history file in the order of their calls; those that failed are among them, and say so.
+    """Return the operations in a history file in call order, including those marked as failed.
 
-    HistoryError for the first line that no recorder would have written; OSError where the file cannot be read.
+    Raises HistoryError for the first invalid line, and OSError if the file cannot be read.
     """
     reader = _Reader()
     with open(path, "rb") as file:
@@ -184,7 +184,7 @@ def read_history(path: Path | str) -> list[Operation]:
 
 
 def _parse_line(line: bytes) -> dict[str, Any]:
-    """A line's fields, each of the type that it has to have."""
+    """Parse a line, and validate the names and types of its fields."""
     try:
         fields = orjson.loads(line)
     except orjson.JSONDecodeError as error:
@@ -210,7 +210,7 @@ def _puts(request: dict[str, str | None]) -> set[str]:
 
 
 class _Reader:
-    """Pairs answers with their requests."""
+    """Pairs responses with their requests."""
 
     def __init__(self) -> None:
         self.operations: dict[int, Operation] = {}
@@ -218,11 +218,11 @@ class _Reader:
         self._times: dict[str, int] = {}
         self._retired: set[str] = set()
         self._inputs: dict[int, Any] = {}
-        """Of each ttl and txn, what it was asked with."""
+        """The input of each ttl and txn operation, by ID."""
         self._read: dict[int, Any] = {}
 
     def single_key_operations(self) -> list[Operation]:
-        """All operations, with those that are more than one as `parts` makes them."""
+        """Return all operations, with ttl and txn decomposed into single-key operations."""
         found: list[Operation] = []
         for op_id, op in self.operations.items():
             if op.f == "ttl":
@@ -234,7 +234,7 @@ class _Reader:
         return decompose.resolve_observed_txns(found) if self._inputs else found
 
     def add(self, line: dict[str, Any]) -> None:
-        """ValueError where a line cannot follow on those before."""
+        """Add a line. Raises ValueError if it is inconsistent with the earlier lines."""
         client, t, ev = line["client"], line["t"], line["ev"]
         if t < self._times.get(client, t):
             raise ValueError(f"time goes backwards: client {client!r} was already at {self._times[client]}")

@@ -1,6 +1,6 @@
-"""One kept-alive HTTP connection to one node, for clients that speak nothing else, and for looking at a cluster.
+"""A minimal keep-alive HTTP client for one node, used by the workload and to query cluster status.
 
-What failed says whether the request may have reached the node: only that tells *not done* from *unknown*.
+Errors report whether the request may have reached the node, which distinguishes *not done* from *outcome unknown*.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ LINE_LIMIT_BYTES = 1 << 16
 
 
 class Response(NamedTuple):
-    """An answer over HTTP."""
+    """An HTTP response."""
 
     status: int
     body: bytes
 
     def json(self) -> dict[str, Any]:
-        """The body as an object. ValueError where it is none."""
+        """Parse the body. Raises ValueError if it is not a JSON object."""
         parsed = orjson.loads(self.body)
         if not isinstance(parsed, dict):
             raise ValueError("the response body is not a JSON object")
@@ -31,7 +31,7 @@ class Response(NamedTuple):
 
 
 class HttpClientError(Exception):
-    """No answer. `sent`: whether the node may have got the request."""
+    """No response was received. `sent` is true if the node may have received the request."""
 
     def __init__(self, reason: BaseException | str, *, sent: bool) -> None:
         super().__init__(str(reason) or type(reason).__name__)
@@ -39,7 +39,7 @@ class HttpClientError(Exception):
 
 
 class HttpClient:
-    """Requests to one node, one at a time. A connection that fails is made anew by the next request."""
+    """Sends one request at a time to one node. After a failure, the next request reconnects."""
 
     def __init__(self, address: str) -> None:
         parsed = parse_host_port(address)
@@ -57,7 +57,7 @@ class HttpClient:
         *,
         timeout_s: float = 1.0,
     ) -> Response:
-        """Ask, and wait for the answer. HttpClientError where none comes in time."""
+        """Send a request and return the response. Raises HttpClientError on failure or timeout."""
         sent = False
         try:
             async with asyncio.timeout(timeout_s):
@@ -69,7 +69,7 @@ class HttpClient:
             self.close()
             raise HttpClientError(error, sent=sent) from None
         except BaseException:
-            self.close()        # the answer to this one must not be taken for the next one's
+            self.close()        # a late response must not be matched to the next request
             raise
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -93,7 +93,7 @@ class HttpClient:
         return Response(status, body)
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         if self._writer is not None:
             self._writer.transport.abort()
         self._reader = self._writer = None

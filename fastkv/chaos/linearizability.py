@@ -1,12 +1,11 @@
-"""Is a history linearizable? A verdict for each key, and one over all of them.
+"""The linearizability check of a history, with a verdict per key and an overall verdict.
 
-Linearizability is local (Herlihy and Wing 1990, theorem 1): a history is linearizable when the history of each key is.
-So keys are checked apart (`wing_gong`). What that cannot see, because revisions are the whole cluster's, is looked at
-by itself (`revisions`).
+Linearizability is local (Herlihy and Wing 1990, theorem 1): a history is linearizable if the history of each key is. So
+`wing_gong` checks each key separately. Revisions are cluster-wide, so `revision_checker` checks them across keys.
 
-Values may be written more than once: answered writes are told apart by their revisions. Where several open writes of
-one key wrote the same value and one of them is a cas, or an open put or cas meets an incr, they cannot be told apart,
-and the verdict is UNKNOWN, never a pass. Clients that write no value twice never meet that.
+A value may be written more than once, because completed writes are distinguished by their revisions. Open writes are
+ambiguous if several write the same value to one key and one of them is a cas, or if a key has both an incr and an open
+put or cas. The verdict is then UNKNOWN, which never passes. Unique values and separate counter keys avoid this.
 """
 
 from __future__ import annotations
@@ -24,25 +23,25 @@ __all__ = ["KeyResult", "Result", "Verdict", "by_key", "check", "check_key"]
 
 @dataclass(frozen=True, slots=True)
 class KeyResult:
-    """The verdict on one key."""
+    """The verdict for one key."""
 
     verdict: Verdict
     operations: int
     reason: str = ""
-    """Why it is UNKNOWN, in words."""
+    """The reason for an UNKNOWN verdict."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The verdict on a history."""
+    """The verdict for a history."""
 
     keys: dict[str, KeyResult] = field(default_factory=dict)
     contradiction: tuple[Operation, Operation] | None = None
-    """Two operations whose revisions cannot both be, where no single key shows a violation."""
+    """Two operations with contradicting revisions. Set only if no single key shows a violation."""
 
     @property
     def verdict(self) -> Verdict:
-        """The worst verdict of all keys: a violation, then *not known*, then linearizable."""
+        """The worst verdict of all keys: VIOLATION, then UNKNOWN, then LINEARIZABLE."""
         verdicts = {result.verdict for result in self.keys.values()}
         if Verdict.VIOLATION in verdicts or self.contradiction is not None:
             return Verdict.VIOLATION
@@ -50,7 +49,7 @@ class Result:
 
     @property
     def key(self) -> str | None:
-        """The first key with that verdict; None if no single key has it."""
+        """The first key with a failing overall verdict, or None if no single key has it."""
         for key, result in self.keys.items():
             if result.verdict is self.verdict is not Verdict.LINEARIZABLE:
                 return key
@@ -58,7 +57,7 @@ class Result:
 
 
 def check(history: Iterable[Operation], *, max_steps: int | None = None) -> Result:
-    """The verdict on a history. `max_steps` bounds the search of each key; by default it grows with its length."""
+    """Check a history. `max_steps` limits the search per key, and by default grows with the key's operation count."""
     history = list(history)
     keys = {key: _checked(ops, max_steps) for key, ops in sorted(by_key(history).items())}
     if any(result.verdict is Verdict.VIOLATION for result in keys.values()):
@@ -67,7 +66,7 @@ def check(history: Iterable[Operation], *, max_steps: int | None = None) -> Resu
 
 
 def by_key(history: Iterable[Operation]) -> dict[str, list[Operation]]:
-    """The operations of each key."""
+    """Group operations by key."""
     keys: dict[str, list[Operation]] = defaultdict(list)
     for op in history:
         keys[op.key].append(op)

@@ -1,4 +1,4 @@
-"""Keeps an eye on a cluster during a run: its leader, and the memory, files and disk space of its nodes."""
+"""Monitoring of a cluster during a run: its leader and the resource usage of its nodes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RESOURCES_INTERVAL_S = 1.0
 
 
 class ClusterMonitor:
-    """`now` gives the run's time."""
+    """Samples the cluster in background tasks. `now` returns the seconds since the start of the run."""
 
     def __init__(self, cluster: Cluster, now: Callable[[], float]) -> None:
         self._cluster = cluster
@@ -25,7 +25,7 @@ class ClusterMonitor:
         self.samples: list[resources.ResourceSample] = []
 
     def start(self) -> None:
-        """Begin to look."""
+        """Start sampling."""
         loop = asyncio.get_running_loop()
         self._tasks = [
             loop.create_task(self._every(LEADER_INTERVAL_S, self._poll_leader)),
@@ -33,7 +33,7 @@ class ClusterMonitor:
         ]
 
     async def stop(self) -> None:
-        """Look no more. Raises what went wrong meanwhile."""
+        """Stop sampling, and re-raise any exception from the background tasks."""
         for task in self._tasks:
             task.cancel()
         for outcome in await asyncio.gather(*self._tasks, return_exceptions=True):

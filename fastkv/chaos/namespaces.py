@@ -1,11 +1,10 @@
-"""A network in which each node has a network stack of its own (a namespace of Linux), and real packets are dropped.
+"""A network in which each node has its own Linux network namespace, and faults drop real packets.
 
-Needs root. The run moves into a namespace, too, a new one with nothing in it but a bridge; each node's is joined to it
-by a pair of virtual devices. A namespace has no name, and is there as long as a process is in it: one that waits for
-the run to end. So nothing is left behind, however the run ends, and no two runs can meet.
+Requires root. The run itself moves into a new namespace that contains only a bridge, and a veth pair connects each node
+to the bridge. The namespaces are anonymous, and each is kept alive by a process that exits with the run. So nothing is
+left behind, however the run ends, and concurrent runs cannot interfere.
 
-What goes from one node to another is dropped by rules of nftables where it arrives; what goes to clients, where it
-leaves.
+nftables rules drop traffic to a node on ingress at that node, and traffic to clients on egress at the sender.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ BRIDGE = "hub"
 CLIENTS_ADDRESS = "10.0.0.1"
 RAFT_PORT, HTTP_PORT = 9001, 8081
 TOOLS = {"ip": "iproute2", "nft": "nftables", "nsenter": "util-linux", "unshare": "util-linux"}
-"""The commands that this needs, and the packages of Debian that they are in."""
+"""The required commands and their Debian packages."""
 HOLDER = ("unshare", "--net", "--", "sh", "-c", "echo; exec cat")
-"""Keeps a namespace: says that it is there, and ends when its input does."""
+"""A command that keeps a namespace alive. It prints a line when ready, and exits when its stdin closes."""
 TABLE = """
 table inet chaos {
     chain input { type filter hook input priority 0; policy accept; }
@@ -39,7 +38,7 @@ table inet chaos {
 
 
 def check() -> None:
-    """PrerequisiteError where this machine or this user cannot do it."""
+    """Raise PrerequisiteError if a required tool is missing or the user is not root."""
     missing = sorted({package for tool, package in TOOLS.items() if shutil.which(tool) is None})
     if missing:
         raise PrerequisiteError(
@@ -50,7 +49,7 @@ def check() -> None:
 
 
 def enter() -> None:
-    """Move this process, and all that it starts from now on, into a new, empty network. PrerequisiteError where refused."""
+    """Move this process and its future children into a new network namespace. Raises PrerequisiteError on failure."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNET) != 0:
         reason = os.strerror(ctypes.get_errno())
@@ -61,7 +60,7 @@ def enter() -> None:
 
 
 class NamespaceNetwork:
-    """A network of namespaces. The process has to be in one of its own: see `enter`."""
+    """A network of namespaces. The process must first call `enter`."""
 
     capabilities = frozenset({LOSS})
 
@@ -75,7 +74,7 @@ class NamespaceNetwork:
         self._dropped = 0
 
     async def start(self) -> None:
-        """Make the bridge, the namespaces and the devices. PrerequisiteError where that is refused."""
+        """Create the bridge, the namespaces and the devices. Raises PrerequisiteError on failure."""
         _run("ip", "link", "add", BRIDGE, "type", "bridge")
         _run("ip", "addr", "add", f"{CLIENTS_ADDRESS}/24", "dev", BRIDGE)
         _run("ip", "link", "set", BRIDGE, "up")
@@ -89,9 +88,9 @@ class NamespaceNetwork:
             _run(*self.command(name, ("nft", "-f", "-")), text=TABLE)
 
     async def close(self) -> None:
-        """Remove the devices, and end what keeps the namespaces, which the kernel then removes in its own time."""
+        """Delete the devices and stop the holder processes. The kernel then removes the namespaces asynchronously."""
         for device in (*(f"node{number}" for number in range(len(self._holders))), BRIDGE):
-            with contextlib.suppress(PrerequisiteError):     # it was never made where `start` failed
+            with contextlib.suppress(PrerequisiteError):     # it may not exist if `start` failed
                 _run("ip", "link", "del", device)
         for holder in self._holders.values():
             for pipe in (holder.stdin, holder.stdout):
@@ -101,11 +100,11 @@ class NamespaceNetwork:
         self._holders.clear()
 
     def command(self, node: str, command: Sequence[str]) -> list[str]:
-        """Run it in the node's namespace."""
+        """Return a command that runs `command` in the node's namespace."""
         return ["nsenter", f"--net=/proc/{self._holders[node].pid}/ns/net", "--", *command]
 
     async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
-        """See `network.Network.set`. Delays are no ability of this network."""
+        """See `network.Network.set`. Delays are not supported."""
         lines: dict[str, list[str]] = {name: [] for name in self.addresses}
         for (source, target), rule in rules.items():
             if rule != PASS:
@@ -116,7 +115,7 @@ class NamespaceNetwork:
         self._ruled = ruled
 
     def _line(self, source: str, target: str, rule: Rule) -> tuple[str, str]:
-        """Whose rules it belongs to, and the rule."""
+        """Return the node that enforces the rule, and the nft command for it."""
         part = "" if rule.blocked else f"numgen random mod 1000 < {round(rule.loss * 1000)} "
         if target == CLIENT:
             return source, f"add rule inet chaos output ip daddr {CLIENTS_ADDRESS} {part}counter drop"
@@ -125,7 +124,7 @@ class NamespaceNetwork:
 
     async def _load(self, node: str, lines: list[str]) -> None:
         dropped = await self._dropped_packets(node)
-        self._dropped += dropped        # not in one line: others of these are under way, and would be forgotten
+        self._dropped += dropped        # separate from the await, or concurrent updates would be lost
         await self._nft(node, "; ".join(("flush table inet chaos", *lines)))
 
     async def _nft(self, node: str, *arguments: str) -> bytes:
@@ -139,25 +138,25 @@ class NamespaceNetwork:
         return out
 
     async def _dropped_packets(self, node: str) -> int:
-        """Packets that this node's rules have dropped since they were made."""
+        """Return the number of packets that the node's current rules have dropped."""
         listed = json.loads(await self._nft(node, "-j", "list table inet chaos"))["nftables"]
         parts = [part for item in listed if "rule" in item for part in item["rule"]["expr"]]
         return sum(int(part["counter"]["packets"]) for part in parts if "counter" in part)
 
     async def withheld(self) -> int:
-        """Packets."""
+        """Return the number of packets dropped so far."""
         return self._dropped + sum(await asyncio.gather(*(self._dropped_packets(node) for node in self._ruled)))
 
     async def make_half_open(self, one: str, other: str) -> int:
-        """No ability of this network."""
+        """Raise NotImplementedError: this network does not support half-open connections."""
         raise NotImplementedError
 
     async def close_half_open(self) -> None:
-        """Nothing is ever half-open here."""
+        """Do nothing: this network has no half-open connections."""
 
 
 def _hold() -> subprocess.Popen[bytes]:
-    """A process in a namespace of its own."""
+    """Start a process that holds a new namespace."""
     holder = subprocess.Popen(HOLDER, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert holder.stdout is not None
     holder.stdout.readline()

@@ -1,7 +1,7 @@
-"""The network of a run, as faults see it: rules for each direction between two nodes, and each node's addresses.
+"""The network interface that faults use: node addresses, and a rule for each direction between two nodes.
 
-`ProxyNetwork` needs no rights: a proxy in front of each node (`links`). `namespaces.NamespaceNetwork` gives each node a network
-stack of its own, and cuts packets. Clients are on the network, too: under the name `links.CLIENT`.
+`ProxyNetwork` puts a proxy in front of each node and needs no privileges. `namespaces.NamespaceNetwork` gives each node
+its own network stack and drops packets. Rules refer to clients by the name `proxy.CLIENT`.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ DELAY, LOSS, HALF_OPEN = "delay", "loss", "half-open"
 
 
 class PrerequisiteError(FastKVError):
-    """A tool or a right that a run needs is not there; the text says which, and how to get it."""
+    """A required tool or privilege is missing. The message says how to get it."""
 
     code = "MISSING"
 
 
 @dataclass(frozen=True, slots=True)
 class NodeAddress:
-    """Where a node listens, and where everybody else reaches its raw-TCP port."""
+    """The ports that a node listens on, and the port at which others reach its binary protocol."""
 
     host: str
     raft_port: int
@@ -34,12 +34,12 @@ class NodeAddress:
 
     @property
     def raft(self) -> str:
-        """The raw-TCP address that others dial."""
+        """The binary protocol address that peers and clients connect to."""
         return f"{self.host}:{self.advertised_port}"
 
     @property
     def http(self) -> str:
-        """The address for HTTP, without a proxy."""
+        """The HTTP address, which is never proxied."""
         return f"{self.host}:{self.http_port}"
 
 
@@ -48,32 +48,32 @@ class Network(Protocol):
 
     addresses: dict[str, NodeAddress]
     capabilities: frozenset[str]
-    """Which of `DELAY`, `LOSS` and `HALF_OPEN` it can do; every network can block."""
+    """The supported subset of `DELAY`, `LOSS` and `HALF_OPEN`. Every network can block traffic."""
 
     async def start(self) -> None:
-        """Set the network up. OSError or PrerequisiteError if that fails."""
+        """Set up the network. Raises OSError or PrerequisiteError on failure."""
 
     async def close(self) -> None:
-        """Remove the network."""
+        """Tear down the network."""
 
     async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
-        """Replace all rules by these, for each (source, target)."""
+        """Replace all rules. The keys are (source, target) pairs."""
 
     async def make_half_open(self, one: str, other: str) -> int:
         """Make the connections between two nodes half-open, and return their number."""
 
     async def close_half_open(self) -> None:
-        """End the half-open connections."""
+        """Close the half-open connections."""
 
     async def withheld(self) -> int:
-        """How many bytes or packets the rules have held back so far: more if a fault meets traffic."""
+        """Return the total bytes or packets blocked so far. An increase shows that a fault affected traffic."""
 
     def command(self, node: str, command: Sequence[str]) -> list[str]:
-        """The command that runs `command` on this node."""
+        """Return a command that runs `command` on the given node."""
 
 
 class ProxyNetwork:
-    """A network on 127.0.0.1, by proxies in this process."""
+    """A network on 127.0.0.1, implemented by proxies in this process."""
 
     capabilities = frozenset({DELAY, LOSS, HALF_OPEN})
 
@@ -87,11 +87,11 @@ class ProxyNetwork:
         self._ruled: set[tuple[str, str]] = set()
 
     async def start(self) -> None:
-        """Listen."""
+        """Start the proxies."""
         await self.links.start()
 
     async def close(self) -> None:
-        """Cut every connection."""
+        """Stop the proxies and close all connections."""
         await self.links.close()
 
     async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
@@ -111,9 +111,9 @@ class ProxyNetwork:
         self.links.close_half_open()
 
     async def withheld(self) -> int:
-        """Bytes."""
+        """Return the number of bytes blocked so far."""
         return self.links.withheld
 
     def command(self, node: str, command: Sequence[str]) -> list[str]:
-        """`command` itself: all nodes are on this machine."""
+        """Return `command` unchanged: all nodes share this machine's network."""
         return list(command)

@@ -1,20 +1,20 @@
-"""One operation of a history: the client, the request, the times and the outcome.
+"""An operation in a history: its client, request, times and outcome.
 
-Six kinds of operations on one key. What each is asked with and answers:
+There are six kinds of single-key operations:
 
-| f    | asked with                       | answers, with `revision`                                                 |
-|------|----------------------------------|--------------------------------------------------------------------------|
-| get  |                                  | the value, or None where there is no key; the revision that wrote it, or 0 |
-| put  | a value                          | True; the new revision                                                   |
-| cas  | the revision expected, a value   | True; the new revision. False where the key has another; that one, or 0  |
-| del  |                                  | True; the new revision. False where there is no key; 0                   |
-| incr | how much                         | the sum; the new revision                                                |
-| end  | a value                          | nothing: a key with that value may be gone from then on                  |
+| f      | input                    | `outcome`; `revision`                                                       |
+|--------|--------------------------|-----------------------------------------------------------------------------|
+| get    |                          | the value; the revision that wrote it. If the key is missing: None; 0       |
+| put    | value                    | True; the new revision                                                      |
+| cas    | expected revision, value | True; the new revision. On a mismatch: False; the key's revision, or 0      |
+| del    |                          | True; the new revision. If the key is missing: False; 0                     |
+| incr   | amount                   | the sum; the new revision                                                   |
+| expire | value                    | none: from the call on, the key may disappear if it has that value          |
 
-In a history file there are no ends, but two more: *ttl*, a put of a key that ends, and *txn*, which reads and puts
-several keys. `parts` makes operations on single keys of them.
+History files contain no *expire*, but two more kinds: *ttl*, a put with a TTL, and *txn*, which reads and writes
+several keys. `decompose` converts both to single-key operations.
 
-A key that does not exist counts from 0. The sum is stored as decimal text: a get of it answers that text.
+incr treats a missing key as 0. The sum is stored as decimal text, which is what a get returns.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from dataclasses import dataclass
 from typing import Final
 
 FUNCTIONS: Final = ("get", "put", "cas", "del", "incr", "ttl", "txn")
-"""In a history file."""
+"""The kinds of operations in a history file."""
 WRITES: Final = frozenset({"put", "cas", "del", "incr"})
 
 FOREVER: Final = 1 << 62
-"""When an operation with an open outcome returned: it may have been done, and may still be done at any later time."""
+"""The return time of an open operation, which may take effect at any time after its call, or never."""
 UNSEEN: Final = -1
-"""A revision that nobody was told."""
+"""A revision that no client observed."""
 
 
 @dataclass(slots=True)
 class Operation:
-    """One call and its answer. Times are any growing numbers; in a history file they are monotonic nanoseconds.
+    """One call and its response. Times are increasing numbers; history files use monotonic nanoseconds.
 
-    The outcome is open (`returned` is FOREVER) where no answer came, and where the answer was that it is unknown.
+    An operation is *open* (`returned` is FOREVER) if there was no response or the response was "outcome unknown".
     """
 
     client: str
@@ -45,18 +45,18 @@ class Operation:
     called: int
     returned: int
     argument: str | int | None = None
-    """The value that put and cas write, or how much incr adds."""
+    """The value that put or cas writes, or the amount that incr adds."""
     expected: int = 0
-    """The revision that a cas asks for; 0: there is no key."""
+    """The revision that a cas expects. 0 means that the key must not exist."""
     outcome: str | int | bool | None = None
     revision: int = UNSEEN
     node: str | None = None
-    """Who was asked, or who answered where that is known to be another."""
+    """The node that responded if known, otherwise the node that the request was sent to."""
     term: int | None = None
-    """The term in which the answer was given, where it says so."""
+    """The term of the response, if it reports one."""
     op_id: int = 0
     failed: bool = False
-    """It was certainly not done, and never will be."""
+    """Whether the operation was definitely not executed and never will be."""
 
     @property
     def open(self) -> bool:

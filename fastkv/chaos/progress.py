@@ -1,6 +1,6 @@
-"""The progress of a run: on a terminal one line that changes, else a line for each event.
+"""Progress output: a status line that is updated in place on a terminal, and plain lines otherwise.
 
-It goes to stderr, so that stdout is the verdict's alone.
+It goes to stderr, so that stdout contains only the result.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ WIDTH = 110
 
 
 class Progress:
-    """The progress of a run: `log` reports an event, `update` the current figures."""
+    """The progress of a run. `log` reports an event, and `update` sets the status line."""
 
     def __init__(self, stream: TextIO | None = None) -> None:
         self._stream = stream or sys.stderr
@@ -23,12 +23,12 @@ class Progress:
         self._shown = False
 
     def log(self, text: str) -> None:
-        """Print a line that stays."""
+        """Print a permanent line."""
         self._clear()
         self._write(text + "\n")
 
     def update(self, text: str) -> None:
-        """How it goes now: replaces the last one on a terminal; elsewhere it is said now and then."""
+        """Replace the status line on a terminal. Otherwise print it at most every `LINE_INTERVAL_S`."""
         if self._terminal:
             self._write("\r" + text[:WIDTH].ljust(WIDTH))
             self._shown = True

@@ -1,13 +1,12 @@
-"""A network between nodes that can be made slow or cut, by a proxy in front of each node.
+"""Fault-injecting TCP proxies, one in front of each node, that can delay or block traffic.
 
-Nodes are told (in `cluster.nodes`) to reach each other at the proxies' ports, and listen on their own
-(`server.raft_port`). Whoever dials says in HELLO who it is, so each direction between two nodes has a rule of its own.
-What a rule holds back is delivered later and in order, as TCP delivers what a network has lost; nothing is dropped from
-within a connection. Only one that was made half-open (`make_half_open`) loses all that is sent on it, and is cut in the end
-(`close_half_open`), as if one of its machines had been replaced unseen.
+Nodes advertise the proxy ports in `cluster.nodes` and listen on `server.raft_port`. The HELLO frame identifies the
+source of a connection, so each direction between two nodes can have its own rule. Data that a rule holds back is
+delivered later and in order, as with TCP retransmission; it is never dropped from the middle of a stream. Only a
+half-open connection (`make_half_open`) discards everything until it is closed (`close_half_open`), as if one of its
+machines had been silently replaced.
 
-Everything belongs to one event loop. Delays of less than a millisecond need one whose timers are that fine:
-`precise_loop`.
+All proxies run on one event loop. Delays below a millisecond require `precise_loop`.
 """
 
 from __future__ import annotations
@@ -27,32 +26,32 @@ from fastkv.wire.client import PEER_ROLES, decode_hello
 
 HELLO_LIMIT_BYTES = 1 << 16
 HELD_LIMIT_BYTES = 64 << 20
-"""What one direction of one connection may hold: no more is read from the sender, whose own buffers fill up then."""
+"""The buffer limit per direction of a connection. Beyond it the proxy stops reading, which applies backpressure."""
 
 CLIENT = ""
-"""Stands for everybody who is no node."""
+"""The name for any source or target that is not a node."""
 
 RETRANSMISSION_S = 0.2
-"""What TCP waits at least, on Linux, before it sends again what was lost; twice as long for what is lost again."""
+"""Linux's minimum TCP retransmission timeout. It doubles with each further loss."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """The delay, loss or cut of one direction between two nodes."""
+    """The delay, loss or block applied to one direction between two nodes."""
 
     delay_s: float = 0.0
-    """From when bytes arrive at the proxy until they leave it."""
+    """The time that data spends in the proxy."""
     blocked: bool = False
-    """Nothing gets through; it does once the rule is another one."""
+    """Whether data is held until the rule changes."""
     loss: float = 0.0
-    """How much of what arrives is lost, from 0 to 1: it comes after one or more retransmissions, and all behind it."""
+    """The probability of loss, from 0 to 1. Lost data, and all data after it, waits for one or more retransmissions."""
 
 
 PASS = Rule()
 
 
 class Links:
-    """Proxies in front of nodes. `nodes` says for each where the proxy listens, and where the node does."""
+    """The proxies of a cluster. `nodes` maps each name to the proxy's port and the node's own port."""
 
     def __init__(self, nodes: Mapping[str, tuple[int, int]], host: str = "127.0.0.1", *, seed: int = 0) -> None:
         self._nodes = dict(nodes)
@@ -62,26 +61,26 @@ class Links:
         self._servers: list[asyncio.Server] = []
         self.pipes: set[Pipe] = set()
         self.withheld = 0
-        """Bytes that found their link blocked or dead, so far: a fault that met no traffic shows here."""
+        """Total bytes that arrived on a blocked or half-open link. Reveals faults that affected no traffic."""
 
     async def start(self) -> None:
-        """Listen. OSError where a port is taken."""
+        """Start listening. Raises OSError if a port is in use."""
         loop = asyncio.get_running_loop()
         for node, (port, _) in self._nodes.items():
             self._servers.append(await loop.create_server(partial(_AcceptedSocket, self, node), self._host, port))
 
     async def connect(self, node: str) -> _Socket:
-        """A connection to the node itself. OSError where it does not listen."""
+        """Connect to the node's own port. Raises OSError if the node is not listening."""
         loop = asyncio.get_running_loop()
         _, end = await loop.create_connection(_Socket, self._host, self._nodes[node][1])
         return end
 
     def rule(self, source: str, target: str) -> Rule:
-        """The rule from one node to another; clients' traffic passes unless a rule for `CLIENT` says otherwise."""
+        """Return the rule for one direction. Only rules for `CLIENT` affect client traffic."""
         return self._rules.get((source, target), PASS)
 
     def set(self, source: str, target: str, rule: Rule) -> None:
-        """Set a rule, also for open connections."""
+        """Set a rule for one direction, including existing connections."""
         self._rules[source, target] = rule
         for pipe in list(self.pipes):
             pipe.deliver()
@@ -94,7 +93,7 @@ class Links:
                     self.set(source, target, rule)
 
     def retransmissions_s(self, rule: Rule) -> float:
-        """The extra delay of data that the rule loses, and that has to be sent again."""
+        """Draw the extra delay that simulated retransmissions add under `rule`."""
         waited, next_s = 0.0, RETRANSMISSION_S
         while rule.loss and self._rng.random() < min(rule.loss, 0.9):
             waited += next_s
@@ -102,20 +101,20 @@ class Links:
         return waited
 
     def make_half_open(self, one: str, other: str) -> int:
-        """Make the connections that are up between two nodes half-open; how many. New ones are as ever."""
+        """Make the existing connections between two nodes half-open, and return their number. New connections work."""
         half_open = [pipe for pipe in self.pipes if {pipe.source, pipe.target} == {one, other}]
         for pipe in half_open:
             pipe.make_half_open()
         return len(half_open) // 2
 
     def close_half_open(self) -> None:
-        """Cut every half-open connection: whoever still holds one learns at last that nobody is there."""
+        """Close every half-open connection, so that both sides finally notice the failure."""
         for pipe in list(self.pipes):
             if pipe.half_open:
                 pipe.close()
 
     async def close(self) -> None:
-        """Stop listening, and cut every connection."""
+        """Stop listening and close all connections."""
         for server in self._servers:
             server.close()
         for pipe in list(self.pipes):
@@ -125,7 +124,7 @@ class Links:
 
 
 class Pipe:
-    """One direction of a proxied connection: bytes wait here until their time has come."""
+    """One direction of a proxied connection, which buffers data until its delivery time."""
 
     def __init__(self, links: Links, source: str, target: str, sender: _Socket, receiver: _Socket) -> None:
         self.source = source
@@ -142,7 +141,7 @@ class Pipe:
         links.pipes.add(self)
 
     def receive(self, data: bytes) -> None:
-        """Bytes have arrived from the sender."""
+        """Accept data from the sender."""
         rule = self._links.rule(self.source, self.target)
         if rule.blocked or self.half_open:
             self._links.withheld += len(data)
@@ -153,7 +152,7 @@ class Pipe:
         self.deliver()
 
     def deliver(self) -> None:
-        """Deliver the bytes that are due."""
+        """Deliver the data whose delivery time has passed."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -171,12 +170,12 @@ class Pipe:
             self._receiver.end()
 
     def _due(self, rule: Rule) -> float:
-        """When the first of what is held is to leave. Once nothing is lost any more, it has been sent again."""
+        """Return the delivery time of the oldest buffered data. Retransmission delays end when the loss is removed."""
         arrived, retransmissions_s, _ = self._held[0]
         return arrived + rule.delay_s + (retransmissions_s if rule.loss else 0.0)
 
     def make_half_open(self) -> None:
-        """Drop everything from now on, without closing either side."""
+        """Discard all data from now on, without closing either side."""
         self.half_open = True
         self._links.withheld += self._held_bytes
         self._held.clear()
@@ -184,18 +183,18 @@ class Pipe:
         self._sender.throttle(False)
 
     def end(self) -> None:
-        """The sender has closed: so will the receiver's side, behind what is held."""
+        """Handle a close by the sender: close the receiver's side after delivering the buffered data."""
         if not self.half_open:
             self._ending = True
             self.deliver()
 
     def reset(self) -> None:
-        """The sender's side has failed: so does the receiver's."""
+        """Handle an error on the sender's side by closing both sides."""
         if not self.half_open:
             self.close()
 
     def close(self) -> None:
-        """Both sides are closed at once, and what is held is lost."""
+        """Close both sides immediately, discarding buffered data."""
         self._links.pipes.discard(self)
         self._held.clear()
         if self._timer is not None:
@@ -211,7 +210,7 @@ class _Socket(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.outgoing: Pipe | None = None
-        """Where what this socket receives goes."""
+        """The pipe for the data that this socket receives."""
         self._throttled = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -248,7 +247,7 @@ class _Socket(asyncio.Protocol):
 
 
 class _AcceptedSocket(_Socket):
-    """The socket that somebody has dialled: whoever it is says so first."""
+    """An accepted socket, whose first frame identifies the source."""
 
     def __init__(self, links: Links, target: str) -> None:
         super().__init__()
@@ -267,7 +266,7 @@ class _AcceptedSocket(_Socket):
             self._connecting = asyncio.get_running_loop().create_task(self._connect(source))
 
     def _identify_source(self, data: bytes) -> str | None:
-        """Who dials; None while HELLO is not here as a whole."""
+        """Return the name of the source, or None if the HELLO frame is still incomplete."""
         try:
             for opcode, _, _, _, body in self._reader.feed(data):
                 hello = decode_hello(body) if opcode == Opcode.HELLO else None
@@ -280,7 +279,7 @@ class _AcceptedSocket(_Socket):
         try:
             other = await self._links.connect(self._target)
         except OSError:
-            self.transport.abort()      # as a port does that nobody listens on
+            self.transport.abort()      # behave like a closed port
             return
         self.outgoing = Pipe(self._links, source, self._target, self, other)
         other.outgoing = Pipe(self._links, self._target, source, other, self)
@@ -293,5 +292,5 @@ class _AcceptedSocket(_Socket):
 
 
 def precise_loop() -> asyncio.AbstractEventLoop:
-    """A loop whose timers are as fine as select(2) is; epoll's, and uvloop's, are whole milliseconds."""
+    """Return an event loop with select(2)'s timer resolution. epoll and uvloop round to milliseconds."""
     return asyncio.SelectorEventLoop(selectors.SelectSelector())

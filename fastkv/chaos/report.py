@@ -1,4 +1,4 @@
-"""The verdict on a history, in words: linearizable or not, what kind of violation, and the smallest part to show it."""
+"""The report of a linearizability check: the verdict, the kind of violation and a minimal counterexample."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ from fastkv.chaos.wing_gong import text
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The verdict on a history. Counts are operations."""
+    """The result of checking a history, with operation counts."""
 
     verdict: Verdict
     operations: int
     answered: int
     failed: int
-    """Certainly not done; they are no part of the order."""
+    """Operations that were definitely not executed. The check ignores them."""
     open: int
-    """Nobody knows whether they were done."""
+    """Operations with an unknown outcome."""
     keys: int
     key: str | None = None
-    """The key that decided it, where it was one."""
+    """The key that determined the verdict, if there is one."""
     anomaly: Anomaly | None = None
     reason: str = ""
     window_lines: list[str] = field(default_factory=list)
-    """The smallest part of the history that cannot be, a line an operation."""
+    """The minimal counterexample, one line per operation."""
 
     @property
     def linearizable(self) -> bool:
-        """Whether the history was proved linearizable; *not known* does not pass."""
+        """Whether the history was proved linearizable. False if the verdict is unknown."""
         return self.verdict is Verdict.LINEARIZABLE
 
     def lines(self) -> list[str]:
-        """All of it, for a person."""
+        """Return the human-readable report."""
         counts = f"{self.operations:,} operations on {self.keys:,} keys: {self.answered:,} completed, "
         counts += f"{self.failed:,} not done, {self.open:,} with unknown outcome"
         where = "" if self.key is None else f" on key {self.key!r}"
@@ -53,7 +53,7 @@ class Report:
 
 
 def check_history(history: Sequence[Operation], *, max_steps: int | None = None) -> Report:
-    """Check a history, and explain a violation."""
+    """Check a history, and explain the violation if there is one."""
     result = check(history, max_steps=max_steps)
     answered = sum(not op.open and not op.failed for op in history)
     failed = sum(op.failed for op in history)
@@ -80,7 +80,7 @@ def _explain(history: Sequence[Operation], result: Result, begin: int) -> tuple[
 
 
 def _written_before(window: Window, ops: Sequence[Operation], begin: int) -> list[str]:
-    """The writes that the window's reads saw, unless they are in the window themselves."""
+    """Format the writes outside the window whose values the window's reads returned."""
     shown = {(op.client, op.called) for op in window.operations}
     read = {text(op.outcome) for op in window.operations if op.f == "get"} - {None}
     wrote = [op for value in sorted(filter(None, read)) for op in anomalies.writers(value, ops)]

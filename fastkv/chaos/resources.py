@@ -1,7 +1,7 @@
-"""The memory, files, threads and disk space of each node, second by second, and whether they grow without end.
+"""Per-second samples of each node's memory, open files, threads and disk usage, and a check for leaks.
 
-A run of ten minutes and more is judged: of each figure, the median of the last quarter against that of the second one.
-The first quarter does not count, because there everything fills up for the first time.
+The check applies to runs of at least ten minutes, and compares the median of the last quarter with that of the second.
+The first quarter is warm-up.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 MIB = 1 << 20
 MIN_RUN_S = 600.0
 MIN_SAMPLES = 10
-"""Of one node in a quarter; fewer make no median."""
+"""The minimum number of samples per node and quarter for a meaningful median."""
 
 
 class GrowthLimit(NamedTuple):
-    """How much a figure may grow from the second quarter to the last: by a part of itself, and so much more."""
+    """The allowed growth from the second quarter to the last: a fraction of the value plus a constant."""
 
     relative: float
     absolute: int
@@ -33,13 +33,13 @@ GROWTH_LIMITS = {
     "threads": GrowthLimit(0.0, 1),
     "disk_bytes": GrowthLimit(0.25, 32 * MIB),
 }
-"""Disk and memory have what the load itself leaves behind: keys that are written once, and stay."""
+"""The limits for disk and memory allow for the write-once keys that the workload accumulates."""
 
 
 class ResourceSample(NamedTuple):
-    """The resources of one node at one moment.
+    """The resource usage of one node at one time.
 
-    Its memory is what is resident without pages of files, as the store's are: the system takes those back at any time.
+    Memory is resident memory without file-backed pages, such as the store's, which the kernel can reclaim at any time.
     """
 
     t: float
@@ -51,7 +51,7 @@ class ResourceSample(NamedTuple):
 
 
 def sample(t: float, node: str, pid: int, directory: Path) -> ResourceSample | None:
-    """Look at a process and its data directory; None where the process has gone."""
+    """Sample a process and its data directory. Return None if the process has exited."""
     proc = Path(f"/proc/{pid}")
     try:
         resident, of_files = map(int, (proc / "statm").read_text().split()[1:3])
@@ -63,7 +63,7 @@ def sample(t: float, node: str, pid: int, directory: Path) -> ResourceSample | N
 
 
 def _disk_bytes(directory: Path) -> int:
-    """The disk space of the files in a directory; files that come and go meanwhile may count or not."""
+    """Return the disk usage of a directory. Files created or deleted concurrently may or may not be counted."""
     taken = 0
     for path, _, names in os.walk(directory):
         for name in names:
@@ -75,7 +75,7 @@ def _disk_bytes(directory: Path) -> int:
 
 
 def growth(samples: Iterable[ResourceSample], seconds: float) -> tuple[list[str], list[str]]:
-    """Resources that grew beyond their bounds, and nodes with too few samples. Both are empty for a short run."""
+    """Report resources that exceeded their limits, and nodes with too few samples. Both are empty for a short run."""
     if seconds < MIN_RUN_S:
         return [], []
     of_node: dict[str, list[ResourceSample]] = defaultdict(list)

@@ -1,9 +1,11 @@
-"""Whether revisions agree over all keys: the cluster has one revision, which grows with each write to any key.
+"""A check of revisions across keys: the cluster has a single revision counter, which every write increments.
 
-A write that returned before another one was called has the lower revision, whatever their keys are; no two writes have
-the same; and what a read has seen was written before whatever is called after it. Nothing comes between what a
-transaction reads and what it writes. This is more than each key's history can say: two leaders at once that serve
-different keys show here.
+* A write that returned before another was called has the lower revision, regardless of their keys.
+* No two writes have the same revision.
+* A revision that a read returned is lower than that of any write called later.
+* No write occurs between a transaction's reads and its writes.
+
+This detects violations that per-key checks miss, such as two simultaneous leaders that serve different keys.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from fastkv.chaos.operations import Operation
 
 
 def contradiction(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
-    """Two operations whose revisions contradict each other, in the order of their calls; None if there are none."""
+    """Return two operations whose revisions contradict each other, in call order, or None."""
     answered = (op for op in history if not op.failed and not op.open)
     ops = [op for op in answered if op.revision > 0 and (op.f != "del" or op.outcome is True)]
     return _duplicate_revision(ops) or _revision_regression(ops) or find_torn_txn(ops)
@@ -28,7 +30,7 @@ def _writes(op: Operation) -> bool:
 
 
 def _duplicate_revision(ops: list[Operation]) -> tuple[Operation, Operation] | None:
-    """One revision of two writes, or of two keys, which only a transaction may give."""
+    """Find a revision shared by two writes or two keys, unless they belong to the same transaction."""
     owners: dict[int, dict[str, Operation]] = defaultdict(dict)
     for op in sorted(ops, key=lambda op: not _writes(op)):
         keys = owners[op.revision]
@@ -42,7 +44,7 @@ def _duplicate_revision(ops: list[Operation]) -> tuple[Operation, Operation] | N
 
 
 def _revision_regression(ops: list[Operation]) -> tuple[Operation, Operation] | None:
-    """A write that was called after another operation had returned with the same or a higher revision."""
+    """Find a write that was called after another operation had returned the same or a higher revision."""
     returned: list[tuple[int, int]] = []
     newest: Operation | None = None
     for number, op in enumerate(ops := sorted(ops, key=lambda op: op.called)):

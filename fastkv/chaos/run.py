@@ -1,7 +1,7 @@
-"""One run: start a cluster, put load and faults on it, and then judge what the clients saw and the nodes have.
+"""A chaos run: start a cluster, apply a workload and faults, then check the history and the replicas.
 
-What a run leaves in its directory: `history.jsonl`, `verdict.json`, `timeline.json`, `timeline.png`, and of each node
-its log, its configuration and its data.
+A run writes `history.jsonl`, `verdict.json`, `timeline.json` and `timeline.png` to its directory, along with each
+node's log, configuration and data.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ from fastkv.chaos.workload import HOT_PREFIX, Workload
 
 HISTORY = "history.jsonl"
 WARM_UP_S = 0.5
-"""How long clients work before the first fault can come."""
+"""How long the clients run before the first fault."""
 MAX_EXTENSION_S = 120.0
-"""How much longer than asked for a run may last, where it has not tried enough yet: a slow machine is no excuse."""
+"""How long a run may be extended to reach enough faults and operations, for example on a slow machine."""
 POLL_INTERVAL_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class RunPlan:
-    """The plan of a run, and the directory for its results."""
+    """The parameters of a run and its output directory."""
 
     mode: str
     seconds: float
@@ -55,9 +55,10 @@ class RunPlan:
 
 
 async def run(plan: RunPlan, progress: Progress) -> RunResult:
-    """Run it, and judge it. ClusterError where the cluster does not even start; PrerequisiteError where a tool is not there.
+    """Execute a run and check its results.
 
-    Cancelled, it leaves no process behind, and no verdict.
+    Raises ClusterError if the cluster does not start, and PrerequisiteError if a tool is missing. If cancelled, it
+    kills all processes and writes no verdict.
     """
     names = [f"node-{number}" for number in range(1, plan.nodes + 1)]
     network: Network = NamespaceNetwork(names) if plan.network == "namespaces" else ProxyNetwork(names, seed=plan.seed)
@@ -92,7 +93,7 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
 
 
 async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
-    """Stop every node, and report those that do not stop cleanly."""
+    """Stop every node, and record those that do not stop cleanly."""
     for node in cluster.nodes.values():
         try:
             status = await node.stop()
@@ -105,14 +106,14 @@ async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
 
 
 def check_linearizability(history: Sequence[Operation]) -> tuple[bool | None, str]:
-    """Whether a history is linearizable, None where nobody can tell; and what shows that it is not."""
+    """Return whether a history is linearizable (None if undecided), and the report if the check did not pass."""
     report = check_history(history)
     known = {Verdict.LINEARIZABLE: True, Verdict.VIOLATION: False}.get(report.verdict)
     return known, "" if known else "\n".join(report.lines())
 
 
 def _write_results(plan: RunPlan, record: RunRecord, result: RunResult, progress: Progress) -> None:
-    """The files beside the history."""
+    """Write the timeline, verdict and chart. Delete the nodes' data if the run passed."""
     drawn = timeline(record)
     (plan.directory / "timeline.json").write_text(json.dumps(drawn) + "\n")
     (plan.directory / "verdict.json").write_text(json.dumps(result.as_dict(), indent=2) + "\n")
@@ -125,7 +126,7 @@ def _write_results(plan: RunPlan, record: RunRecord, result: RunResult, progress
 
 
 class _Run:
-    """The time in which clients and faults are at work, and the look at the cluster after it."""
+    """The active phase of a run, followed by the convergence check."""
 
     def __init__(
         self, plan: RunPlan, record: RunRecord, cluster: Cluster, recorder: Recorder, progress: Progress
@@ -145,7 +146,7 @@ class _Run:
         return time.monotonic() - self._began
 
     async def execute(self) -> None:
-        """Carry out the whole run."""
+        """Run the workload and the faults, then check convergence."""
         record, cluster = self._record, self._cluster
         self._began = time.monotonic()
         self._workload.start()
@@ -169,7 +170,7 @@ class _Run:
         record.unexpected_exits += cluster.unexpected_exits
 
     def _record_observations(self) -> None:
-        """Add the observations to the record, by the run's own time."""
+        """Add the observations to the record, with times relative to the start of the run."""
         record, began = self._record, self._began
         record.samples = [s._replace(began=s.began - began, ended=s.ended - began) for s in self._workload.samples]
         record.kills = [LeaderKill(killed - began, again - began) for killed, again in self._context.leader_kills]
@@ -179,7 +180,7 @@ class _Run:
     # -- faults --------------------------------------------------------------------------------------------------------
 
     async def _run_faults(self) -> None:
-        """Fault after fault until the time is up, and enough was tried."""
+        """Inject faults until the time is up and the run is conclusive, reporting progress meanwhile."""
         faults = asyncio.create_task(self._inject_faults())
         try:
             while not faults.done():
@@ -206,7 +207,7 @@ class _Run:
         await asyncio.sleep(max(0.0, plan.seconds - self._now()))
 
     def _is_conclusive(self) -> bool:
-        """Whether there were enough faults and operations for a verdict."""
+        """Return whether there have been enough faults and operations for a verdict."""
         record = self._record
         record.seconds = max(self._now(), self._plan.seconds)
         record.overlapping = self._workload.overlapping
@@ -214,7 +215,7 @@ class _Run:
         return not missing_coverage(record)
 
     async def _inject(self, step: FaultStep) -> None:
-        """Carry out one fault, and wait until the cluster has recovered."""
+        """Inject one fault, and wait until the cluster has recovered."""
         fault, network = FAULTS[step.kind], self._cluster.network
         before, began = await network.withheld(), self._now()
         self._last_fault = f"after {step.kind} at {began:.1f} s"

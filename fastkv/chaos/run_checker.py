@@ -1,6 +1,6 @@
-"""The verdict on a run. A run fails if a promise was broken, or if it had too few faults to prove anything.
+"""The verdict on a run. It passes only if no guarantee was violated and there were enough faults to be conclusive.
 
-Speed is reported but does not affect the verdict; it depends on the machine.
+Performance is reported, but does not affect the verdict because it depends on the machine.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ PASS, FAIL, NOT_ENOUGH = "PASS", "FAIL", "NOT ENOUGH"
 AVAILABILITY_LIMIT_S = 1.0
 MIN_FAULTS = 3
 SECONDS_PER_FAULT = 20.0
-"""A longer run has to have more faults: one in so many seconds."""
+"""A run needs at least one fault per this many seconds."""
 MIN_OVERLAPPING = 50
 MIN_ACKNOWLEDGED = 50
 MIN_GAP_WINDOW_S = 1.0
-"""After a leader was killed, the gap is looked for in the time until it is started again, and at least for so long."""
+"""The write gap after a leader kill is measured until the restart, but for at least this long."""
 
 
 @dataclass(frozen=True)
 class RunStats:
-    """The figures of a run."""
+    """The statistics of a run. The field names appear in JSON output."""
 
     seconds: float
     operations: int
@@ -42,7 +42,7 @@ class RunStats:
     acknowledged_lost: int
     linearizable: str
     availability: float
-    """The part of the operations of clients that know all nodes that was answered within `AVAILABILITY_LIMIT_S`."""
+    """The fraction of operations that succeeded within `AVAILABILITY_LIMIT_S`, for clients that know all nodes."""
     availability_by_kind: dict[str, float]
     longest_write_gap_s: float
     median_gap_after_leader_kill_ms: float | None
@@ -59,27 +59,27 @@ class RunStats:
 
 @dataclass(frozen=True)
 class RunResult:
-    """The verdict on a run, its reasons and its figures."""
+    """The verdict on a run, with its reasons and statistics. The field names appear in JSON output."""
 
     outcome: str
     figures: RunStats
     violations: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
-    """Of what there was too little."""
+    """The reasons why the run is inconclusive."""
     explanation: str = ""
 
     @property
     def passed(self) -> bool:
-        """Whether no promise was broken, and there were enough faults to prove it."""
+        """Whether the run was conclusive and found no violation."""
         return self.outcome == PASS
 
     def as_dict(self) -> dict[str, Any]:
-        """For JSON."""
+        """Return the result as JSON-serializable values."""
         return asdict(self)
 
 
 def check_run(record: RunRecord) -> RunResult:
-    """Judge a run."""
+    """Decide whether a run passed."""
     grown, undersampled = growth(record.resources, record.seconds)
     violations = [
         *(f"acknowledged write lost: {text}" for text in record.convergence.lost),
@@ -99,7 +99,7 @@ def check_run(record: RunRecord) -> RunResult:
 
 
 def missing_coverage(record: RunRecord) -> list[str]:
-    """The faults and operations of which a verdict needs more."""
+    """Report the faults and operations that the run still needs to be conclusive."""
     missing = []
     counted = Counter(injected.kind for injected in record.injected if injected.counts)
     least = max(MIN_FAULTS, int(record.seconds / SECONDS_PER_FAULT))
@@ -145,23 +145,23 @@ def _figures(record: RunRecord) -> RunStats:
 
 
 def acknowledgements(samples: Sequence[OperationSample]) -> list[float]:
-    """When writes were acknowledged, in order."""
+    """Return the sorted times at which writes were acknowledged."""
     return sorted(sample.ended for sample in samples if sample.outcome == "ok" and sample.f != "get")
 
 
 def availability(samples: Sequence[OperationSample], kind: str) -> float:
-    """The part of the operations of such clients that was answered in time; 0 where there were none."""
+    """Return the fraction of operations by clients of this kind that succeeded in time, or 0 if there were none."""
     own = [sample for sample in samples if sample.kind == kind]
     answered = sum(sample.outcome == "ok" and sample.ended - sample.began <= AVAILABILITY_LIMIT_S for sample in own)
     return answered / len(own) if own else 0.0
 
 
 def gap_after(kill: LeaderKill, acks: Sequence[float]) -> float:
-    """The longest time without an acknowledged write from when a leader was killed."""
+    """Return the longest time without an acknowledged write after a leader was killed."""
     until = max(kill.restarted, kill.killed + MIN_GAP_WINDOW_S)
     first = bisect_right(acks, kill.killed)
     last = bisect_right(acks, until)
     moments = [kill.killed, *acks[first:last]]
-    if last == first:       # none in all that time: up to the next one
+    if last == first:       # no acknowledgement in the window: extend to the next one
         moments.append(acks[last] if last < len(acks) else until)
     return max(b - a for a, b in pairwise(moments))

@@ -1,4 +1,4 @@
-"""The record of a run, from which verdict, timeline and chart are made. Times count from its start."""
+"""The observations of a run, which yield its verdict, timeline and chart. Times are relative to its start."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from fastkv.chaos.workload import OperationSample
 
 
 class InjectedFault(NamedTuple):
-    """A fault that was carried out."""
+    """A fault that was injected. The field names appear in `timeline.json`."""
 
     kind: str
     who: str
     began: float
     ended: float
-    """When it was undone and the cluster had a leader that all knew."""
+    """When the fault had been reverted and all nodes agreed on a leader."""
     withheld: int
     counts: bool
-    """Whether it did anything: a cut link over which nothing was sent meanwhile is no fault."""
+    """Whether the fault had an effect. A partition that blocked no traffic does not count."""
 
 
 class LeaderPeriod(NamedTuple):
-    """The time from which a node led; an empty name if none did."""
+    """The start of a period with one leader. `leader` is empty for a period without a leader."""
 
     t: float
     leader: str
@@ -32,7 +32,7 @@ class LeaderPeriod(NamedTuple):
 
 
 class LeaderKill(NamedTuple):
-    """A leader was killed, and started again."""
+    """The times at which a leader was killed and restarted."""
 
     killed: float
     restarted: float
@@ -40,14 +40,14 @@ class LeaderKill(NamedTuple):
 
 @dataclass
 class RunRecord:
-    """The record of one run."""
+    """The observations of one run."""
 
     mode: str
     seed: int
     nodes: list[str]
     network: str
     seconds: float = 0.0
-    """How long clients and faults were at work."""
+    """The duration of the workload and faults."""
     samples: list[OperationSample] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
     kills: list[LeaderKill] = field(default_factory=list)
@@ -56,13 +56,13 @@ class RunRecord:
     overlapping: int = 0
     convergence: Convergence = field(default_factory=Convergence)
     linearizable: bool | None = None
-    """None: the search did not come to an end."""
+    """None if the check was inconclusive."""
     explanation: str = ""
-    """Of a history that is not linearizable: the smallest part of it that shows so."""
+    """The checker's report with its counterexample, if the history did not pass."""
     changes_told: int = 0
     past_reads: int = 0
     watch_violations: list[str] = field(default_factory=list)
-    """How watches, and reads of the past, have broken their promises."""
+    """Violations found in watch events and historical reads."""
     unexpected_exits: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-    """What kept the run from going on as it was meant to."""
+    """Errors that aborted the fault schedule."""

@@ -1,7 +1,7 @@
-"""The three kinds of runs: which faults, how often, how long, and under which load.
+"""The three modes of a run: their faults, the frequency and duration of faults, and their workloads.
 
-A schedule is drawn from the seed alone. Faults are dealt like cards, a whole deck after the other, so that none stays
-away for long; the first one is given, so that even a short run has the fault that the mode is about.
+The schedule depends only on the seed. Each round injects all of the mode's faults in shuffled order, so no fault is
+absent for long. The first faults are fixed, so that even a short run includes the mode's main faults.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ KIB = 1024
 
 @dataclass(frozen=True, slots=True)
 class FaultSpec:
-    """A fault in a deck: how often it is there, and how long it lasts."""
+    """A fault of a mode, with its number of occurrences per round and its range of durations."""
 
     kind: str
     weight: int
@@ -26,16 +26,16 @@ class FaultSpec:
 
 @dataclass(frozen=True, slots=True)
 class WorkloadSpec:
-    """How many clients a run has, and what they write."""
+    """The clients of a run and the size of their values."""
 
     cluster_clients: int
-    """Clients of the library that know all nodes."""
+    """Library clients that know all nodes."""
     pinned_clients: int
-    """Clients of the library that know one node only; so many for each."""
+    """Library clients that know only one node, per node."""
     http_clients: int
-    """Clients that speak HTTP."""
+    """HTTP clients."""
     pause_s: float
-    """How long a client waits between two operations, on average."""
+    """The mean pause between two operations of a client."""
     value_bytes: tuple[int, int]
 
 
@@ -49,9 +49,9 @@ class Mode:
     gap_s: tuple[float, float]
     workload: WorkloadSpec
     log_bytes: int
-    """How much of the log nodes keep for who was away: a few seconds of it."""
+    """How much log the nodes retain for lagging followers: a few seconds of writes."""
     required: tuple[str, ...] = ()
-    """Faults without which the run was none of its kind."""
+    """Faults without which the run is inconclusive."""
 
 
 PROCESSES = (
@@ -87,11 +87,11 @@ MODES = {
              WorkloadSpec(32, 4, 8, 0.03, (256, 16_384)), 16 * 1024 * KIB, required=("kill-leader", "isolate-leader")),
     )
 }  # fmt: skip
-"""By name."""
+"""The modes by name."""
 
 
 def schedule(mode: Mode, seed: int, capabilities: Collection[str]) -> Iterator[FaultStep]:
-    """The faults of a run, without end; `capabilities` are the network's."""
+    """Yield the faults of a run indefinitely, skipping those that need a capability that the network lacks."""
     rng = random.Random(f"{mode.name} {seed}")
     specs = [spec for spec in mode.faults if FAULTS[spec.kind].needs is None or FAULTS[spec.kind].needs in capabilities]
     given = [next(spec for spec in specs if spec.kind == kind) for kind in mode.first]

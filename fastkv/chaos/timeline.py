@@ -1,4 +1,4 @@
-"""A run second by second: operations and latencies, with the faults and the leaders. The chart shows this."""
+"""The time series of a run: throughput, latency, faults and leaders. This is the input of the chart."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ MIN_BUCKET_S = 0.25
 
 
 def timeline(record: RunRecord) -> dict[str, Any]:
-    """The run as plain values."""
+    """Return the timeline as JSON-serializable values."""
     bucket_s = max(MIN_BUCKET_S, record.seconds / POINTS)
     count = max(1, int(record.seconds / bucket_s) + 1)
     filled: list[list[OperationSample]] = [[] for _ in range(count)]
@@ -47,5 +47,5 @@ def _bucket(t: float, bucket_s: float, samples: Sequence[OperationSample]) -> di
 
 
 def _percentile(ordered: Sequence[float], part: float) -> float | None:
-    """A percentile of sorted values; None if there are none."""
+    """Return a percentile of sorted values, or None if there are none."""
     return ordered[min(int(part * len(ordered)), len(ordered) - 1)] if ordered else None

@@ -1,7 +1,7 @@
-"""What the watchers of a run were told, and whether that agrees with what its clients wrote.
+"""A check of the events that watchers received against the writes of the clients.
 
-A watch that no node can go on with any more begins anew. So a watcher hears *stretches* of revisions, and in each of
-them it has to hear of every change, once and in order.
+A watch restarts if no node has the history to resume it. So a watcher covers several ranges of revisions, and within
+each range it must receive every change exactly once and in order.
 """
 
 from __future__ import annotations
@@ -18,35 +18,35 @@ MAX_REPORTED = 5
 
 @dataclass
 class RevisionRange:
-    """The revisions behind `after`, up to `last`, that one watcher has heard of without a break."""
+    """The revisions after `after`, up to and including `last`, that one watcher covered without interruption."""
 
     watcher: str
     after: int
     last: int
     count: int = 0
     keys: set[str] = field(default_factory=set)
-    """Those that it has heard of at the last revision."""
+    """The keys received so far at revision `last`."""
 
 
 class WatchLog:
-    """All changes of the keys that begin with `prefix`, as far as any watcher was told of them."""
+    """All changes to keys with `prefix` that any watcher received."""
 
     def __init__(self, prefix: str) -> None:
         self.prefix = prefix
         self.changes: dict[tuple[int, str], str | None] = {}
-        """The value behind each change, by revision and key; None if the key is gone."""
+        """The value after each change, by revision and key. None for a deletion."""
         self.past_reads = 0
         self.errors: list[str] = []
-        """What was seen to be wrong at once."""
+        """Violations detected while recording."""
         self._spans: list[RevisionRange] = []
 
     def begin(self, watcher: str, after: int) -> RevisionRange:
-        """Note that a watch has begun behind a revision."""
+        """Record that a watch has started after revision `after`."""
         self._spans.append(RevisionRange(watcher, after, after))
         return self._spans[-1]
 
     def record_event(self, span: RevisionRange, revision: int, key: str, value: str | None) -> None:
-        """Note a change that a watcher was told of."""
+        """Record an event that a watcher received."""
         if revision > span.last:
             span.last, span.keys = revision, set()
         if revision < span.last or revision == span.after or key in span.keys:
@@ -58,13 +58,13 @@ class WatchLog:
             self.errors.append(f"watchers received both {first!r} and {value!r} for {key!r} at revision {revision}")
 
     def record_read(self, revision: int, key: str, value: str | None) -> None:
-        """Note what a read as of the revision of a change has found."""
+        """Record the result of a historical read at the revision of a change."""
         self.past_reads += 1
         if (delivered := self.changes[revision, key]) != value:
             self.errors.append(f"{key!r} at revision {revision} was read as {value!r} but watched as {delivered!r}")
 
     def violations(self, history: Sequence[Operation]) -> list[str]:
-        """The first few of each kind."""
+        """Return the first few violations of each kind."""
         writes = [op for op in history if op.f in WRITES and op.key.startswith(self.prefix) and not op.failed]
         writes = [op for op in writes if op.outcome is not False]
         kinds = (self.errors, self._missed(), self._not_delivered(writes), self._not_written(writes))
@@ -84,7 +84,7 @@ class WatchLog:
                 yield f"no watcher received the {op.f} of {op.key!r} at revision {op.revision}"
 
     def _not_written(self, writes: list[Operation]) -> Iterator[str]:
-        """A value is written once, so it has one revision, also if its writer has not heard which."""
+        """Find events that match no write. Values are unique, so even an open write has only one revision."""
         revisions = {(op.key, op.argument): op.revision for op in writes}
         for (revision, key), value in self.changes.items():
             if value is None:

@@ -1,4 +1,4 @@
-"""The watchers of a run: they follow the hot keys through all faults, and read their past. `watch_log` judges them."""
+"""The watchers of a run, which watch the hot keys and read them at past revisions. See `watch_checker`."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from fastkv.client import AsyncClient
 from fastkv.errors import Compacted, FastKVError, NotDone
 
 LAST_KEY = f"{HOT_PREFIX}last"
-"""Written at the end: whoever hears of it has heard everything."""
+"""Written at the end of the run. A watcher that receives it has received all earlier events."""
 CATCH_UP_S = 60.0
 PAUSE_S = 0.05
-"""Between two reads of the past, and before a watch that could not begin is tried again."""
+"""The pause between historical reads, and before retrying a watch."""
 RECENT = 500
-"""A read of the past is for one of so many changes that were told last."""
+"""Historical reads choose among this many of the latest changes."""
 
 
 class Watchers:
-    """Two of them: one goes where the leader is, the other stays with any node for as long as that serves it."""
+    """Two watchers: one follows the leader, and the other stays on any node for as long as that node serves it."""
 
     def __init__(self, endpoints: str, watch_log: WatchLog, seed: int) -> None:
         self._endpoints = endpoints
@@ -37,20 +37,20 @@ class Watchers:
         self._reading: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin to watch, and to read."""
+        """Start the watches and the historical reads."""
         for name, kv in self._clients.items():
             self._following[asyncio.create_task(self._follow(name, kv))] = name
             self._reading.append(asyncio.create_task(self._read_past_revisions(kv)))
 
     async def catch_up(self) -> None:
-        """Wait until the watchers have heard all there is. The cluster has to be well."""
+        """Wait until the watchers have received all events. The cluster must be healthy."""
         async with AsyncClient(self._endpoints, timeout=CATCH_UP_S) as kv:
             await kv.put(LAST_KEY, "")
         _, lagging = await asyncio.wait(self._following, timeout=CATCH_UP_S)
         self._watch_log.errors += [f"{self._following[task]} never received the last write" for task in lagging]
 
     async def stop(self) -> None:
-        """End all of it. An error that no watch and no read may end with counts against the cluster."""
+        """Stop all tasks. An unexpected client error in a watch or read counts as a violation."""
         tasks = [*self._following, *self._reading]
         for task in tasks:
             task.cancel()
@@ -64,7 +64,7 @@ class Watchers:
                 raise outcome
 
     async def _follow(self, name: str, kv: AsyncClient) -> None:
-        """Watch until the last key is there; anew if no node has the changes any more."""
+        """Watch until `LAST_KEY` is written, restarting the watch if its revision has been compacted."""
         while True:
             try:
                 async with kv.watch(prefix=HOT_PREFIX) as watch:

@@ -1,22 +1,22 @@
-"""Is the history of one key linearizable? Wing and Gong's search with Lowe's memo, guided by what revisions say.
+"""The single-key linearizability check: Wing and Gong's search with Lowe's memoization, guided by revisions.
 
-The model of a key is a register with a revision: `State(value, revision)`, where a missing key is `(None, 0)`. A
-counter is a register whose value is decimal text. Revisions only grow, so most of the order of writes is known, and the
-search has few choices:
+A key is modelled as a register with a revision, `State(value, revision)`; a missing key is `(None, 0)`. A counter is a
+register whose value is decimal text. Revisions only increase, so the order of most writes is known and the search has
+few choices:
 
-* What changes nothing (a read, a refused cas) and fits the present state is taken at once: it fits in any order where
-  it comes later, too.
-* Writes are taken in the order of their revisions. A revision that somebody saw and no answered write has is that of a
-  write with an open outcome; where its value was seen too, of one that wrote that value.
-* What is left are open writes that nobody saw. They may have happened at any time after their call, or never. One is
-  taken only where something shows that there was one: a key that is there, or gone, with no other reason, a counter
-  that has another value. Those that write nothing that was seen are as good as each other (only, an open cas can be
-  taken at its revision alone, and so comes first): there is a choice of *when*, not of *which*.
+* An operation that changes nothing (a read or a rejected cas) and matches the current state is applied immediately.
+  Deferring it cannot make any further order valid.
+* Writes are applied in revision order. An observed revision that belongs to no completed write belongs to an open
+  write. If its value was observed too, the open write must have that value.
+* The remaining open writes were never observed, and may have taken effect at any time after their call, or never. One
+  is applied only if there is evidence for it: a key that otherwise inexplicably exists or is missing, or a counter with
+  an unexpected value. Open writes of unobserved values are interchangeable, so the search chooses *when* to apply one,
+  not *which*. An open cas is preferred, because it applies only at its expected revision.
 
-An operation that may be next was called before the first return of those that are left, so it is under way at that
-moment: no more of them than there are clients. So a step costs as much in a long history as in a short one.
+Every candidate for the next operation was called before the earliest remaining return, so it is in flight at that time.
+There are thus no more candidates than clients, and the cost of a step is independent of the history's length.
 
-`tests/reference/linearizability.py` is the same without guidance; tests hold the two together, and against brute force.
+`tests/reference/linearizability.py` is the unguided search. Tests compare the two with each other and with brute force.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ from typing import NamedTuple
 from fastkv.chaos.operations import UNSEEN, Operation
 
 OPEN_WRITE = -1
-"""Stands for one of the open writes, in the order of writes."""
+"""A placeholder for some open write in the order of writes."""
 ANY_VALUE = None
 
 
 class Verdict(enum.Enum):
-    """Of a key, or of a whole history."""
+    """The result of checking a key or a history."""
 
     LINEARIZABLE = "linearizable"
     VIOLATION = "violation"
     UNKNOWN = "unknown"
-    """The search ran out of steps, or cannot tell writes apart. Never a pass."""
+    """The search ran out of steps or could not distinguish writes. This never counts as a pass."""
 
 
 class State(NamedTuple):
-    """Of a key. The revision is UNSEEN after a write that nobody was told of."""
+    """The state of a key. The revision is UNSEEN after a write whose revision no client observed."""
 
     value: str | None = None
     revision: int = 0
@@ -55,59 +55,59 @@ MISSING = State()
 
 
 class Ambiguous(Exception):
-    """Open writes cannot be told apart by what they wrote."""
+    """Open writes cannot be distinguished by their values."""
 
 
 class Write(NamedTuple):
-    """The place of a write in the order of revisions."""
+    """A write's position in revision order."""
 
     revision: int
     op: int
-    """SOMEBODY where it has to be an open one."""
+    """The index of the operation, or OPEN_WRITE."""
     value: str | None = ANY_VALUE
-    """What SOMEBODY has written, where that was seen."""
+    """The value of an OPEN_WRITE, if it was observed."""
 
 
 class SearchNode(NamedTuple):
-    """A place in the search: an order for some of the operations has been chosen."""
+    """A state of the search, in which some of the operations have been ordered."""
 
     called: int
-    """So many of the answered operations have been looked at, in the order of their calls."""
+    """The number of completed operations considered so far, in call order."""
     pending: tuple[int, ...]
-    """Those of them that have not taken effect."""
+    """The considered operations that have not been applied."""
     taken: int
-    """The open writes that have: a bit set."""
+    """A bit set of the open writes that have been applied."""
     state: State
     done: int
-    """So many of the writes with a place in the order have taken effect."""
+    """The number of entries of `Search.writes` that have been applied."""
 
 
 def default_max_steps(operations: int) -> int:
-    """How many steps a search of so many operations may take, if nothing else is said."""
+    """Return the default step limit for a search over this many operations."""
     return 100_000 + 20 * operations
 
 
 def check_key(ops: Iterable[Operation], *, start: State = MISSING, max_steps: int | None = None) -> Verdict:
-    """Search for an order of one key's operations that respects time and the model, from the state `start` on.
+    """Search for an order of one key's operations that respects real time and the model, starting from `start`.
 
-    Ambiguous where open writes cannot be told apart. ValueError where operations are of several keys.
+    Raises Ambiguous if open writes cannot be distinguished, and ValueError if the operations are on several keys.
     """
     search = Search(ops, start)
     return search.run(default_max_steps(len(search.ops)) if max_steps is None else max_steps)
 
 
 class Search:
-    """The operations of one key, what they say about the order of its writes, and the search for an order."""
+    """The search for a linearization of one key's operations."""
 
     def __init__(self, ops: Iterable[Operation], start: State = MISSING) -> None:
-        # A read without an answer says nothing, and what was not done changes nothing.
+        # Open reads reveal nothing, and failed operations change nothing.
         self.ops = ops = sorted((o for o in ops if not o.failed and (o.f != "get" or not o.open)), key=_when)
         if len({op.key for op in ops}) > 1:
             raise ValueError("all operations must be on the same key")
         self._start = start
         self._answered = [i for i, op in enumerate(ops) if not op.open]
         self._unordered = {i for i in self._answered if _has_written(ops[i]) and ops[i].revision == UNSEEN}
-        """Deletes that were done, at a revision that nobody was told."""
+        """Successful deletes whose revision is unknown."""
         self._open: dict[str, list[int]] = defaultdict(list)
         for i, op in enumerate(ops):
             if op.open:
@@ -121,7 +121,7 @@ class Search:
         self._seen = {write.value for write in self.writes if write.op == OPEN_WRITE and write.value is not None}
 
     def _order(self) -> list[Write]:
-        """The writes whose revision is known, in its order; with SOMEBODY where it has to be an open one."""
+        """Return the writes with known revisions, sorted, with OPEN_WRITE for those that must be open writes."""
         ops = self.ops
         writing = [i for i in self._answered if _has_written(ops[i]) and i not in self._unordered]
         writes = [Write(ops[i].revision, i) for i in writing]
@@ -133,7 +133,7 @@ class Search:
         values |= {op.revision: text(op.outcome) for op in ops if op.f == "get"}
         known = {write.revision for write in writes} | {0, self._start.revision}
         for revision in values.keys() - known:
-            # It was an open write. Where that can only have been one cas, there was the revision which that expects.
+            # An open write produced this revision. If only one cas can have done so, its expected revision existed too.
             value = values[revision]
             could = [i for f in ("put", "cas") for i in self._open[f] if ops[i].argument == value is not None]
             if any(ops[i].f == "cas" for i in could):
@@ -143,10 +143,10 @@ class Search:
         writes += [Write(revision, OPEN_WRITE, values[revision]) for revision in values.keys() - known]
         return sorted(writes)
 
-    # -- the search ----------------------------------------------------------------------------------------------------
+    # -- search --------------------------------------------------------------------------------------------------------
 
     def run(self, max_steps: int) -> Verdict:
-        """Depth first, which soon finds an order where there are many; and otherwise all orders at once."""
+        """Search depth-first, which is fast if many orders are valid, and fall back to breadth-first."""
         first = max(self._start.revision, 0)
         if any(a >= b for a, b in pairwise([first, *(write.revision for write in self.writes)])):
             return Verdict.VIOLATION
@@ -165,14 +165,14 @@ class Search:
             if len(visited) >= max_steps:
                 return Verdict.UNKNOWN
             visited.add(node)
-            # What was pushed last is tried first.
+            # The last choice is tried first.
             stack += self._choices(node, limit)
         return Verdict.VIOLATION
 
     def _breadth_first(self, max_steps: int) -> Verdict:
-        """Operation by operation; of the orders that come to the same, those that used the fewest open writes.
+        """Search breadth-first. Of the orders that reach the same state, keep those that used the fewest open writes.
 
-        Whoever has used up no more of them could go on in every way in which another one can.
+        An order that used a subset of another's open writes can continue in every way that the other can.
         """
         queue: list[tuple[int, int, int, SearchNode, int]] = []
         self._push(queue, SearchNode(0, (), 0, self._start, 0), 0)
@@ -196,15 +196,16 @@ class Search:
         return Verdict.VIOLATION
 
     def _push(self, queue: list[tuple[int, int, int, SearchNode, int]], node: SearchNode, step: int) -> None:
-        """In the order of answered operations that have taken effect, then of open ones, then of steps."""
+        """Enqueue a node, ordered by completed operations applied, then open writes applied, then step."""
         node, limit = self._apply_reads(node)
         level = node.called - len(node.pending)
         heapq.heappush(queue, (level, node.taken.bit_count(), step, node, limit))
 
     def _apply_reads(self, node: SearchNode) -> tuple[SearchNode, int]:
-        """Take all that changes nothing and fits; with it, the first return of what is left.
+        """Apply all operations that change nothing and match the state. Return the new node and the earliest return.
 
-        What is pending then was called before that, and is all that was. With nothing pending, nothing is left.
+        The pending operations are then exactly the unapplied ones called before that return. If none is pending, all
+        completed operations have been applied.
         """
         ops, answered = self.ops, self._answered
         called, pending, state = node.called, list(node.pending), node.state
@@ -223,7 +224,7 @@ class Search:
             pending = left
 
     def _choices(self, node: SearchNode, limit: int) -> list[SearchNode]:
-        """What may happen next, the best last."""
+        """Return the successors of a node, with the most promising last."""
         ops, state, pending = self.ops, node.state, node.pending
         write = self.writes[node.done] if node.done < len(self.writes) else None
         choices: list[SearchNode] = []
@@ -232,7 +233,7 @@ class Search:
         if state.value is not None:
             unordered = [i for i in pending if i in self._unordered]
             if unordered:
-                # In the place of another one, also of an open one, which can still be done whenever this one could.
+                # Prefer this delete to any other, even an open one, which can still be applied whenever this one could.
                 choices.append(_without(node, min(unordered, key=lambda i: ops[i].returned), MISSING))
             elif self._needs_missing_key(node, limit, write):
                 choices += self._deleted(node, limit)
@@ -248,14 +249,14 @@ class Search:
         else:
             return choices
         if self._counter and (not following or write.op == OPEN_WRITE):
-            # It may have been another value that was added to.
+            # The increment may have been applied to a different value.
             choices += self._deleted(node, limit)
             grown = self._apply_open_write(node, limit, Write(UNSEEN, OPEN_WRITE), moved=0)
             choices += [after for after in grown if self._can_reach(after, write)]
         return choices + following
 
     def _can_reach(self, node: SearchNode, write: Write) -> bool:
-        """Whether a counter may still come to what `write` needs: not where it only grows, and is beyond."""
+        """Return whether a counter can still reach the value that `write` needs. One that only grows may be past it."""
         op = self.ops[write.op]
         wanted = write.value if write.op == OPEN_WRITE else added(text(op.outcome), -int(op.argument or 0))
         if wanted is None or node.state.value is None or self._shrinks:
@@ -269,7 +270,7 @@ class Search:
         return any(_wants_missing(self.ops[i]) for i in wanting)
 
     def _available(self, f: str, taken: int, limit: int) -> Iterator[int]:
-        """Open operations of one kind that may be next, in the order of their calls."""
+        """Yield the open operations of one kind that may be applied next, in call order."""
         for i in self._open[f]:
             if self.ops[i].called > limit:
                 return
@@ -277,13 +278,13 @@ class Search:
                 yield i
 
     def _deleted(self, node: SearchNode, limit: int) -> list[SearchNode]:
-        """The key is deleted by an open del, if there is one, and if there is a key."""
+        """Return the successor in which an open del deletes the key, if both exist."""
         if node.state.value is None:
             return []
         return [self._take(node, i, MISSING, 0) for i in self._available("del", node.taken, limit)][:1]
 
     def _expired(self, node: SearchNode, limit: int) -> list[SearchNode]:
-        """The key is gone because its time was over: that of its value, or of one that an open write has stored."""
+        """Return the successors in which the key expires, with its current value or one stored by an open write."""
         ops, state = self.ops, node.state
         found: list[SearchNode] = []
         for i in self._available("expire", node.taken, limit):
@@ -297,7 +298,7 @@ class Search:
         return found
 
     def _apply_open_write(self, node: SearchNode, limit: int, write: Write, moved: int) -> list[SearchNode]:
-        """An open write takes effect as `write`: one of each kind of which it may be."""
+        """Return the successors in which an open write takes effect as `write`, one per distinct kind of candidate."""
         ops, state = self.ops, node.state
         found: dict[object, SearchNode] = {}
         for i in self._available("incr", node.taken, limit):
@@ -317,7 +318,7 @@ class Search:
         return list(found.values())
 
     def _seen_elsewhere(self, node: SearchNode, limit: int, write: Write, moved: int) -> dict[object, SearchNode]:
-        """An open put of a value that was seen, but has other puts to explain that: one of each value."""
+        """Return one successor per observed value that has more open puts than its later observations need."""
         found: dict[object, SearchNode] = {}
         for i in self._available("put", node.taken, limit):
             value = text(self.ops[i].argument)
@@ -340,16 +341,16 @@ def _without(node: SearchNode, i: int, state: State, moved: int = 0) -> SearchNo
     return SearchNode(node.called, pending, node.taken, state, node.done + moved)
 
 
-# -- the model ---------------------------------------------------------------------------------------------------------
+# -- model -------------------------------------------------------------------------------------------------------------
 
 
 def text(value: object) -> str | None:
-    """A value as it is stored."""
+    """Return a value as it is stored."""
     return None if value is None else str(value)
 
 
 def added(value: str | None, amount: object) -> str | None:
-    """What incr makes of a value; None where that is no number."""
+    """Return the result of incrementing a value, or None if the value is not an integer."""
     assert isinstance(amount, int)
     if value is None:
         return str(amount)
@@ -357,12 +358,12 @@ def added(value: str | None, amount: object) -> str | None:
 
 
 def _has_written(op: Operation) -> bool:
-    """Of an answered operation: whether it changed the key."""
+    """Return whether a completed operation changed the key."""
     return op.f != "get" and op.outcome is not False
 
 
 def _fits(op: Operation, state: State) -> bool:
-    """Whether it changes nothing, and has the outcome that it has in this state."""
+    """Return whether the operation changes nothing and its outcome matches `state`."""
     if op.f == "get":
         return op.revision == state.revision and text(op.outcome) == state.value
     if op.outcome is not False:
@@ -373,7 +374,7 @@ def _fits(op: Operation, state: State) -> bool:
 
 
 def _after(op: Operation, state: State) -> State | None:
-    """The state after an answered write; None where it cannot have been done in this one."""
+    """Return the state after a completed write, or None if the write is impossible in `state`."""
     if op.f == "del":
         return MISSING if state.value is not None else None
     if op.f == "incr":
@@ -384,7 +385,7 @@ def _after(op: Operation, state: State) -> State | None:
 
 
 def _wants_missing(op: Operation) -> bool:
-    """Whether it fits, or may be done, only where the key is missing."""
+    """Return whether the operation is possible only if the key is missing."""
     if op.f == "get":
         return op.outcome is None
     if op.f == "del":

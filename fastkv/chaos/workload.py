@@ -1,8 +1,8 @@
-"""The clients of a run: each sends a request, waits for the answer, and pauses. The history records everything.
+"""The clients of a run. Each sends a request, waits for the response and pauses. The history records every operation.
 
-Two kinds of keys. Many clients use the same few *hot* keys at once, and other ones every few seconds, so that the
-history of each is short enough to be searched. And each client writes keys *once*, of its own: those that were
-acknowledged have to be there in the end.
+There are two kinds of keys. All clients share a few *hot* keys, which are replaced every few seconds so that each key's
+history stays short enough to check. Each client also writes its own *write-once* keys, which must exist at the end if
+they were acknowledged.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ HOT_PREFIX = "hot/"
 HOT_KEYS = 6
 HOT_FOR_S = 4.0
 ONCE_KEYS = 20_000
-"""Keys that are written once, in a whole run, spread over its time: so that an hour's run does not grow for ever."""
+"""The number of write-once keys, spread over the whole run, so that the data of a long run stays bounded."""
 ONCE_AT_FIRST = 500
 ONCE_BYTES = (16, 512)
-"""They stay, and whether the disk grows is judged: so they are small in every mode."""
+"""Write-once keys accumulate and disk growth is checked, so their values are small in every mode."""
 MAX_OPERATIONS = 1_000_000
-"""In a whole run, about: in a longer one clients pause longer, so that its history can be kept and searched."""
+"""The approximate limit per run. In longer runs clients pause longer, so that the history stays checkable."""
 TTL_MS = (20, 1500)
 OPERATIONS = {"get": 38, "once": 20, "put": 13, "cas": 13, "del": 4, "ttl": 6, "txn": 6}
-"""How often each, of a hundred."""
+"""The percentage of each operation."""
 
 
 def pad_token(token: str) -> str:
-    """A value as long as `token` says, which begins with the word and so differs from all others."""
+    """Pad a unique token to the length given in its last field, producing the value to store."""
     return f"{token} ".ljust(int(token.rpartition(":")[2]), "x")
 
 
 def token_of(value: str | None) -> str | None:
-    """The word that `value` was filled from, which the history records. A damaged value has no other value's word."""
+    """Return the token of a value, which is what the history records. A corrupt value never yields a valid token."""
     if value is None:
         return None
     token = value.partition(" ")[0]
@@ -54,14 +54,14 @@ def token_of(value: str | None) -> str | None:
 
 
 class OperationSample(NamedTuple):
-    """One operation as its client saw it; times by `time.monotonic`."""
+    """One operation as observed by its client. Times are from `time.monotonic`."""
 
     kind: str
     f: str
     began: float
     ended: float
     outcome: str
-    """ok, failed or unknown. A cas that found another revision has its answer: that is ok."""
+    """ok, failed or unknown. A cas with a revision mismatch counts as ok."""
 
 
 class Workload:
@@ -82,21 +82,21 @@ class Workload:
         self.samples: list[OperationSample] = []
         self.outcomes: Counter[str] = Counter()
         self.once: dict[str, str] = {}
-        """Keys that are written once, and the values that were acknowledged."""
+        """The acknowledged write-once keys and their tokens."""
         self.hot: set[str] = set()
-        """All hot keys so far."""
+        """All hot keys used so far."""
         self.overlapping = 0
-        """Operations that began while another one was under way on the same key."""
+        """The number of operations that started while another was in flight on the same key."""
         self._adapters = list(_adapters(cluster, spec, seed))
 
     def start(self) -> None:
-        """Let the clients begin."""
+        """Start the clients."""
         self._began = time.monotonic()
         for number, (adapter, rng) in enumerate(self._adapters):
             self._tasks.append(asyncio.create_task(self._run_client(f"{adapter.kind}-{number}", adapter, rng)))
 
     async def stop(self) -> None:
-        """Let each client finish its operation. Raises if a client failed by something else than an answer."""
+        """Let each client finish its operation, and re-raise any exception that terminated a client."""
         self._stopping = True
         outcomes = await asyncio.gather(*self._tasks, return_exceptions=True)
         for adapter, _ in self._adapters:
@@ -106,13 +106,13 @@ class Workload:
                 raise outcome
 
     def raise_if_failed(self) -> None:
-        """Raise the error that ended a client, if there is one."""
+        """Re-raise the exception that terminated a client, if any."""
         for task in self._tasks:
             if task.done() and not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
     async def abort(self) -> None:
-        """Stop at once."""
+        """Cancel all clients immediately."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -121,7 +121,7 @@ class Workload:
                 await adapter.close()
 
     async def read_back(self, endpoints: str) -> None:
-        """Read every hot key, so that the history shows acknowledged writes that are gone."""
+        """Read every hot key, so that lost writes show up in the history."""
         adapter = LibraryAdapter("last", endpoints, None)
         client = "last"
         try:
@@ -130,7 +130,7 @@ class Workload:
         finally:
             await adapter.close()
 
-    # -- a client's life -----------------------------------------------------------------------------------------------
+    # -- client loop ---------------------------------------------------------------------------------------------------
 
     async def _run_client(self, client: str, adapter: ClientAdapter, rng: random.Random) -> None:
         own = 0
@@ -170,7 +170,7 @@ class Workload:
         finally:
             self._busy[key] -= 1
 
-    # -- operations, recorded; each returns the name under which the client goes on ------------------------------------
+    # -- recorded operations; each returns the name that the client uses from then on ----------------------------------
 
     async def _get(self, client: str, adapter: ClientAdapter, key: str, consistency: ConsistencyName) -> str:
         op = self._recorder.invoke(client, "get", key, node=adapter.node)
@@ -246,7 +246,7 @@ class Workload:
 
 
 def _adapters(cluster: Cluster, spec: WorkloadSpec, seed: int) -> list[tuple[ClientAdapter, random.Random]]:
-    """A door and a random generator for each client."""
+    """Return an adapter and a random number generator for each client."""
     addresses = cluster.network.addresses
     adapters: list[ClientAdapter] = []
     adapters += [LibraryAdapter("all", cluster.endpoints, None) for _ in range(spec.cluster_clients)]

@@ -1,4 +1,4 @@
-"""The floor does what it is said to: what it has answered is in the logs of a majority."""
+"""The C baseline stores every acknowledged write in a majority of the logs."""
 
 from __future__ import annotations
 

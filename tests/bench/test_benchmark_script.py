@@ -1,4 +1,4 @@
-"""`scripts/benchmark.sh` (`python -m bench`): N operations, against the cluster that runs or one of its own."""
+"""`scripts/benchmark.sh` (`python -m bench`), against a running or a temporary cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every row that was measured is in the charts, and the same rows make the same file."""
+"""The charts include every measured row and are reproducible."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The programs of `bench/cluster` do what they say; how fast is not asked here."""
+"""Smoke tests for the programs in `bench/cluster`. They make no assertions about speed."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_scaling_point(tmp_path: Path) -> None:
 def test_delay_between_nodes_increases_latency(tmp_path: Path) -> None:
     far = scaling.ClusterSpec(keys=100, delay_ms=10)
     (point,) = scaling.measure("delay", 10, far, (scaling.Load("put", 1, 1),), 0.5, tmp_path)
-    assert point.p50_us >= 20_000       # there and back
+    assert point.p50_us >= 20_000       # one round trip
 
 
 @pytest.mark.parametrize("name", scaling.CURVES)

@@ -1,4 +1,4 @@
-"""The comparison's own arithmetic: what is asked, what a tool's output means, what the table says."""
+"""The comparison benchmark: load names, parsing of tool output, the report and process handling."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ traffic: 1.97MB (2061158) total, 59.34KB (60768) headers (space savings 94.67%),
 
 
 def scripted(monkeypatch: pytest.MonkeyPatch, output: str, log: str = "", code: int = 0) -> list[list[str]]:
-    """Let h2load say something; the commands it was called with."""
+    """Replace `subprocess.run` with a fake that prints `output`. Return the list that records its commands."""
     commands: list[list[str]] = []
 
     def run(command: list[str], **_: object) -> subprocess.CompletedProcess[str]:

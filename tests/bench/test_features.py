@@ -1,4 +1,4 @@
-"""What a feature costs is measured while it is really there; how much is not asked here."""
+"""Smoke tests for the feature benchmarks. They make no assertions about speed."""
 
 from __future__ import annotations
 

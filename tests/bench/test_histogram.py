@@ -1,4 +1,4 @@
-"""The histogram's percentiles against a sorted list of the same values."""
+"""The histogram's percentiles, compared with a sorted list of the same values."""
 
 from __future__ import annotations
 
@@ -70,6 +70,6 @@ def test_curve_halves_the_remaining_percentile_at_each_point() -> None:
     curve = histogram.curve_us()
     assert [percent for percent, _ in curve][:5] == [0.0, 50.0, 75.0, 87.5, 93.75]
     assert curve[-1] == (100.0, 1000.0)
-    assert len(curve) == 12         # 2**-10 of a thousand values is less than one
+    assert len(curve) == 12         # 2**-10 of 1,000 values is less than one value
     assert [value for _, value in curve] == sorted(value for _, value in curve)
     assert curve[2][1] == pytest.approx(750, rel=0.01)

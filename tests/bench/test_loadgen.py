@@ -1,4 +1,4 @@
-"""The load generator counts exactly, and stops by itself whatever the server does."""
+"""The load generator counts exactly, and terminates however the server behaves."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from tests.client.fake_node import FakeNode, Request, threaded
 pytestmark = pytest.mark.long
 
 NEVER_S = 3600.0
-"""Longer than pytest's timeout: a run that only ends by this limit fails its test."""
+"""Longer than pytest's timeout, so a run that ends only by this limit fails its test."""
 
 
 @pytest.fixture
 def node() -> Iterator[FakeNode]:
-    """A fake node on a thread of its own."""
+    """Yield a fake node that runs in its own thread."""
     with threaded(FakeNode()) as node:
         yield node
 
@@ -89,7 +89,7 @@ def test_depth_requests_are_in_flight_on_every_connection(node: FakeNode, connec
 
 
 def test_full_socket_buffer_is_waited_for(node: FakeNode) -> None:
-    # 256 values of 32 KiB are more than the kernel takes at once.
+    # 256 values of 32 KiB exceed the socket buffer.
     result = runner.run(node.address, Workload({"put": 1}, value_bytes=32_000, keys=1000), depth=256, count=600)
     assert result["ok"] == 600
     assert all(len(request.body) == 4 + 16 + 32_000 for request in node.received(Opcode.PUT))
@@ -186,7 +186,7 @@ def test_invalid_parameters_are_rejected(node: FakeNode, wrong: dict[str, Any]) 
     assert not node.received(Opcode.PUT)
 
 
-# -- mixtures ----------------------------------------------------------------------------------------------------------
+# -- mixes -------------------------------------------------------------------------------------------------------------
 
 
 def test_operations_are_counted_by_kind(node: FakeNode) -> None:
@@ -227,7 +227,7 @@ def test_connections_are_spread_over_the_endpoints() -> None:
             assert len({request.link for request in node.received(Opcode.PUT)}) == 2
 
 
-# -- open loads --------------------------------------------------------------------------------------------------------
+# -- open-loop loads ---------------------------------------------------------------------------------------------------
 
 
 def test_open_loop_sends_at_its_rate(node: FakeNode) -> None:
@@ -238,7 +238,7 @@ def test_open_loop_sends_at_its_rate(node: FakeNode) -> None:
     assert result["lost"] == 0
     links = Counter(request.link for request in node.received(Opcode.PUT))
     assert len(links) == 3
-    assert max(links.values()) - min(links.values()) < 100      # they take turns
+    assert max(links.values()) - min(links.values()) < 100      # round-robin
 
 
 def test_open_loop_stops_at_its_count(node: FakeNode) -> None:
@@ -251,19 +251,19 @@ def test_open_loop_latency_includes_stalls(node: FakeNode) -> None:
 
     def stall_once(request: Request) -> None:
         if len(node.received(Opcode.PUT)) == 50:
-            time.sleep(stall_s)         # the whole node
+            time.sleep(stall_s)         # blocks the whole node
         request.serve()
 
     node.on[Opcode.PUT] = stall_once
     opened = runner.run(node.address, puts(), rate=500.0, count=500, max_seconds=60.0)
-    # A request in flight at a time. Some 450 were due in the stall, and waited for more than a third of it.
+    # One request is in flight at a time. About 450 were scheduled during the stall and waited for over a third of it.
     assert opened["ok"] == 500
     assert opened["latency_us"]["max"] >= stall_s * 1e6
     assert dict_of(opened["curve_us"])[75.0] > stall_s * 1e6 / 8
     node.requests.clear()
     closed = runner.run(node.address, puts(), count=500, max_seconds=60.0)
     assert closed["latency_us"]["max"] >= stall_s * 1e6
-    assert closed["latency_us"]["p99"] < stall_s * 1e6          # it fell upon a single one
+    assert closed["latency_us"]["p99"] < stall_s * 1e6          # only one request saw the stall
 
 
 def dict_of(curve: list[tuple[float, float]]) -> dict[float, float]:

@@ -1,4 +1,4 @@
-"""The micro-benchmarks work, and none of the compiled core is forgotten. What they measure is asserted nowhere."""
+"""The micro-benchmarks run and cover every compiled module. There are no assertions about speed."""
 
 from __future__ import annotations
 
@@ -55,10 +55,10 @@ def test_all_benchmarks_pass() -> None:
 
 
 def test_time_per_operation_is_printed() -> None:
-    """The same with the clock on, of the cheapest benchmarks."""
+    """Run the cheapest benchmarks with timing enabled."""
     command = [sys.executable, "-m", "pytest", "bench/micro/bench_schedule.py", "bench/micro/bench_buffer.py",
                "--benchmark-max-time", "0.01", "-q", "-p", "no:cacheprovider"]  # fmt: skip
-    # Within a process of pytest-xdist, benchmarks would have their clocks off.
+    # pytest-benchmark disables timing inside a pytest-xdist worker.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST")}
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=200, env=environment)
     assert ended.returncode == 0, ended.stdout + ended.stderr

@@ -1,4 +1,4 @@
-"""The account's arithmetic, on lines as `perf` prints them."""
+"""The profiler's parsing and arithmetic, on sample `perf` output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An open load's moments come at random, at the rate that was asked for."""
+"""The send times of an open-loop load are random, at the requested rate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A workload asks for what it says, in frames that a server reads as what was meant."""
+"""A workload generates valid frames with the requested mix and key distribution."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_zipfian_keys_follow_the_distribution_and_are_scattered(keys: int) -> No
     popular = [number for number, _ in counts.most_common(2)]
     assert counts[popular[0]] >= draws * weights[0] / sum(weights) * 0.95
     assert max(counts) < keys
-    if keys == 5000:        # with few keys several ranks fall onto one
+    if keys == 5000:        # with few keys, several ranks map to the same key
         assert counts[popular[0]] == pytest.approx(draws * weights[0] / sum(weights), rel=0.1)
         assert counts[popular[1]] == pytest.approx(draws * weights[1] / sum(weights), rel=0.1)
         assert popular != [0, 1]
