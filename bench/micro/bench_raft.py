@@ -228,12 +228,12 @@ def bench_tick_of_an_idle_follower(measure: Measure) -> None:
 
     def interval() -> int:
         raft.step(Message(HEARTBEAT, "b", "a", 1, context=next(rounds)))
-        answered = 0
+        replies = 0
         for _ in range(ticks):
             raft.tick()
             if raft.has_ready():
-                answered += len(process_ready(raft).send_now)
-        return answered
+                replies += len(process_ready(raft).send_now)
+        return replies
 
     assert measure.repeat(interval, operations=ticks) == 1
     assert raft.leader == "b"

@@ -68,9 +68,9 @@ async def eventually(
     """Poll `probe` until it returns a true value, and return that value. Raises ClusterError on timeout."""
     deadline = time.monotonic() + timeout_s
     while True:
-        answer = await probe()
-        if answer:
-            return answer
+        result = await probe()
+        if result:
+            return result
         if time.monotonic() > deadline:
             raise ClusterError(f"timed out after {timeout_s:.0f} s waiting for {what}; see {logs}")
         await asyncio.sleep(POLL_INTERVAL_S)
@@ -156,8 +156,8 @@ class Node:
         body = b"" if document is None else json.dumps(document).encode()
         client = HttpClient(self.address.http)
         try:
-            answer = await client.request(method, path, body, timeout_s=timeout_s)
-            return answer.status, answer.json()
+            response = await client.request(method, path, body, timeout_s=timeout_s)
+            return response.status, response.json()
         except (HttpClientError, ValueError):
             return 0, {}
         finally:
@@ -244,7 +244,7 @@ class Cluster:
         """Return `GET /cluster/status` of each node that responds."""
         nodes = [self.nodes[name] for name in (names or self.names)]
         responses = await asyncio.gather(*(node.request("/cluster/status", timeout_s=timeout_s) for node in nodes))
-        return {node.name: answer for node, (status, answer) in zip(nodes, responses, strict=True) if status == 200}
+        return {node.name: body for node, (status, body) in zip(nodes, responses, strict=True) if status == 200}
 
     async def leader(self, *, timeout_s: float = 1.0) -> tuple[str, int]:
         """Return the name and term of the node that claims leadership in the highest term, or ("", 0) if none does."""
@@ -277,9 +277,9 @@ class Cluster:
         """Return the voters according to the first node that responds, or an empty set if none does."""
         for node in self.nodes.values():
             if node.pid is not None and not node.paused:
-                status, answer = await node.request("/cluster/members")
+                status, body = await node.request("/cluster/members")
                 if status == 200:
-                    return {one["id"] for one in answer["members"] if one["role"] == "voter"}
+                    return {one["id"] for one in body["members"] if one["role"] == "voter"}
         return set()
 
     async def remove(self, name: str) -> None:

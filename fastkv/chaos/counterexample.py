@@ -72,8 +72,8 @@ def _as_open(op: Operation) -> Operation:
 def _window(ops: Iterable[Operation], before: Sequence[Operation] = ()) -> Window:
     """Build a window of the completed operations. Open operations alone prove nothing, so they are hidden."""
     ops = list(ops)
-    answered = [op for op in ops if not op.open]
-    return Window(answered, [op for op in ops if op.open and op.f != "get"], list(before))
+    completed = [op for op in ops if not op.open]
+    return Window(completed, [op for op in ops if op.open and op.f != "get"], list(before))
 
 
 # -- trimming the end --------------------------------------------------------------------------------------------------

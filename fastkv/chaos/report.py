@@ -20,7 +20,7 @@ class Report:
 
     verdict: Verdict
     operations: int
-    answered: int
+    completed: int
     failed: int
     """Operations that were definitely not executed. The check ignores them."""
     open: int
@@ -40,7 +40,7 @@ class Report:
 
     def lines(self) -> list[str]:
         """Return the human-readable report."""
-        counts = f"{self.operations:,} operations on {self.keys:,} keys: {self.answered:,} completed, "
+        counts = f"{self.operations:,} operations on {self.keys:,} keys: {self.completed:,} completed, "
         counts += f"{self.failed:,} not done, {self.open:,} with unknown outcome"
         where = "" if self.key is None else f" on key {self.key!r}"
         if self.linearizable:
@@ -55,9 +55,9 @@ class Report:
 def check_history(history: Sequence[Operation], *, max_steps: int | None = None) -> Report:
     """Check a history, and explain the violation if there is one."""
     result = check(history, max_steps=max_steps)
-    answered = sum(not op.open and not op.failed for op in history)
+    completed = sum(not op.open and not op.failed for op in history)
     failed = sum(op.failed for op in history)
-    counts = (len(history), answered, failed, len(history) - answered - failed, len(result.keys))
+    counts = (len(history), completed, failed, len(history) - completed - failed, len(result.keys))
     if result.verdict is Verdict.LINEARIZABLE:
         return Report(result.verdict, *counts)
     if result.verdict is Verdict.UNKNOWN:

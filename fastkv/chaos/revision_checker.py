@@ -20,8 +20,8 @@ from fastkv.chaos.operations import Operation
 
 def contradiction(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
     """Return two operations whose revisions contradict each other, in call order, or None."""
-    answered = (op for op in history if not op.failed and not op.open)
-    ops = [op for op in answered if op.revision > 0 and (op.f != "del" or op.outcome is True)]
+    completed = (op for op in history if not op.failed and not op.open)
+    ops = [op for op in completed if op.revision > 0 and (op.f != "del" or op.outcome is True)]
     return _duplicate_revision(ops) or _revision_regression(ops) or find_torn_txn(ops)
 
 

@@ -152,8 +152,8 @@ def acknowledgements(samples: Sequence[OperationSample]) -> list[float]:
 def availability(samples: Sequence[OperationSample], kind: str) -> float:
     """Return the fraction of operations by clients of this kind that succeeded in time, or 0 if there were none."""
     own = [sample for sample in samples if sample.kind == kind]
-    answered = sum(sample.outcome == "ok" and sample.ended - sample.began <= AVAILABILITY_LIMIT_S for sample in own)
-    return answered / len(own) if own else 0.0
+    completed = sum(sample.outcome == "ok" and sample.ended - sample.began <= AVAILABILITY_LIMIT_S for sample in own)
+    return completed / len(own) if own else 0.0
 
 
 def gap_after(kill: LeaderKill, acks: Sequence[float]) -> float:

@@ -105,8 +105,8 @@ class Search:
         if len({op.key for op in ops}) > 1:
             raise ValueError("all operations must be on the same key")
         self._start = start
-        self._answered = [i for i, op in enumerate(ops) if not op.open]
-        self._unordered = {i for i in self._answered if _has_written(ops[i]) and ops[i].revision == UNSEEN}
+        self._completed = [i for i, op in enumerate(ops) if not op.open]
+        self._unordered = {i for i in self._completed if _has_written(ops[i]) and ops[i].revision == UNSEEN}
         """Successful deletes whose revision is unknown."""
         self._open: dict[str, list[int]] = defaultdict(list)
         for i, op in enumerate(ops):
@@ -123,10 +123,10 @@ class Search:
     def _order(self) -> list[Write]:
         """Return the writes with known revisions, sorted, with OPEN_WRITE for those that must be open writes."""
         ops = self.ops
-        writing = [i for i in self._answered if _has_written(ops[i]) and i not in self._unordered]
+        writing = [i for i in self._completed if _has_written(ops[i]) and i not in self._unordered]
         writes = [Write(ops[i].revision, i) for i in writing]
         values: dict[int, str | None] = {}
-        for i in self._answered:
+        for i in self._completed:
             op = ops[i]
             if op.f == "cas":
                 values.setdefault(op.expected if op.outcome else op.revision, ANY_VALUE)
@@ -150,7 +150,7 @@ class Search:
         first = max(self._start.revision, 0)
         if any(a >= b for a, b in pairwise([first, *(write.revision for write in self.writes)])):
             return Verdict.VIOLATION
-        verdict = self._depth_first(min(max_steps, 1000 + 10 * len(self._answered)))
+        verdict = self._depth_first(min(max_steps, 1000 + 10 * len(self._completed)))
         return self._breadth_first(max_steps) if verdict is Verdict.UNKNOWN else verdict
 
     def _depth_first(self, max_steps: int) -> Verdict:
@@ -207,16 +207,16 @@ class Search:
         The pending operations are then exactly the unapplied ones called before that return. If none is pending, all
         completed operations have been applied.
         """
-        ops, answered = self.ops, self._answered
+        ops, completed = self.ops, self._completed
         called, pending, state = node.called, list(node.pending), node.state
         while True:
-            if not pending and called < len(answered):
-                pending.append(answered[called])
+            if not pending and called < len(completed):
+                pending.append(completed[called])
                 called += 1
             limit = min((ops[i].returned for i in pending), default=0)
-            while called < len(answered) and ops[answered[called]].called <= limit:
-                pending.append(answered[called])
-                limit = min(limit, ops[answered[called]].returned)
+            while called < len(completed) and ops[completed[called]].called <= limit:
+                pending.append(completed[called])
+                limit = min(limit, ops[completed[called]].returned)
                 called += 1
             left = [i for i in pending if not _fits(ops[i], state)]
             if len(left) == len(pending):

@@ -197,7 +197,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
     except HistoryError as error:
         fail(f"{history}, {error}", error.code, Exit.USAGE, as_json=as_json, line=error.line)
     report = check_history(operations, max_steps=max_steps)
-    if report.answered == 0:
+    if report.completed == 0:
         fail(f"{history} has no completed operation", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
     if as_json:
         print_json(_as_json(report))
@@ -211,7 +211,7 @@ def _as_json(report: Report) -> dict[str, Any]:
     return {
         "verdict": report.verdict.value,
         "operations": report.operations,
-        "answered": report.answered,
+        "answered": report.completed,
         "failed": report.failed,
         "open": report.open,
         "keys": report.keys,

@@ -17,9 +17,9 @@ def test_acknowledged_writes_are_in_two_logs(tmp_path):
     with Servers(tmp_path) as servers:
         baseline.start(tmp_path, servers)
         baseline.fill(data)
-        answered = sum(baseline.run(Load.parse(load), data, 0.1).operations for load in ("put-c1", "put-c64"))
-    assert answered >= 65
-    assert [log.read_bytes().count(b"v") for log in tmp_path.glob("*.wal")].count(answered * 144) >= 2
+        completed = sum(baseline.run(Load.parse(load), data, 0.1).operations for load in ("put-c1", "put-c64"))
+    assert completed >= 65
+    assert [log.read_bytes().count(b"v") for log in tmp_path.glob("*.wal")].count(completed * 144) >= 2
 
 
 @pytest.mark.e2e
@@ -28,5 +28,5 @@ def test_redis_benchmark_can_be_the_client(tmp_path):
     with Servers(tmp_path) as servers:
         baseline.start(tmp_path, servers)
         baseline.fill(data)
-        answered = baseline.run(Load.parse("put-c64"), data, 0.1).operations
-    assert sum(log.read_bytes().count(b"SET") >= answered for log in tmp_path.glob("*.wal")) >= 2
+        completed = baseline.run(Load.parse("put-c64"), data, 0.1).operations
+    assert sum(log.read_bytes().count(b"SET") >= completed for log in tmp_path.glob("*.wal")) >= 2

@@ -50,10 +50,10 @@ def test_uses_the_running_cluster(running: Nodes, mode: str) -> None:
 def test_starts_a_temporary_cluster_if_none_is_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    def nobody(endpoints: str, timeout_s: float) -> None:
+    def unreachable(endpoints: str, timeout_s: float) -> None:
         raise Unavailable("no node answers")
 
-    monkeypatch.setattr(program, "leader_address", nobody)
+    monkeypatch.setattr(program, "leader_address", unreachable)
     monkeypatch.setattr(program, "running", partial(nodes.running, settings=TOLERANT))
     monkeypatch.setattr(program, "DATA_DIR", tmp_path / "data")
     assert program.main(["writes", "1500", "--keys", "300", "--json"], {}) == 0

@@ -149,7 +149,7 @@ def test_progress_callback_is_called_and_its_exception_ends_the_run(node: FakeNo
     assert reported
     assert reported == sorted(reported)
 
-    def stop(answers: int) -> None:
+    def stop(done: int) -> None:
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
@@ -274,7 +274,7 @@ def test_unsent_requests_are_counted(node: FakeNode) -> None:
     node.on[Opcode.PUT] = lambda request: None
     result = runner.run(
         node.address, puts(), depth=5, rate=1000.0, count=10**6, max_seconds=0.5,
-        on_progress=lambda answers: None,
+        on_progress=lambda done: None,
     )  # fmt: skip
     assert result["unanswered"] == 5
     assert result["unsent"] > 350

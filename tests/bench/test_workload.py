@@ -112,12 +112,12 @@ def test_latest_prefers_the_newest_acknowledged_key() -> None:
 
 
 def test_same_seed_gives_the_same_requests() -> None:
-    def asked(seed: int) -> list[tuple[str, int, bytes]]:
+    def requests(seed: int) -> list[tuple[str, int, bytes]]:
         workload = Workload(dict.fromkeys(KINDS, 1.0), distribution="zipfian", seed=seed)
         return [workload.sample() for _ in range(100)]
 
-    assert asked(3) == asked(3)
-    assert asked(3) != asked(4)
+    assert requests(3) == requests(3)
+    assert requests(3) != requests(4)
 
 
 @pytest.mark.parametrize("name", MIXES)
