@@ -7,6 +7,8 @@ from pathlib import Path
 
 PAGE = (Path(__file__).parents[1] / "docs" / "failures.md").read_text()
 ROWS = [[cell.strip() for cell in line[1:-1].split("|")] for line in PAGE.splitlines() if line.startswith("| ")]
+ALERT_SECTIONS: list[tuple[str, str]] = re.findall(r"^### (Fastkv\w+)\n\n(.*?)(?=^#)", PAGE, re.MULTILINE | re.DOTALL)
+"""The name and text of each alert's section."""
 
 
 def codes_and_numbers(column: int) -> set[tuple[int, str]]:

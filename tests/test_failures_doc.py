@@ -1,4 +1,4 @@
-"""docs/failures.md has a row for every alert, every error code and every exit status of a node."""
+"""docs/failures.md has a section for every alert, and a row for every error code and exit status of a node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fastkv.cli.hints import HINTS
 from fastkv.errors import error_for
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from tests.api.http.test_docs import raised
-from tests.failures_page import ROWS
+from tests.failures_page import ALERT_SECTIONS, ROWS
 
 ALERTS = [
     rule["alert"]
@@ -29,7 +29,13 @@ def rows(name: str) -> list[list[str]]:
     return [row for row in ROWS if row[0] == f"`{name}`"]
 
 
-@pytest.mark.parametrize("name", [*ALERTS, *CODES])
+@pytest.mark.parametrize("name", ALERTS)
+def test_every_alert_has_one_section_that_says_what_to_do(name: str) -> None:
+    (text,) = [text for heading, text in ALERT_SECTIONS if heading == name]
+    assert len(text.partition("**What to do:** ")[2]) > 3
+
+
+@pytest.mark.parametrize("name", CODES)
 def test_every_failure_has_a_row_with_a_remedy(name: str) -> None:
     found = rows(name)
     assert found, f"{name} is not explained"
@@ -39,13 +45,13 @@ def test_every_failure_has_a_row_with_a_remedy(name: str) -> None:
 
 def test_a_code_has_one_row_but_for_those_of_a_start_that_has_several_causes() -> None:
     several = {"DATA_ELSEWHERE", "INVALID_CONFIG", "STORAGE_ERROR"}
-    assert {name for name in [*ALERTS, *CODES] if len(rows(name)) > 1} == several
+    assert {name for name in CODES if len(rows(name)) > 1} == several
 
 
 def test_no_row_describes_a_nonexistent_failure() -> None:
     known = {*ALERTS, *CODES}
     named = {name for row in ROWS for name in re.findall(r"`([A-Z][A-Z_]{3,}|Fastkv\w+)`", row[0])}
-    assert named <= known
+    assert named | {name for name, _ in ALERT_SECTIONS} <= known
 
 
 @pytest.mark.parametrize("status", STATUSES)

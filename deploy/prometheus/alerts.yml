@@ -1,10 +1,10 @@
-# Alerts for clusters of fastkv; what the metrics mean stands in docs/metrics.md. One job is one cluster; its name may be
-# any, as service discovery gives it.
+# Alert rules for fastkv; docs/metrics.md describes the metrics. Use one job per cluster, with any name. Each `runbook`
+# annotation is a path in the fastkv repository.
 groups:
   - name: fastkv
     rules:
-      # `up` of the nodes of fastkv alone. A target is one once it has shown a metric of ours, and stays one while it is
-      # down, because this rule finds its own last result. By its job's name it is one from the beginning.
+      # `up`, restricted to fastkv nodes. A target counts if its job name contains "fastkv", or once it has exported a
+      # fastkv metric. It keeps counting while it is down, because this rule matches its own previous result.
       - record: fastkv:up
         expr: >-
           up{job=~".*fastkv.*"}
@@ -16,12 +16,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} does not answer"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} is down"
           description: >-
-            The node has not been scraped for a minute; the cluster goes on while a majority is up.
-            What to do: see whether the process runs, and read the end of its log: a node that stops itself says why.
-            Start it again; it catches up by itself. If its disk is lost, follow "Replace a dead node" in
+            The node could not be scraped for a minute. The cluster stays available while a majority is up.
+            What to do: check that the process is running, and read the end of its log: a node that stops itself logs
+            the reason. Restart it, and it catches up automatically. If its disk is lost, follow "Replace a node" in
             docs/operations.md.
+          runbook: "docs/failures.md#fastkvnodedown"
 
       - alert: FastkvNoLeader
         expr: >-
@@ -33,10 +34,11 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no leader"
           description: >-
-            No write and no linearizable read is served.
-            What to do: count the nodes that are up (up == 1): without a majority nothing else matters, so start nodes or
-            mend the network between them. With a majority up, look at fastkv_peer_round_trip_seconds and
-            fastkv_wal_fsync_duration_seconds: raft.election_timeout_ms must be several times both.
+            The cluster serves no writes or linearizable reads.
+            What to do: count the nodes that are up (up == 1). Without a majority, start the missing nodes or fix the
+            network between them. With a majority, check fastkv_peer_round_trip_seconds and
+            fastkv_wal_fsync_duration_seconds: raft.election_timeout_ms must be several times larger than both.
+          runbook: "docs/failures.md#fastkvnoleader"
 
       - alert: FastkvNodeWithoutLeader
         expr: fastkv_server_has_leader == 0
@@ -44,11 +46,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} knows no leader"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has no leader"
           description: >-
             This node serves only stale reads.
-            What to do: GET /health on it says what it lacks. Where the others have a leader, it is cut off from them
-            (check the network to their raw-TCP ports) or is let in no more (its log and "problems" say so).
+            What to do: read "problems" in its /health. If the other nodes have a leader, this node is partitioned
+            (check the network to their binary protocol ports) or the cluster rejects it (see its log).
+          runbook: "docs/failures.md#fastkvnodewithoutleader"
 
       - alert: FastkvTwoLeaders
         expr: sum by (job) (fastkv_server_is_leader) > 1
@@ -56,11 +59,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has {{ $value }} nodes that call themselves leader"
+          summary: "{{ $labels.job }} has {{ $value }} nodes that claim to be the leader"
           description: >-
-            An old leader gives up within an election timeout, so this should last for no longer than a scrape.
-            What to do: compare fastkv_raft_term of the nodes. If it differs, the one with the lower term cannot reach a
-            majority and acknowledges nothing: mend its network. See also whether the job scrapes nodes of two clusters.
+            An old leader steps down within an election timeout, so this should not last longer than one scrape.
+            What to do: check that the job does not scrape two clusters, then compare fastkv_raft_term. The node with
+            the lower term cannot reach a majority and acknowledges no writes: fix its network.
+          runbook: "docs/failures.md#fastkvtwoleaders"
 
       - alert: FastkvLeaderFlapping
         expr: max by (job) (increase(fastkv_server_leader_changes_total[15m])) > 4
@@ -69,10 +73,11 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has changed its leader {{ printf \"%.0f\" $value }} times in 15 minutes"
           description: >-
-            Each change is a pause of writes of about an election timeout.
-            What to do: fastkv_server_leaderships_total says why. See which is slow, the network
-            (fastkv_peer_round_trip_seconds), the disk (fastkv_wal_fsync_duration_seconds) or the CPU. If that is how this
-            place is, raise raft.election_timeout_ms and raft.heartbeat_timeout_ms on every node.
+            Each leader change pauses writes for about an election timeout.
+            What to do: check the reason in fastkv_server_leaderships_total. Look for a slow network
+            (fastkv_peer_round_trip_seconds), a slow disk (fastkv_wal_fsync_duration_seconds) or CPU throttling. If you
+            cannot fix the cause, raise raft.election_timeout_ms and raft.heartbeat_timeout_ms on every node.
+          runbook: "docs/failures.md#fastkvleaderflapping"
 
       - alert: FastkvSlowFsync
         expr: >-
@@ -82,11 +87,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is slow: 1 of 100 syncs takes {{ $value | humanizeDuration }}"
+          summary: "The disk of {{ $labels.instance }} is slow: p99 fsync latency is {{ $value | humanizeDuration }}"
           description: >-
-            Every write waits for the syncs of a majority; a leader whose disk stalls hands over.
-            What to do: see who else writes to that disk (iostat -x 1), and give the data directory a disk of its own. A
-            burst budget of a cloud disk that is used up looks like this, too.
+            Every write waits for an fsync on a majority of the nodes. A leader whose disk stalls transfers leadership.
+            What to do: look for other load on the disk (iostat -x 1), and give the data directory a dedicated disk. On
+            a cloud disk, check whether its burst credits have run out.
+          runbook: "docs/failures.md#fastkvslowfsync"
 
       - alert: FastkvDiskTooSlow
         expr: >-
@@ -96,13 +102,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is too slow for its timeouts: 1 of 100 syncs takes {{ $value | humanizeDuration }}"
+          summary: "p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}, above the election timeout"
           description: >-
-            A vote has to be on the disk before it counts. Syncs take longer than raft.election_timeout_ms, so that after a
-            failure nobody may win an election for long, and a leader on this disk hands over.
-            What to do: give the data directory a faster disk, or one of its own. Where it is as it is, "fastkv inspect disk"
-            measures it and says which raft.election_timeout_ms and raft.heartbeat_timeout_ms suit it; set them on every
+            A vote counts only once it is on disk. With fsyncs slower than raft.election_timeout_ms, elections may fail
+            repeatedly, and a leader on this disk transfers leadership.
+            What to do: give the data directory a faster or dedicated disk. Otherwise, "fastkv inspect disk" measures
+            the disk and recommends values for raft.election_timeout_ms and raft.heartbeat_timeout_ms; set them on every
             node.
+          runbook: "docs/failures.md#fastkvdisktooslow"
 
       - alert: FastkvSlowPeer
         expr: fastkv_peer_round_trip_seconds > 0.25
@@ -110,10 +117,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.peer }} answers {{ $labels.instance }} after {{ $value | humanizeDuration }}"
+          summary: "Round trips from {{ $labels.instance }} to {{ $labels.peer }} take {{ $value | humanizeDuration }}"
           description: >-
-            The network between the two is slow or lossy, or the peer is overloaded or suspended; heartbeats take as long.
-            What to do: if every node sees it of one peer, look at that machine; otherwise at the path between the two.
+            The network between the two nodes is slow or lossy, or the peer is overloaded or suspended. Heartbeats are
+            delayed just as much.
+            What to do: if all nodes report the same peer, check that machine. Otherwise, check the network between the
+            two.
+          runbook: "docs/failures.md#fastkvslowpeer"
 
       - alert: FastkvFollowerLags
         expr: >-
@@ -124,9 +134,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ printf \"%.0f\" $value }} entries behind {{ $labels.job }}"
           description: >-
-            Reads on it wait, and if the leader is lost it cannot take over.
-            What to do: if the distance shrinks, wait: it was away and catches up (fastkv_snapshot_received_bytes_total
-            moves). If not, its disk or its CPU does not keep up with the writes, or the others do not reach it.
+            Reads on this node are delayed, and it cannot take over if the leader fails.
+            What to do: if the lag is shrinking, wait: the node is catching up after an outage (see
+            fastkv_snapshot_received_bytes_total). Otherwise, its disk or CPU cannot keep up with the writes, or the
+            other nodes cannot reach it.
+          runbook: "docs/failures.md#fastkvfollowerlags"
 
       - alert: FastkvDiskFilling
         expr: >-
@@ -137,11 +149,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is filling: {{ $value | humanizePercentage }} are left"
+          summary: "The disk of {{ $labels.instance }} is filling up: {{ $value | humanizePercentage }} free"
           description: >-
-            A node whose disk is full refuses writes, and the cluster does once a majority of disks is full.
-            What to do: fastkv_store_bytes and fastkv_wal_bytes say what of it is the node's. Free what is not, make the
-            file system larger, or delete keys; storage.checkpoint_wal_bytes and raft.snapshot_log_bytes bound the log.
+            A node with a full disk refuses writes. The whole cluster refuses them once a majority of the disks is full.
+            What to do: remove unrelated files, grow the file system, or delete keys. fastkv_store_bytes and
+            fastkv_wal_bytes show how much space the node uses; storage.checkpoint_wal_bytes and raft.snapshot_log_bytes
+            limit the size of the log.
+          runbook: "docs/failures.md#fastkvdiskfilling"
 
       - alert: FastkvDiskFull
         expr: fastkv_disk_free_bytes / fastkv_disk_bytes < 0.03 or fastkv_server_refuses_writes == 1
@@ -151,8 +165,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes, or is about to"
           description: >-
-            The disk is full, or the store cannot keep up, or the state is in doubt; reads go on but for the last.
-            What to do: GET /health says which. Make room; the node goes on by itself, without a restart.
+            The disk is full, the store cannot keep up, or the state has diverged. Reads still work, unless the state
+            has diverged.
+            What to do: check the cause in /health. If the disk is full, free up space; the node accepts writes again
+            without a restart.
+          runbook: "docs/failures.md#fastkvdiskfull"
 
       - alert: FastkvWritesFail
         expr: >-
@@ -167,32 +184,37 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the writes to {{ $labels.job }} fail"
           description: >-
-            What to do: the code says why. NO_LEADER: see FastkvNoLeader. NO_SPACE: see FastkvDiskFull. OVERLOADED: more is
-            asked than the disks take; fewer or larger writes, or faster disks. OUTCOME_UNKNOWN: leaders are lost while
-            writes are under way; see FastkvLeaderFlapping.
+            More than 1% of writes are failing with server-side errors.
+            What to do: check the code label of fastkv_requests_total. NO_LEADER: see FastkvNoLeader. NO_SPACE: see
+            FastkvDiskFull. OVERLOADED: the disks cannot keep up; send fewer or larger writes, or use faster disks.
+            OUTCOME_UNKNOWN: leadership changes while writes are in flight; see FastkvLeaderFlapping.
+          runbook: "docs/failures.md#fastkvwritesfail"
 
       - alert: FastkvStateDiffers
         expr: fastkv_state_alarm == 1
         labels:
           severity: critical
         annotations:
-          summary: "The state of {{ $labels.instance }} differs from the others'"
+          summary: "The state of {{ $labels.instance }} has diverged or is corrupt"
           description: >-
-            It serves nothing any more, so nobody reads what is wrong; the others go on.
-            What to do: keep a copy of its data directory for whoever looks for the cause, then replace the node as
-            docs/operations.md says: "A node that must not serve".
+            The node has stopped serving, so that no client reads wrong data. The other nodes are not affected.
+            What to do: keep a copy of its data directory for diagnosis, then follow "Diverged state" in
+            docs/operations.md.
+          runbook: "docs/failures.md#fastkvstatediffers"
 
       - alert: FastkvWatchesMissChanges
         expr: sum by (job) (increase(fastkv_requests_total{op="watch", code="COMPACTED"}[15m])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "Watchers of {{ $labels.job }} ask for changes that are not kept"
+          summary: "Watchers of {{ $labels.job }} requested compacted revisions"
           description: >-
-            A client was away, or did not read, for longer than the history goes back: it cannot hear of what it has missed.
-            What to do: the client has to read the keys anew and watch from there. Where that happens again, raise
-            history.bytes (fastkv_history_bytes says what is used) and history.age_s, or find out why the client is slow
+            A client was disconnected, or did not read, for longer than the history is retained, so it has missed
+            changes.
+            What to do: the client must read the keys again and watch from that revision. If this recurs, raise
+            history.bytes (see fastkv_history_bytes) and history.age_s, or find out why the client is slow
             (fastkv_watchers_dropped_total).
+          runbook: "docs/failures.md#fastkvwatchesmisschanges"
 
       - alert: FastkvPostgresAway
         expr: fastkv_store_away == 1
@@ -200,11 +222,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} does not reach PostgreSQL"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} cannot write to PostgreSQL"
           description: >-
-            The node goes on, and keeps what has changed in memory and in its log; when memory is full, it refuses writes.
-            What to do: GET /health on it names the cause under "problems". Once the server takes the data, this ends by
-            itself.
+            The node keeps serving, and holds the changes in memory and in its log. It rejects writes once its memtables
+            are full.
+            What to do: read "problems" in its /health. The alert clears once PostgreSQL accepts writes again.
+          runbook: "docs/failures.md#fastkvpostgresaway"
 
       - alert: FastkvCertificateExpires
         expr: 0 < fastkv_certificate_expiry_timestamp_seconds < time() + 14 * 86400
@@ -212,11 +235,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "the certificate of {{ $labels.instance }} ends in less than two weeks"
+          summary: "The certificate of {{ $labels.instance }} expires in less than two weeks"
           description: >-
-            Once it has ended, clients and other nodes refuse the node.
-            What to do: put a new certificate and key in the place of the old files, as with `fastkv cert node`. The node
-            takes them over by itself.
+            Once it expires, clients and other nodes will reject this node.
+            What to do: replace the certificate and key files, for example with "fastkv cert node". The node reloads
+            them automatically.
+          runbook: "docs/failures.md#fastkvcertificateexpires"
 
       - alert: FastkvFewFilesLeft
         expr: fastkv_process_open_fds / fastkv_process_max_fds > 0.8
@@ -224,8 +248,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its files open"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptor limit"
           description: >-
-            Connections are refused before the log runs out of files, so clients will notice next.
-            What to do: see fastkv_connections. Raise the limit of open files (LimitNOFILE) and limits.connections, or find
-            out who opens connections and does not close them.
+            The node will soon refuse connections, to keep file descriptors available for its log.
+            What to do: check fastkv_connections for a connection leak, or raise LimitNOFILE and limits.connections.
+          runbook: "docs/failures.md#fastkvfewfilesleft"

@@ -57,7 +57,7 @@ def writes(ok: str, failed: str, code: str = "NO_SPACE", op: str = "put") -> dic
 HEAD = "{instance=n1}"
 CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvNodeDown": [
-        Fires("5m", up("1+0x9", "1 1 0+0x9", "1+0x9"), {"{instance=n2}": "n2 of fastkv does not answer"}),
+        Fires("5m", up("1+0x9", "1 1 0+0x9", "1+0x9"), {"{instance=n2}": "n2 of fastkv is down"}),
         Quiet("5m", up("1+0x9", "1 0 1 0 1 0 1 1 1", "1+0x9")),
         Quiet("5m", {'up{job="other",instance="n1"}': "0+0x9"}),
         # Down for longer than Prometheus' lookback, in a job with another name that also has an unrelated target.
@@ -68,7 +68,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
                 'fastkv_server_has_leader{job="kvstore",instance="n1"}': "1 1 stale",
                 'up{job="kvstore",instance="n2"}': "0+0x60",
             },
-            {"{instance=n1}": "n1 of kvstore does not answer"},
+            {"{instance=n1}": "n1 of kvstore is down"},
             job="kvstore",
         ),
     ],
@@ -92,12 +92,12 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "5m",
             {on("fastkv_server_has_leader", "n1"): "0+0x9", on("fastkv_server_has_leader", "n2"): "1+0x9"},
-            {HEAD: "n1 of fastkv knows no leader"},
+            {HEAD: "n1 of fastkv has no leader"},
         ),
         Quiet("5m", {on("fastkv_server_has_leader", "n1"): "1 1 1 0 1 0 1 1"}),
     ],
     "FastkvTwoLeaders": [
-        Fires("5m", leaders("1+0x9", "1+0x9", "0+0x9"), {"{}": "fastkv has 2 nodes that call themselves leader"}),
+        Fires("5m", leaders("1+0x9", "1+0x9", "0+0x9"), {"{}": "fastkv has 2 nodes that claim to be the leader"}),
         Quiet("5m", leaders("1+0x9", "0 0 0 0 1 0 0 0", "0+0x9")),
         Quiet("5m", {**leaders("1+0x9"), 'fastkv_server_is_leader{job="another fastkv",instance="n1"}': "1+0x9"}),
     ],
@@ -113,7 +113,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "15m",
             syncs("0+90x30", "0+100x30"),
-            {HEAD: "The disk of n1 is slow: 1 of 100 syncs takes 226ms"},
+            {HEAD: "The disk of n1 is slow: p99 fsync latency is 226ms"},
         ),
         Quiet("15m", syncs("0+100x30", "0+100x30")),
     ],
@@ -121,7 +121,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "15m",
             {**syncs("0+90x30", "0+100x30"), on("fastkv_raft_election_timeout_seconds", "n1"): "0.1+0x30"},
-            {HEAD: "The disk of n1 is too slow for its timeouts: 1 of 100 syncs takes 226ms"},
+            {HEAD: "p99 fsync latency on n1 is 226ms, above the election timeout"},
         ),
         Quiet("15m", {**syncs("0+90x30", "0+100x30"), on("fastkv_raft_election_timeout_seconds", "n1"): "1+0x30"}),
     ],
@@ -130,7 +130,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
             "5m",
             {on("fastkv_peer_round_trip_seconds", "n1", peer="n2"): "0.5+0x9",
              on("fastkv_peer_round_trip_seconds", "n1", peer="n3"): "0.001+0x9"},
-            {"{instance=n1,peer=n2}": "n2 answers n1 after 500ms"},
+            {"{instance=n1,peer=n2}": "Round trips from n1 to n2 take 500ms"},
         ),
         Quiet("5m", {on("fastkv_peer_round_trip_seconds", "n1", peer="n2"): "0.01 0.9 0.01 0.9 0.01 0.01 0.01"}),
     ],
@@ -149,8 +149,8 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
     ],
     "FastkvDiskFilling": [
-        Fires("20m", disk("10+0x200"), {HEAD: "The disk of n1 is filling: 10% are left"}),
-        Fires("80m", disk("100-0.75x200"), {HEAD: "The disk of n1 is filling: 40% are left"}),
+        Fires("20m", disk("10+0x200"), {HEAD: "The disk of n1 is filling up: 10% free"}),
+        Fires("80m", disk("100-0.75x200"), {HEAD: "The disk of n1 is filling up: 40% free"}),
         Quiet("80m", disk("100-0.1x200")),
         Quiet("80m", disk("100-0.5x200")),      # filling fast, but plenty is left
     ],
@@ -170,7 +170,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "5m",
             {on("fastkv_state_alarm", "n1"): "0 0 1 1 1 1 1", on("fastkv_state_alarm", "n2"): "0+0x9"},
-            {HEAD: "The state of n1 differs from the others'"},
+            {HEAD: "The state of n1 has diverged or is corrupt"},
         ),
         Quiet("5m", {on("fastkv_state_alarm", "n1"): "0+0x9"}),
     ],
@@ -178,7 +178,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "5m",
             {on("fastkv_requests_total", "n1", op="watch", code="COMPACTED"): "0 0 1+0x9"},
-            {"{}": "Watchers of fastkv ask for changes that are not kept"},
+            {"{}": "Watchers of fastkv requested compacted revisions"},
         ),
         Quiet(
             "5m",
@@ -189,14 +189,14 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
     ],
     "FastkvPostgresAway": [
-        Fires("4m", {on("fastkv_store_away", "n1"): "1+0x9"}, {HEAD: "n1 of fastkv does not reach PostgreSQL"}),
+        Fires("4m", {on("fastkv_store_away", "n1"): "1+0x9"}, {HEAD: "n1 of fastkv cannot write to PostgreSQL"}),
         Quiet("4m", {on("fastkv_store_away", "n1"): "1 1 0+0x9"}),
     ],
     "FastkvCertificateExpires": [
         Fires(
             "15m",
             {on("fastkv_certificate_expiry_timestamp_seconds", "n1"): "864000+0x19"},
-            {HEAD: "the certificate of n1 ends in less than two weeks"},
+            {HEAD: "The certificate of n1 expires in less than two weeks"},
         ),
         Quiet("15m", {on("fastkv_certificate_expiry_timestamp_seconds", "n1"): "8640000+0x19"}),
         Quiet("15m", {on("fastkv_certificate_expiry_timestamp_seconds", "n1"): "0+0x19"}),
@@ -205,7 +205,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "9m",
             {on("fastkv_process_open_fds", "n1"): "900+0x9", on("fastkv_process_max_fds", "n1"): "1000+0x9"},
-            {HEAD: "n1 has 90% of its files open"},
+            {HEAD: "n1 uses 90% of its file descriptor limit"},
         ),
         Quiet("9m", {on("fastkv_process_open_fds", "n1"): "700+0x9", on("fastkv_process_max_fds", "n1"): "1000+0x9"}),
     ],

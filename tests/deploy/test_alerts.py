@@ -12,7 +12,7 @@ import yaml
 from fastkv._core.operations import OPERATIONS
 from tests.deploy.alert_cases import CASES, Fires, Quiet
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
-from tests.failures_page import ROWS
+from tests.failures_page import ALERT_SECTIONS
 
 EVERY_RULE = [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for rule in group["rules"]]
 RULES: dict[str, dict[str, Any]] = {rule["alert"]: rule for rule in EVERY_RULE if "alert" in rule}
@@ -31,18 +31,20 @@ def test_the_example_with_authentication_is_valid(tmp_path: Path) -> None:
     promtool("check", "config", "--syntax-only", tmp_path / "example.yml")
 
 
-def test_every_alert_has_its_cases_and_its_row() -> None:
+def test_every_alert_has_its_cases_and_its_section() -> None:
     assert set(CASES) == set(RULES)
     for name, cases in CASES.items():
         assert {type(case) for case in cases} == {Fires, Quiet}, name
-    rows = [(row[0].strip("`"), row[1]) for row in ROWS if row[0].startswith("`Fastkv")]
-    assert rows == [(name, rule["labels"]["severity"]) for name, rule in RULES.items()]
+    assert [name for name, _ in ALERT_SECTIONS] == list(RULES)
+    for name, text in ALERT_SECTIONS:
+        assert text.startswith(f"**Severity:** {RULES[name]['labels']['severity']}."), name
 
 
 @pytest.mark.parametrize("name", RULES)
 def test_an_alert_has_a_description_and_a_remedy(name: str) -> None:
     annotations = RULES[name]["annotations"]
-    assert set(annotations) == {"summary", "description"}
+    assert set(annotations) == {"summary", "description", "runbook"}
+    assert annotations["runbook"] == f"docs/failures.md#{name.lower()}"
     assert "What to do: " in annotations["description"]
     assert "{{" not in annotations["description"]
 
@@ -57,7 +59,7 @@ def as_promtool_has_it(name: str, case: Fires | Quiet) -> dict[str, Any]:
     expected = [
         {
             "exp_labels": {"job": case.job, "severity": rule["labels"]["severity"], **labels_of(labels)},
-            "exp_annotations": {"summary": summary, "description": rule["annotations"]["description"]},
+            "exp_annotations": {**rule["annotations"], "summary": summary},
         }
         for labels, summary in (case.summaries.items() if isinstance(case, Fires) else ())
     ]
