@@ -1,10 +1,10 @@
-# The image of one node. docs/deployment.md says how to run it.
+# The image for one fastkv node. See docs/deployment.md.
 #
 #   docker build -t fastkv:0.2.0 .
 #   docker build -t fastkv:0.2.0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
 #
-# Two stages: the first compiles, the second has only what a node needs. Python packages are pinned by hash, file times
-# are fixed and .pyc files carry no times, so that equal sources on an equal base make equal layers.
+# The first stage compiles; the second contains only what a node needs. The build is reproducible: Python packages are
+# pinned by hash, file times are fixed, and .pyc files contain no timestamps.
 
 FROM debian:bookworm-slim AS build
 
@@ -19,13 +19,13 @@ WORKDIR /src
 COPY deploy/docker/build-requirements.txt deploy/docker/
 RUN python3 -m venv /build && /build/bin/pip install --require-hashes -r deploy/docker/build-requirements.txt
 
-# The compiled core by itself, so that a change elsewhere does not compile it anew.
+# Compile the core in its own layer, so that other changes do not rebuild it.
 COPY pyproject.toml setup.py LICENSE ./
 COPY fastkv/version.py fastkv/
 COPY fastkv/_core fastkv/_core
 RUN touch README.md && FASTKV_ONLY=core /build/bin/python setup.py --quiet build_ext --inplace
 
-# /build has the tools, /usr/local/lib/fastkv what is delivered: no pip, no setuptools, no compiler.
+# /build holds the build tools. /usr/local/lib/fastkv is what ships, without pip, setuptools or a compiler.
 ARG WITH
 COPY deploy/docker/*requirements.txt deploy/docker/
 RUN python3 -m venv --without-pip /usr/local/lib/fastkv \
@@ -34,7 +34,7 @@ RUN python3 -m venv --without-pip /usr/local/lib/fastkv \
 
 COPY README.md ./
 COPY fastkv fastkv
-# --no-index: whatever was missing now would come in unpinned.
+# --no-index: a missing package must fail the build instead of being installed unpinned.
 RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
     && /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --no-index --no-deps /wheels/*.whl \
     && cd /usr/local/lib/fastkv \
@@ -52,7 +52,7 @@ RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /
     && mv /usr/local/lib/fastkv /delivered/usr/local/lib \
     && find /delivered -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 
-# What the files may be read by, and when they were changed, is not left to the checkout.
+# Set permissions and modification times explicitly, so that they do not depend on the checkout.
 COPY deploy/docker deploy/docker
 RUN install -D -m 0644 -t /image/etc/fastkv deploy/docker/*.yaml \
     && install -D -m 0755 deploy/docker/healthcheck /image/usr/local/bin/fastkv-healthcheck \
@@ -63,10 +63,10 @@ FROM debian:bookworm-slim
 
 ARG SOURCE_DATE_EPOCH=1767225600
 
-# Python, an account without privileges, and a directory for the data that belongs to it. What an installation leaves
-# behind, and what of Python's library no node uses, goes in the same step: a later one would not make the image smaller.
-# Libraries are there as .pyc alone: they load as fast, and take half. fastkv itself keeps its sources, for tracebacks.
-# Purged is what only Python's modules for SQLite and NIS need, which go as well.
+# Install Python, and create an unprivileged user and its data directory. Installation leftovers and unused parts of the
+# standard library are removed in the same step, because a later layer cannot shrink the image. Libraries ship only as
+# .pyc, which loads as fast in half the space; fastkv keeps its sources for tracebacks. The purged packages are needed
+# only by Python's SQLite and NIS modules, which are removed too.
 RUN touch /started \
     && apt-get update \
     && apt-get install -y --no-install-recommends python3 \
@@ -89,12 +89,12 @@ RUN touch /started \
        -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} + \
     && rm /started
 
-# Each from its own root: a directory that COPY makes by itself has the time of the build.
+# Copy whole trees to /, because a directory that COPY creates implicitly gets the build's timestamp.
 COPY --from=build /delivered/ /
 COPY --from=build /image/ /
 
-# `fastkv` is the one of deploy/docker, which runs the other. Unbuffered, so that a log line is there when it was written;
-# no .pyc, which the account could not write anyway.
+# PATH finds the wrapper from deploy/docker first, which runs the real command. Output is unbuffered so that log lines
+# appear immediately. Bytecode writing is off because the user has no permission to write it.
 ENV PATH=/usr/local/bin:/usr/local/lib/fastkv/bin:$PATH \
     PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 KV_DATA_DIR=/var/lib/fastkv
 
@@ -104,8 +104,8 @@ VOLUME /var/lib/fastkv
 EXPOSE 8081 9001
 STOPSIGNAL SIGTERM
 
-# Whether the process works, not whether it has a leader: an orchestrator restarts who is not healthy, and restarting a
-# node that waits for the others helps nobody. The start period is long because a node may have a long log to read.
+# Check liveness, not readiness: orchestrators restart unhealthy containers, and restarting a node that is waiting for
+# its peers does not help. The start period is long because a node may have a long log to read.
 HEALTHCHECK --interval=2s --timeout=3s --retries=5 --start-period=300s CMD ["fastkv-healthcheck"]
 
 ENTRYPOINT ["fastkv"]

@@ -1,10 +1,10 @@
-# The three nodes of docker-compose.yml with their stores in PostgreSQL, too:
+# Mirrors the stores of the three nodes in docker-compose.yml to PostgreSQL:
 #
 #   docker compose -f docker-compose.yml -f docker-compose.postgres.yml up -d --build
 #   docker compose exec postgres psql -U fastkv -c 'SELECT key, value FROM node_1.kv'
 #
-# docs/postgres.md says what is there. KVSTORE_DB_PASSWORD changes the server's password. The server is reached by nobody
-# but the containers, and has no certificate: what the nodes tell it is not encrypted.
+# See docs/postgres.md for the tables. KVSTORE_DB_PASSWORD sets the database password. The database is reachable only
+# from the containers, and connections to it are not encrypted.
 version: "3.8"
 
 x-node: &node

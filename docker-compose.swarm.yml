@@ -1,9 +1,9 @@
-# The three nodes of docker-compose.yml on the machines of a swarm, with certificates and a password from its secrets:
+# Runs the three nodes of docker-compose.yml on a swarm, with the certificates and password as Swarm secrets:
 #
 #   docker stack deploy -c docker-compose.yml -c docker-compose.swarm.yml kv
 #
-# docs/deployment.md says how to make the files in certs/. The swarm's secrets never change: after you have renewed a
-# file, deploy with KVSTORE_SECRETS=2, and so on.
+# See docs/deployment.md for how to create the files in certs/. Swarm secrets are immutable: after renewing a file,
+# deploy with KVSTORE_SECRETS=2, then 3, and so on.
 version: "3.8"
 
 x-node: &node
@@ -14,7 +14,7 @@ x-node: &node
     - {source: kvstore-key, target: /var/lib/fastkv/certs/nodes.key, uid: "10001", mode: 0400}
     - {source: kvstore-password, uid: "10001", mode: 0400}
 
-# A node is its volume, and volumes are local to a machine: a label says which has which.
+# A node is tied to its volume, and volumes are local to a machine, so a label pins each service to its machine.
 services:
   kvstore-node-1:
     <<: *node

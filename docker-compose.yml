@@ -1,26 +1,26 @@
-# Three nodes in containers: docker compose up -d --build. docs/deployment.md says more, also about `docker stack deploy`,
-# which takes this same file.
+# A three-node cluster: docker compose up -d --build. The file also works with `docker stack deploy`. See
+# docs/deployment.md.
 #
-# The first start makes their certificates, and the user `admin` with the password in KVSTORE_PASSWORD. Without one, this
-# does:  docker compose exec kvstore-node-1 fastkv user init admin
+# The first start generates certificates, and creates the user `admin` with the password in KVSTORE_PASSWORD. If that is
+# unset, run: docker compose exec kvstore-node-1 fastkv user init admin
 #
-# Published on 127.0.0.1 only. KVSTORE_BIND changes that; swarm mode does not keep to it, and publishes on every interface.
-# KVSTORE_IMAGE, KVSTORE_HTTP_PORT_1 and the like change the image and the ports of this machine.
+# Ports are published on 127.0.0.1, or on KVSTORE_BIND. Swarm mode ignores this and publishes on every interface.
+# KVSTORE_IMAGE sets the image; KVSTORE_HTTP_PORT_1 and similar variables set the host ports.
 version: "3.8"
 
 x-node: &node
   image: ${KVSTORE_IMAGE:-fastkv:0.2.0}
   build: .
   restart: unless-stopped
-  # A stop hands leadership over and answers what was taken.
+  # Time to transfer leadership and finish accepted requests.
   stop_grace_period: 60s
   networks: [kvstore]
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Whether the process works; `fastkv-healthcheck /readyz` would say whether it can serve. Not what restarts should hang
-  # on: a node without a leader is waiting for the others.
+  # Checks liveness. `fastkv-healthcheck /readyz` checks readiness, but must not trigger restarts: a node without a
+  # leader is only waiting for its peers.
   healthcheck:
     test: ["CMD", "fastkv-healthcheck"]
     interval: 2s
@@ -30,8 +30,8 @@ x-node: &node
   logging:
     driver: json-file
     options: {max-size: 10m, max-file: "5"}
-  # What `docker stack deploy` reads. A node is its volume, so one service is one node: never more replicas. Where the
-  # swarm has several machines, pin each service to its own by placement.constraints.
+  # For `docker stack deploy`. A node is tied to its volume, so never run more than one replica of a service. On a swarm
+  # with several machines, pin each service to one with placement.constraints.
   deploy:
     replicas: 1
     update_config: {order: stop-first, parallelism: 1}
@@ -47,7 +47,7 @@ services:
       KV_CONFIG: /etc/fastkv/compose.yaml
       RAFT_NODE_ID: node-1
       KV_RAFT_PORT: "9001"
-      KV_HTTP_PORT: "8081"      # the health check asks there
+      KV_HTTP_PORT: "8081"      # also used by the health check
       FASTKV_USER: ${KVSTORE_USER:-admin}
       FASTKV_PASSWORD: ${KVSTORE_PASSWORD:-}
     volumes: ["kvstore-data-1:/var/lib/fastkv", "kvstore-certs:/var/lib/fastkv/certs"]

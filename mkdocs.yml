@@ -1,5 +1,5 @@
-# The site: scripts/docs.sh builds it from docs/. Nothing in a page is fetched from elsewhere. Its navigation is the list of
-# pages in README.md, which scripts/site.py reads.
+# The documentation site, built from docs/ by scripts/docs.sh. Pages load no external resources. scripts/site.py builds
+# the navigation from the list of pages in README.md.
 site_name: fastkv
 site_description: A replicated, strongly consistent key-value store
 docs_dir: docs

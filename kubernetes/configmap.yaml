@@ -1,4 +1,4 @@
-# What every node reads. The pod's ordinal says which node it is: kvstore-0 is node-1, and so on (statefulset.yaml).
+# Shared by all nodes. The pod's ordinal selects the node: kvstore-0 is node-1, and so on (see statefulset.yaml).
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -10,14 +10,14 @@ data:
       name: "kvstore"
       bootstrap_id: "node-1"
       data_dir: "/var/lib/fastkv"
-      # The founders. Names within the namespace: pod.headless-service.
+      # The initial members. Host names have the form pod.headless-service, and resolve within the namespace.
       nodes:
         node-1: {raft: "kvstore-0.kvstore-peers:9001", http: "kvstore-0.kvstore-peers:8081"}
         node-2: {raft: "kvstore-1.kvstore-peers:9001", http: "kvstore-1.kvstore-peers:8081"}
         node-3: {raft: "kvstore-2.kvstore-peers:9001", http: "kvstore-2.kvstore-peers:8081"}
     server:
       host: "0.0.0.0"
-    # From the Secrets kvstore-tls and kvstore-admin, which docs/deployment.md makes.
+    # From the Secrets kvstore-tls and kvstore-admin; see docs/deployment.md.
     tls:
       ca: "/etc/kvstore-tls/ca.crt"
       cert: "/etc/kvstore-tls/tls.crt"
@@ -26,7 +26,7 @@ data:
       enabled: true
       admin_file: "/etc/kvstore-admin/first-user"
     raft:
-      # More patient than the default of 100 ms: pods share machines, and a limited pod is paused by the kernel.
+      # Longer than the default of 100 ms: pods share machines, and the kernel throttles pods with a CPU limit.
       election_timeout_ms: 1000
       heartbeat_timeout_ms: 100
     logging:

@@ -1,5 +1,5 @@
-# Who may connect at all, before anybody is asked who they are: the nodes themselves, and pods of this namespace with the
-# label kvstore-client=true. Of effect only where the cluster's network plugin carries policies out.
+# Allows connections only from the nodes, and from pods in this namespace labelled kvstore-client=true. Clients must
+# still authenticate. This takes effect only if the cluster's network plugin enforces policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

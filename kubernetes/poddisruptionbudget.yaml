@@ -1,4 +1,4 @@
-# Two of three decide: a drain takes one node at a time, and the next one only once that is ready again.
+# Preserves the majority: a drain evicts one node at a time, and waits until it is ready again.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,5 +1,5 @@
-# The name of every single pod. Also before a pod is ready: the nodes find each other by it, and a node is ready only
-# once it has found others.
+# Gives each pod a DNS name, even before it is ready: nodes find each other by these names, and become ready only after
+# that.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
     - {name: raft, port: 9001, targetPort: raft}
     - {name: http, port: 8081, targetPort: http}
 ---
-# What clients use: any node that is ready. Those of the raw protocol learn the leader's own name from it.
+# Routes clients to any ready node. Binary protocol clients then learn the leader's address from that node.
 apiVersion: v1
 kind: Service
 metadata:

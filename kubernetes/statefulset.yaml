@@ -6,11 +6,11 @@ metadata:
 spec:
   serviceName: kvstore-peers
   replicas: 3
-  # All at once: a node is ready only when a majority runs, so that waiting for the first one would wait for ever. A
-  # rolling update still goes one by one.
+  # Start all pods together: a node is ready only once a majority is running, so waiting for the first pod would never
+  # end. Rolling updates still proceed one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  # The data outlives the set: whoever wants it gone says so.
+  # Keep the volumes when the StatefulSet is deleted or scaled down. They must be deleted explicitly.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {app.kubernetes.io/name: kvstore}
@@ -19,9 +19,9 @@ spec:
       labels: {app.kubernetes.io/name: kvstore}
     spec:
       automountServiceAccountToken: false
-      # No variables for the namespace's Services: one called kv-http would set KV_HTTP_PORT.
+      # Do not inject variables for Services: a Service named kv-http would set KV_HTTP_PORT.
       enableServiceLinks: false
-      # More than preStop and the time that requests may take.
+      # Longer than preStop plus the request timeout.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -30,7 +30,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # One node of the cluster a machine, whatever happens.
+      # Never schedule two nodes on the same machine.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -50,7 +50,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # For the fastkv command within the pod: the node itself, and the first user.
+            # Make the fastkv command in the pod connect to the local node as the first user.
             - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
             - {name: FASTKV_CA, value: /etc/kvstore-tls/ca.crt}
             - {name: FASTKV_USER, value: admin}
@@ -58,19 +58,19 @@ spec:
           ports:
             - {name: raft, containerPort: 9001}
             - {name: http, containerPort: 8081}
-          # A long log takes long to read: ten minutes before the liveness probe begins.
+          # Allow ten minutes for reading a long log before the liveness probe starts.
           startupProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
-          # Whether the process works. Not whether it has a leader: a restart gives it none.
+          # Checks the process, not whether it has a leader, which a restart would not fix.
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Whether to send it requests.
+          # Controls whether the pod receives requests.
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
@@ -79,8 +79,8 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # Leadership goes first, while the node still takes everything; where it cannot (a majority is gone), the
-                # stop goes on. Then five seconds in which the Services learn that no request is to come here any more.
+                # Transfer leadership while the node still accepts requests, and continue even if that fails (no
+                # majority). Then wait five seconds for the Services to stop routing requests here.
                 command:
                   - /bin/bash
                   - -c
@@ -90,7 +90,7 @@ spec:
                     sleep 5
           resources:
             requests: {cpu: "1", memory: 1Gi}
-            # No CPU limit: a node that the kernel pauses looks like one that is gone.
+            # No CPU limit: a throttled node appears to be down.
             limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
@@ -117,6 +117,6 @@ spec:
         labels: {app.kubernetes.io/name: kvstore}
       spec:
         accessModes: [ReadWriteOnce]
-        # storageClassName: a class whose disks sync fast, and truly (docs/deployment.md).
+        # storageClassName: choose a class with fast, reliable fsync (docs/deployment.md).
         resources:
           requests: {storage: 10Gi}

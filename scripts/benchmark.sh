@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Carry out N operations and say how fast they were: throughput, p50, p90, p99, p99.9 and the slowest.
+# Run N operations, and report throughput and latency (p50, p90, p99, p99.9 and maximum).
 #
 #   scripts/benchmark.sh writes|reads|mixed N [--json]
 #
-# Against the cluster at FASTKV_ENDPOINTS (raw-TCP addresses), or on the default ports; where none runs there, against
-# three nodes of its own on free ports, which are stopped and removed at the end. It writes keys of its own, named key-….
-# Every option of `fastkv bench` may be given: --connections, --depth, --value-bytes, --rate and more.
+# Uses the cluster at FASTKV_ENDPOINTS (binary protocol addresses) or on the default ports. If none is running, starts a
+# temporary three-node cluster on free ports. Writes keys named key-….
+# Accepts every option of `fastkv bench`, such as --connections, --depth, --value-bytes and --rate.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Let faults loose on a real cluster of processes under load, and say whether it kept its promises.
+# Inject faults into a real cluster under load, and check its consistency guarantees.
 #
 #   scripts/chaos-test.sh random-failures|network-partition|load-test-with-failures
 #       [--seconds N] [--seed S] [--nodes 3|5] [--network proxies|namespaces] [--output DIR] [--json]
 #   scripts/chaos-test.sh check HISTORY
 #
-# The cluster is the run's own, on free ports, and is gone at the end. What the run leaves (the clients' history, the
-# verdict, a timeline as JSON and as a picture, the nodes' logs) is in DIR, data/chaos/MODE-SEED by default. Exit status 0
-# only where nothing acknowledged was lost, the history is linearizable, all nodes agree, and enough was tried to say so;
-# 1 otherwise, 2 where the run cannot be made as asked. With --network namespaces it needs root, iproute2 and nftables.
+# Starts a temporary cluster on free ports. Writes the client history, the verdict, a timeline (JSON and image) and the
+# node logs to DIR (default: data/chaos/MODE-SEED). --network namespaces requires root, iproute2 and nftables.
+# Exit status: 0 if no acknowledged write was lost, the history is linearizable, all nodes agree, and the run did enough
+# to be conclusive; 1 otherwise; 2 if the run cannot be set up as requested.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"

@@ -1,6 +1,6 @@
-"""Check that an installed fastkv serves: start a node, then write, read and run a Lua script.
+"""Smoke-test an installed fastkv: start a node, then write, read and run a Lua script.
 
-python scripts/check_installation.py     with the Python of the installation; cibuildwheel runs it for every wheel
+python scripts/check_installation.py     use the installation's Python; cibuildwheel runs it for every wheel
 """
 
 from __future__ import annotations

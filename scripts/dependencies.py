@@ -1,6 +1,6 @@
-"""List what fastkv is installed with: each package, its version and its licence, as its own metadata have them.
+"""List fastkv's installed dependencies, with the version and licence from each package's metadata.
 
-python scripts/dependencies.py [EXTRA...]     extras are those of pyproject.toml, such as postgres
+python scripts/dependencies.py [EXTRA...]     extras from pyproject.toml, such as postgres
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from importlib.metadata import Distribution, PackageNotFoundError, distribution
 PROJECT = "fastkv-raft"
 NAME = re.compile(r"[A-Za-z0-9._-]+")
 EXTRA = re.compile(r"extra == [\"']([^\"']+)")
-OLD_FIELD = "License :: OSI Approved :: "
+LICENCE_CLASSIFIER = "License :: OSI Approved :: "
 
 
-def found(name: str, extras: set[str], seen: dict[str, Distribution]) -> None:
-    """Add a package and all that it needs. One that is not installed is for another system, or another Python."""
+def collect(name: str, extras: set[str], seen: dict[str, Distribution]) -> None:
+    """Add a package and its dependencies to `seen`. Skip missing packages, which are for other platforms or Pythons."""
     try:
         package = distribution(name)
     except PackageNotFoundError:
@@ -28,29 +28,29 @@ def found(name: str, extras: set[str], seen: dict[str, Distribution]) -> None:
         extra = EXTRA.search(needed)
         match = NAME.match(needed)
         if match is not None and (extra is None or extra[1] in extras):
-            found(match[0], set(), seen)
+            collect(match[0], set(), seen)
 
 
-def licence(package: Distribution) -> str:
-    """The licence's short name where the package says one, else how it has been classified."""
-    said = package.metadata.get("License-Expression")
+def licence_name(package: Distribution) -> str:
+    """Return the package's licence expression, falling back to its classifiers and then its License field."""
+    expression = package.metadata.get("License-Expression")
     lines = package.metadata.get_all("Classifier") or ()
-    classified = [line.removeprefix(OLD_FIELD) for line in lines if line.startswith(OLD_FIELD)]
-    return said or ", ".join(classified) or (package.metadata.get("License") or "not said").splitlines()[0]
+    classified = [line.removeprefix(LICENCE_CLASSIFIER) for line in lines if line.startswith(LICENCE_CLASSIFIER)]
+    return expression or ", ".join(classified) or (package.metadata.get("License") or "unknown").splitlines()[0]
 
 
 def main() -> int:
-    """One line for each package, in order."""
+    """Print one line per package, sorted by name, and return the exit status."""
     if {"-h", "--help"} & set(sys.argv):
         print(__doc__.strip())
         return 0
     seen: dict[str, Distribution] = {}
-    found(PROJECT, set(sys.argv[1:]), seen)
+    collect(PROJECT, set(sys.argv[1:]), seen)
     if not seen:
         print(f"{PROJECT} is not installed for this Python", file=sys.stderr)
         return 1
     for name in sorted(seen, key=str.lower):
-        print(f"{name:<24} {seen[name].version:<12} {licence(seen[name])}")
+        print(f"{name:<24} {seen[name].version:<12} {licence_name(seen[name])}")
     return 0
 
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Fuzz the decoders of fastkv, each for an hour twice. First, atheris chooses the bytes by what they reach in Python. Then
-# it goes on from these with a debug build of the compiled core that the address sanitizer watches, which cannot tell what
-# they reach. The first run makes .venv and that build. Works from any directory.
+# Fuzz fastkv's decoders in two passes, by default for an hour per decoder in each. The first pass uses atheris, guided
+# by Python coverage. The second continues from that corpus on a debug build of the compiled core with the address
+# sanitizer, which gives no coverage feedback. The first run creates .venv and that build. Works from any directory.
 #
 #   scripts/fuzz.sh [--seconds N] [--list] [DECODER...]
-#   scripts/fuzz.sh --again FILE DECODER     shows what breaks it: a file of build/fuzzed/found, with its whole path
+#   scripts/fuzz.sh --again FILE DECODER     reproduce a failure from build/fuzzed/found (use an absolute path)
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -22,7 +22,7 @@ cd "$ROOT"
 status=0
 python -m tests.fuzz --into "$into" "$@" || status=1
 
-# In a copy, because the modules of this build have the same names as the others.
+# Build in a copy, because the debug modules have the same names as the release modules.
 copy="$ROOT/build/fuzz"
 mkdir -p "$copy"
 tar -c --exclude='*.so' fastkv tests setup.py pyproject.toml README.md LICENSE | tar -x -C "$copy"

@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Look into a cluster, node by node: its health, its data, its log, and whether every node works.
+# Inspect each node of a cluster: its health, data and log, and whether it serves requests.
 #
 #   scripts/inspect-db.sh [all|status|data|raft|test] [OPTION...]
 #
-#   status  health and leader, of each node
-#   data    every stored pair, from each node, and whether the nodes agree
-#   raft    the log itself, of each node; with --data-dir DIR/NODE_ID that of a node that does not run
-#   test    put, get and delete across the nodes, with a verdict
-#   all     one after the other, which is what it does without an argument; it takes no options
+#   status  each node's health and leader
+#   data    each node's keys and values, and whether the nodes agree
+#   raft    each node's Raft log; with --data-dir DIR/NODE_ID, the log of a stopped node
+#   test    a put, get and delete through each node
+#   all     all of the above (the default); takes no options
 #
-# The cluster at FASTKV_ENDPOINTS (raw-TCP addresses), or on the default ports. Options are those of `fastkv inspect`:
-# --json, --watch SECONDS, --limit N and more. Exit status 0 where all is well.
+# Uses the cluster at FASTKV_ENDPOINTS (binary protocol addresses) or on the default ports. Accepts the options of
+# `fastkv inspect`, such as --json, --watch SECONDS and --limit N. Exits with 0 if no problem is found.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -29,7 +29,7 @@ case $what in
         exec "$VENV/bin/fastkv" inspect "$what" "$@"
         ;;
     all)
-        [[ $# -eq 0 ]] || die "all takes no options: give them to status, data, raft or test"
+        [[ $# -eq 0 ]] || die "'all' takes no options: pass them to status, data, raft or test"
         install_fastkv
         status=0
         for what in status data raft test; do
@@ -38,5 +38,5 @@ case $what in
         done
         exit "$status"
         ;;
-    *) say "there is nothing called '$what' to inspect: all, status, data, raft or test" && exit 2 ;;
+    *) say "unknown command '$what': expected all, status, data, raft or test" && exit 2 ;;
 esac

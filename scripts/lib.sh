@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What the scripts share: finding what a machine has, installing or naming what it lacks, and keeping .venv up to date.
-# Sourced, not run. Assumes bash and the coreutils, and nothing else before it has looked.
+# Shared helpers for the scripts: check and install prerequisites, and keep .venv up to date.
+# Source this file; do not run it. It assumes only bash and coreutils, and checks for everything else.
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 VENV="$ROOT/.venv"
@@ -14,12 +14,12 @@ die() {
     exit 1
 }
 
-# -- what the machine has ------------------------------------------------------------------------------------------------
+# -- prerequisites -------------------------------------------------------------------------------------------------------
 
 _missing_packages=()
 _missing_names=()
 
-# need PACKAGE NAME TEST...: unless the command TEST succeeds, PACKAGE (as Debian calls it) is missing.
+# need PACKAGE NAME TEST...: record the Debian package PACKAGE as missing unless the command TEST succeeds.
 need() {
     local package=$1 name=$2
     shift 2
@@ -47,15 +47,15 @@ provide() {
     _missing_names=()
     say "installing ${names%, }"
     export DEBIAN_FRONTEND=noninteractive
-    # The lists may be missing or old; an update that fails for one source of several may still be enough.
-    apt-get update -qq || say "apt-get update failed; trying with the lists that are there"
-    # Word splitting is wanted: an entry may name several packages.
+    # The package lists may be missing or stale. An update that fails for one source may still be sufficient.
+    apt-get update -qq || say "apt-get update failed; continuing with the existing package lists"
+    # Word splitting is intended: an entry may name several packages.
     # shellcheck disable=SC2068
     apt-get install -y -qq --no-install-recommends ${packages[@]} >&2 ||
-        die "cannot install ${packages[*]}; install it by hand, and start this again"
+        die "cannot install ${packages[*]}; install it manually and retry"
 }
 
-# The first Python that is new enough and complete, in PYTHON.
+# Set PYTHON to the first interpreter that is new enough and has pip and venv.
 find_python() {
     local candidate
     for candidate in "${PYTHON:-}" python3 python3.14 python3.13 python3.12 python3.11; do

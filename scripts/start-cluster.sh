@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# Start node-1, node-2 and node-3 on this machine, in the foreground; Ctrl-C stops them. The first start makes .venv and
-# builds fastkv into it. Works from any directory.
+# Start node-1, node-2 and node-3 on this machine, in the foreground; Ctrl-C stops them. The first run creates .venv and
+# builds fastkv. Works from any directory.
 #
 #   scripts/start-cluster.sh [--clean] [--nodes N] [--data-dir D] [--base-http-port B] [--base-raft-port B]
 #                            [--postgres DSN] [--detach]
 #
-#   --clean             remove the data of an earlier cluster first
-#   --nodes N           how many nodes (3)
-#   --data-dir D        where they keep their data (data/cluster in the project)
+#   --clean             delete the previous cluster's data first
+#   --nodes N           number of nodes (3)
+#   --data-dir D        data directory (data/cluster in the project)
 #   --base-http-port B  node-i serves HTTP on B + i - 1 (8081)
-#   --base-raft-port B  node-i serves raw TCP on B + i - 1 (9001)
-#   --postgres DSN      keep the stores in this PostgreSQL database, too, a schema for each node
-#   --detach            return once there is a leader; scripts/stop-cluster.sh [--data-dir D] ends it
+#   --base-raft-port B  node-i serves the binary protocol on B + i - 1 (9001)
+#   --postgres DSN      mirror the stores to this PostgreSQL database, one schema per node
+#   --detach            return once a leader is elected; stop with scripts/stop-cluster.sh [--data-dir D]
 #
-# Every option of `fastkv cluster up` may be given.
+# Accepts every option of `fastkv cluster up`.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -27,7 +27,7 @@ for argument in "$@"; do
     case $argument in
         -h | --help) sed -n '2,/^set /{/^#/s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" && exit ;;
         --postgres | --postgres=*) extra=postgres ;;
-        --config | --config=*) defaults=() ;; # another configuration says itself where its data is
+        --config | --config=*) defaults=() ;; # a custom configuration sets its own data directory
     esac
 done
 

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Stop the cluster that scripts/start-cluster.sh --detach started, and nothing else. Does nothing if none is running.
+# Stop the cluster started by scripts/start-cluster.sh --detach. Does nothing if it is not running.
 #
 #   scripts/stop-cluster.sh [--data-dir D]
 #
-#   --data-dir D  the directory that was given at the start (data/cluster in the project)
+#   --data-dir D  the data directory that the cluster was started with (data/cluster in the project)
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -15,7 +15,7 @@ for argument in "$@"; do
 done
 
 if [[ ! -x $VENV/bin/fastkv ]]; then
-    say "nothing to stop: fastkv has not been installed into .venv, so nothing was started from here"
+    say "nothing to stop: fastkv is not installed in .venv, so no cluster was started from this checkout"
     exit 0
 fi
 exec "$VENV/bin/fastkv" cluster stop --data-dir "${KV_DATA_DIR:-$ROOT/data/cluster}" "$@"

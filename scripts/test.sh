@@ -63,7 +63,7 @@ if selected integration; then
     need systemd systemd-analyze command -v systemd-analyze
     need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
 fi
-if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests skip loudly
+if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests are skipped
     need docker.io "a Docker engine (dockerd)" command -v dockerd
     need docker-compose docker-compose command -v docker-compose
     need debootstrap debootstrap command -v debootstrap

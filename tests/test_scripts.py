@@ -321,4 +321,4 @@ def test_dependencies_have_licences() -> None:
     packages = {line.split()[0].lower(): line.split(maxsplit=2)[2] for line in listed.stdout.splitlines()}
     assert {"fastkv-raft", "uvloop", "lmdb", "cryptography", "cffi"} <= packages.keys()
     assert "mypy" not in packages, "that is for developers"
-    assert "not said" not in packages.values()
+    assert "unknown" not in packages.values()

@@ -31,7 +31,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: ./scripts/test.sh
 
-  # In Debian, whose packages the script installs. Privileged for strace, FUSE, network namespaces and Docker.
+  # Runs on Debian, whose packages the script installs. Privileged for strace, FUSE, network namespaces and Docker.
   integration:
     name: ${{ github.event_name == 'pull_request' && 'integration' || 'all' }}
     runs-on: ubuntu-24.04

@@ -1,5 +1,5 @@
-# What the three nodes of docker-compose.yml read; the image has it as /etc/fastkv/compose.yaml. The names are those of
-# the services, which the network that they share resolves.
+# Configuration for the three nodes of docker-compose.yml, installed in the image as /etc/fastkv/compose.yaml. The host
+# names are the service names, which resolve on the shared network.
 cluster:
   name: "fastkv-compose"
   bootstrap_id: "node-1"
@@ -8,16 +8,16 @@ cluster:
     node-2: {raft: "kvstore-node-2:9002", http: "kvstore-node-2:8082"}
     node-3: {raft: "kvstore-node-3:9003", http: "kvstore-node-3:8083"}
 server:
-  host: "0.0.0.0"        # within a container 127.0.0.1 would be reached by nobody
-# In a volume that the nodes share. The first to start makes them, by the image's `fastkv` command.
+  host: "0.0.0.0"        # 127.0.0.1 would be unreachable from outside the container
+# These files are in a shared volume. The image's `fastkv` wrapper generates them when the first node starts.
 tls:
   ca: /var/lib/fastkv/certs/ca.crt
   cert: /var/lib/fastkv/certs/nodes.crt
   key: /var/lib/fastkv/certs/nodes.key
 auth:
   enabled: true
-  admin_file: /dev/shm/first-user       # from KVSTORE_PASSWORD; without it, `fastkv user init` makes the first user
+  admin_file: /dev/shm/first-user       # from KVSTORE_PASSWORD; without it, `fastkv user init` creates the first user
 raft:
-  # More patient than the default of 100 ms: containers share their machine with others.
+  # Longer than the default of 100 ms, because containers share their machine with other workloads.
   election_timeout_ms: 500
   heartbeat_timeout_ms: 50

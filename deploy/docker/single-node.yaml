@@ -1,11 +1,11 @@
-# What a container reads if it is told nothing else: one durable node, encrypted, whose clients sign in.
+# The container's default configuration: one durable node, with TLS and authentication.
 server:
-  host: "0.0.0.0"        # within a container 127.0.0.1 would be reached by nobody
-# Made at the first start, by the image's `fastkv` command.
+  host: "0.0.0.0"        # 127.0.0.1 would be unreachable from outside the container
+# The image's `fastkv` wrapper generates these files at the first start.
 tls:
   ca: /var/lib/fastkv/certs/ca.crt
   cert: /var/lib/fastkv/certs/nodes.crt
   key: /var/lib/fastkv/certs/nodes.key
 auth:
   enabled: true
-  admin_file: /dev/shm/first-user       # from FASTKV_PASSWORD; without it, `fastkv user init` makes the first user
+  admin_file: /dev/shm/first-user       # from FASTKV_PASSWORD; without it, `fastkv user init` creates the first user

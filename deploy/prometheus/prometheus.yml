@@ -1,4 +1,4 @@
-# An example for Prometheus 2.40 or newer: the three nodes of scripts/start-cluster.sh. One job is one cluster.
+# An example for Prometheus 2.40 or newer that scrapes the nodes of scripts/start-cluster.sh. Use one job per cluster.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

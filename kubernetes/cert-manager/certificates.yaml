@@ -1,8 +1,9 @@
-# Has cert-manager make the Secret kvstore-tls, and renew it. The nodes take a renewed one over without a restart.
+# Makes cert-manager create and renew the Secret kvstore-tls. Nodes reload it without a restart.
 #
 #   kubectl apply --namespace kv -f kubernetes/cert-manager/
 #
-# The authority is this cluster's own: whoever may ask the Issuer kvstore-ca for a certificate can make a node.
+# The CA is dedicated to this cluster. Anyone who can request a certificate from the Issuer kvstore-ca can impersonate a
+# node.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -39,7 +40,7 @@ spec:
   uris: ["fastkv://kvstore/*"]
   dnsNames:
     - kvstore
-    - kvstore.kv                  # with your namespace
+    - kvstore.kv                  # replace kv with your namespace
     - kvstore-0.kvstore-peers
     - kvstore-1.kvstore-peers
     - kvstore-2.kvstore-peers
