@@ -94,7 +94,7 @@ def test_a_build_that_requires_the_server_fails_without_a_compiler(source):
 
 @pytest.mark.parametrize("compiler", ["false", "no-such-compiler"])
 def test_a_failing_compiler_is_an_error(source, compiler):
-    done = run_setup(source, "build_ext", "--inplace", CC=compiler, FASTKV_ONLY="bursts")
+    done = run_setup(source, "build_ext", "--inplace", CC=compiler, FASTKV_ONLY="codes")
     assert done.returncode != 0
     assert "compiling fastkv failed" in done.stderr
 

@@ -60,10 +60,12 @@ class Old:
 class Writing:
     """A node without a network: what is written goes into the log, the archive and the state."""
 
-    def __init__(self, kept: Kept, life: RestartableState, states: dict[int, tuple[int, list[tuple[bytes, bytes]], int]]) -> None:
+    def __init__(
+        self, kept: Kept, life: RestartableState, states: dict[int, tuple[int, list[tuple[bytes, bytes]], int]]
+    ) -> None:
         self._kept, self._life, self._states = kept, life, states
 
-    def go_on(self, last: int) -> None:
+    def write_until(self, last: int) -> None:
         for index in range(self._life.machine.applied_index + 1, last + 1):
             builder = BatchBuilder()
             builder.append(*entry(index))
@@ -83,12 +85,12 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> Old:
     states: dict[int, tuple[int, list[tuple[bytes, bytes]], int]] = {}
     with archived(path / "wal", path / "archive") as kept:
         writing = Writing(kept, life, states)
-        writing.go_on(BACKUP_AT)
+        writing.write_until(BACKUP_AT)
         life.start_checkpoint()
         life.finish_checkpoint()
         stream = begin(life.opened)
         backup, said = save(path, stream.info, take_all(life.opened, stream))
-        writing.go_on(LAST)
+        writing.write_until(LAST)
         kept.until_closed_ones_are_there()
     life.machine.close()
     life.opened.store.close()

@@ -274,12 +274,12 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LMDB's copy reads the map, on a thread: it would be unmapped under it."""
-    begun, go_on = threading.Event(), threading.Event()
+    begun, resume = threading.Event(), threading.Event()
     make_snapshot = lmdb_store.make_snapshot
 
     def slowly(environment: lmdb.Environment, directory: Path) -> tuple[Path, SnapshotInfo]:
         begun.set()
-        assert go_on.wait(60)
+        assert resume.wait(60)
         return make_snapshot(environment, directory)
 
     monkeypatch.setattr(lmdb_store, "make_snapshot", slowly)
@@ -293,7 +293,7 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
         error = opened.checkpoint(changes, StoreMeta(2))
         assert isinstance(error, StoreFull)
         assert "a snapshot or backup is in progress" in str(error)
-        go_on.set()
+        resume.set()
         opened.run_one()
         (snapshot,) = snapshots
         assert snapshot is not None
