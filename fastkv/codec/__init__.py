@@ -71,7 +71,7 @@ else:
         Status,
     )  # fmt: skip
     from fastkv.codec.commands import OPERATIONS, encode_command, encode_pairs, prefix_end
-    from fastkv.codec.escape import escape, escape_bytes, format_page
+    from fastkv.codec.escaping import escape, escape_bytes, format_page
     from fastkv.codec.frames import FrameReader, FrameTooLarge, encode_frame
     from fastkv.codec.items import ItemFactory
 

@@ -26,7 +26,7 @@ from fastkv._core.log import command as core_command
 from fastkv._core.state import history as core_history
 from fastkv.client import Item, connection
 from fastkv.client.marshalling import key_bytes, text_bytes
-from fastkv.codec import batch, codes, commands, escape, frames, items
+from fastkv.codec import batch, codes, commands, escaping, frames, items
 from fastkv.codec.codes import FrameFlag, Opcode, Status
 from fastkv.errors import RequestError
 
@@ -35,7 +35,7 @@ def merged(*modules: object) -> SimpleNamespace:
     return SimpleNamespace(**{name: value for module in modules for name, value in vars(module).items()})
 
 
-PURE = merged(batch, codes, commands, frames, items, escape)
+PURE = merged(batch, codes, commands, frames, items, escaping)
 COMPILED = merged(
     core_batch, core_codes, core_command, core_frames, core_history, core_items, core_operations, core_pairs, core_text
 )
