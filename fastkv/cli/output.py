@@ -14,8 +14,8 @@ import click
 
 from fastkv.cli.hints import hint_for
 from fastkv.cli.json_codec import dumps
+from fastkv.codec import escape
 from fastkv.codec import escape_bytes as escape_bytes
-from fastkv.codec import escaping
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
 from fastkv.redaction import redact
 
@@ -88,14 +88,14 @@ def argument_bytes(text: str) -> bytes:
 def escape_for_terminal(data: bytes) -> str:
     """Decode bytes for a terminal, escaping all unprintable characters except newlines and tabs."""
     text = data.decode(errors="surrogateescape")
-    return "".join(c if c.isprintable() or c in "\n\t" else escaping(c) for c in text)
+    return "".join(c if c.isprintable() or c in "\n\t" else escape(c) for c in text)
 
 
 def escape_unencodable(error: UnicodeError) -> tuple[str, int]:
     """Escape characters that an encoding cannot represent. This is a handler for `codecs.register_error`."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
-    return "".join(map(escaping, error.object[error.start : error.end])), error.end
+    return "".join(map(escape, error.object[error.start : error.end])), error.end
 
 
 def on_terminal() -> bool:

@@ -19,7 +19,7 @@ from fastkv._core import codes as core_codes
 from fastkv._core import operations as core_operations
 from fastkv._core.client import batch as core_batch
 from fastkv._core.client import encode_pairs as core_pairs
-from fastkv._core.client import escape as core_text
+from fastkv._core.client import escape as core_escape
 from fastkv._core.client import items as core_items
 from fastkv._core.frontend import frames as core_frames
 from fastkv._core.log import command as core_command
@@ -37,7 +37,7 @@ def merged(*modules: object) -> SimpleNamespace:
 
 PURE = merged(batch, codes, commands, frames, items, escaping)
 COMPILED = merged(
-    core_batch, core_codes, core_command, core_frames, core_history, core_items, core_operations, core_pairs, core_text
+    core_batch, core_codes, core_command, core_frames, core_history, core_items, core_operations, core_pairs, core_escape
 )
 
 U64 = st.integers(0, 2**64 - 1) | st.sampled_from([0, 1, 2**63 - 1, 2**63, 2**64 - 1])
