@@ -37,8 +37,9 @@ def merged(*modules: object) -> SimpleNamespace:
 
 PURE = merged(batch, codes, commands, frames, items, escaping)
 COMPILED = merged(
-    core_batch, core_codes, core_command, core_frames, core_history, core_items, core_operations, core_pairs, core_escape
-)
+    core_batch, core_codes, core_command, core_frames, core_history, core_items, core_operations, core_pairs,
+    core_escape,
+)  # fmt: skip
 
 U64 = st.integers(0, 2**64 - 1) | st.sampled_from([0, 1, 2**63 - 1, 2**63, 2**64 - 1])
 NUMBERS = st.integers(1, 9) | U64 | st.sampled_from([-1, 2**64])
