@@ -1,4 +1,4 @@
-"""What the property tests of the codecs draw: well-formed things, and well-formed things with damage."""
+"""Hypothesis strategies for the codec tests: well-formed values, and corrupted versions of them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ frames = st.tuples(u8, u8, u16, u64, st.binary(max_size=60))
 
 @st.composite
 def damaged(draw: st.DrawFn, whole: st.SearchStrategy[bytes]) -> bytes:
-    """Bytes of `whole` with one to three wounds: a byte changed, some cut out, some put in, or the end lost."""
+    """Draw bytes from `whole` and apply one to three mutations: change, delete, insert or truncate."""
     data = bytearray(draw(whole))
     for _ in range(draw(st.integers(1, 3))):
         at = draw(st.integers(0, len(data)))

@@ -1,4 +1,4 @@
-"""A server of compiled connections on a real socket, and a client that says exactly what a test wants said."""
+"""A server of compiled connections on a real socket, and a client that sends exactly the bytes that a test gives it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ TIMEOUT_S = 60
 
 
 def run(scenario: Callable[[], Awaitable[None]]) -> None:
-    """Run a scenario on the loop that the server uses."""
+    """Run a scenario on uvloop, as the server does."""
 
     async def bounded() -> None:
         async with asyncio.timeout(TIMEOUT_S):
@@ -37,7 +37,7 @@ def run(scenario: Callable[[], Awaitable[None]]) -> None:
 
 
 class Answer(NamedTuple):
-    """A frame, as the reader cuts it."""
+    """A parsed response frame."""
 
     opcode: int
     flags: int
@@ -47,7 +47,7 @@ class Answer(NamedTuple):
 
 
 class ObservedConnection(BinaryConnection):
-    """A connection that shows its transport."""
+    """A connection that exposes its transport."""
 
     transport_seen: asyncio.Transport
 
@@ -57,7 +57,7 @@ class ObservedConnection(BinaryConnection):
 
 
 class Server:
-    """The owner of connections, and a node that does at the end of a turn what was asked in it."""
+    """The owner of the connections, and a minimal node that executes each iteration's requests at its end."""
 
     def __init__(self) -> None:
         self.table = Table({}.get)
@@ -70,12 +70,12 @@ class Server:
         self.texts: list[bytes] = []
         self.peer_frames: list[tuple[str, int, int, int, bytes]] = []
         self.iterations: list[tuple[int, int]] = []
-        """How many writes and reads each turn took."""
+        """The number of writes and reads in each iteration."""
         self.applied_index = 0
         self.paused = False
         self.address: tuple[str, int] = ("", 0)
         self.rate_limiter: RateLimiter | None = None
-        """What clients may ask for."""
+        """The rate limit for clients."""
         self._changed = asyncio.Event()
 
     # -- the owner -------------------------------------------------------------------------------------------------
@@ -137,30 +137,30 @@ class Server:
         self._changed.set()
 
     async def until_next_iteration(self) -> None:
-        """Wait for the next turn."""
+        """Wait for the next iteration."""
         iterations = len(self.iterations)
         await self.until(lambda: len(self.iterations) > iterations)
 
     async def until_counted(self, in_flight: int, refused: int = 0) -> None:
-        """Wait until clients have so many requests without an answer, and so many were refused."""
+        """Wait until the limiter counts exactly this many in-flight and rejected requests."""
         assert self.rate_limiter is not None
         while (self.rate_limiter.in_flight, self.rate_limiter.refused) != (in_flight, refused):  # noqa: ASYNC110 -- no event
             await asyncio.sleep(0.001)
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Wait for something that a connection tells its owner."""
+        """Wait for a condition that a connection's callback makes true."""
         while not condition():
             self._changed.clear()
             await self._changed.wait()
 
     def connect(self) -> Client:
-        """A client, connected but silent."""
+        """Return a connected client that has not sent HELLO."""
         made = socket.create_connection(self.address)
         made.setblocking(False)
         return Client(made)
 
     async def client(self) -> Client:
-        """A client that has been let in."""
+        """Return a client that has completed the handshake."""
         client = self.connect()
         await client.send(encode_frame(Opcode.HELLO, 0, 0, 1, b"client"))
         assert await client.answer() == Answer(Opcode.HELLO, 0x80, Status.OK, 1, b"welcome")
@@ -168,7 +168,7 @@ class Server:
 
 
 class Client:
-    """Sends bytes, and cuts what comes back into frames."""
+    """Sends bytes, and parses the responses into frames."""
 
     def __init__(self, connected: socket.socket) -> None:
         self.socket = connected
@@ -180,7 +180,7 @@ class Client:
         await asyncio.get_running_loop().sock_sendall(self.socket, data)
 
     async def answers(self, count: int) -> list[Answer]:
-        """The next `count` answers. ConnectionError where the connection ends before."""
+        """Return the next `count` responses. Raise ConnectionError if the connection closes first."""
         while len(self._answers) < count:
             data = await asyncio.get_running_loop().sock_recv(self.socket, 1 << 20)
             if not data:
@@ -194,7 +194,7 @@ class Client:
         return (await self.answers(1))[0]
 
     async def closed(self) -> bool:
-        """Whether the server closes without another word."""
+        """Return whether the server closes the connection without sending more."""
         try:
             return await asyncio.get_running_loop().sock_recv(self.socket, 1) == b""
         except ConnectionError:
@@ -208,7 +208,7 @@ class Client:
 
 @asynccontextmanager
 async def serving() -> AsyncIterator[Server]:
-    """A server on a free port."""
+    """Run a server on a free port."""
     owner = Server()
 
     def accept() -> ObservedConnection:

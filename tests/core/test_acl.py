@@ -1,4 +1,4 @@
-"""Ranges of keys that are granted, held against the same question asked key by key."""
+"""Granted key ranges, compared with a key-by-key check."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The append batcher: compiled and reference agree, damage is always noticed, budgets are kept."""
+"""AppendEntries encoding: it matches the reference, detects corruption, and respects its budgets."""
 
 from __future__ import annotations
 

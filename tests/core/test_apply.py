@@ -1,4 +1,4 @@
-"""The apply loop and its views: compiled and reference agree, whatever is rotated, flushed or held meanwhile."""
+"""The apply loop and its views match the reference, across rotations, flushes and open views."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The compiled connection, over real sockets: however the bytes arrive, each request is answered once and in its id."""
+"""The compiled connection on real sockets: however the bytes arrive, each request gets one response with its id."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A batch is the same bytes as its requests one by one, and takes the answers to them in any order."""
+"""A batch has the same bytes as its individual requests, and accepts their responses in any order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys and values of many become the bytes that those of one become, with the same errors."""
+"""Encoding many key-value pairs gives the same bytes and errors as encoding them one by one."""
 
 from __future__ import annotations
 

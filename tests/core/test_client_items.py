@@ -1,4 +1,4 @@
-"""The items of a scan and their text: the same as the slow ways make them, and an error for what is no page."""
+"""Decoding and formatting scan items matches the Python implementations, and rejects invalid pages."""
 
 from __future__ import annotations
 

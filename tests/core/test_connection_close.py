@@ -1,4 +1,4 @@
-"""The compiled connection's ends: slow readers, breaches, closing, and a socket that is handed over."""
+"""Closing the compiled connection: slow readers, protocol errors, clean closes and detached sockets."""
 
 from __future__ import annotations
 

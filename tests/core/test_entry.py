@@ -1,4 +1,4 @@
-"""Entries, batches and commands: compiled and reference agree, on good bytes and on bad ones."""
+"""Entries, batches and commands match the reference, for valid and invalid bytes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The frame reader: whatever the stream is cut into, the frames are the same, and memory stays bounded."""
+"""The frame reader: however the stream is split, the frames are the same and memory stays bounded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The door: what is taken into the open batches, and what is refused on the spot."""
+"""The ingress: which requests join the open batches, and which are rejected immediately."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions of thousands of steps, as pipelines of Redis clients are."""
+"""Transactions with thousands of steps, as Redis pipelines produce."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The compiled search in an LMDB file finds what the `lmdb` package finds, in every state that the file has."""
+"""The compiled search in an LMDB file matches the `lmdb` package, in every state of the file."""
 
 from __future__ import annotations
 

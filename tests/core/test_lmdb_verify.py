@@ -1,4 +1,4 @@
-"""Walking LMDB's pages: the same as the readable twin, on trees that LMDB has written, whole and damaged."""
+"""LMDB page verification matches the reference, on intact and corrupt trees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The load generator as a Redis client, against a peer that checks what it asks and answers byte by byte."""
+"""The load generator as a Redis client, against a server that checks its requests and replies byte by byte."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The most leases that a cluster has."""
+"""The limit on the number of leases in a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The memtable: order, records, what views still see, and how much memory it takes."""
+"""The memtable: ordering, records, visibility to views, and memory use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a user or an address may ask for, counted by itself. `test_connection.py` has what a connection does with it."""
+"""The rate limiter for a user or an address. `test_binary_connection.py` tests its use by a connection."""
 
 from __future__ import annotations
 

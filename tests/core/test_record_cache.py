@@ -1,4 +1,4 @@
-"""The cache of records: what it answers was written last, and it keeps to its budget."""
+"""The record cache returns the latest value and stays within its budget."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers: in the order of the requests, each once, and one that goes wrong harms no other."""
+"""Responses: in request order, exactly once, and isolated from each other's failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the raw port answered, counted on the hot path: held against counting by hand, and through a real connection."""
+"""Request metrics of the binary protocol port, compared with manual counts and through a real connection."""
 
 from __future__ import annotations
 

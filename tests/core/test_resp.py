@@ -1,4 +1,4 @@
-"""The reader of Redis' requests: whatever the stream is cut into, they are the same, and memory stays bounded."""
+"""The RESP reader: however the stream is split, the requests are the same and memory stays bounded."""
 
 from __future__ import annotations
 

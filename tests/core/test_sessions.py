@@ -1,4 +1,4 @@
-"""Exactly once: sessions, idempotency keys, their eviction, and what checkpoints keep of them."""
+"""Exactly-once writes: sessions, idempotency keys, their eviction, and their checkpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions, ranges, leases, history: compiled and reference agree, and what cannot succeed is refused."""
+"""Transactions, ranges, leases and history match the reference, and failed steps roll back."""
 
 from __future__ import annotations
 

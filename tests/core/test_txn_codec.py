@@ -1,4 +1,4 @@
-"""What can never succeed is refused before the log: `fastkv._core.log.txn_codec`."""
+"""`fastkv._core.log.txn_codec` rejects transactions that can never succeed before they reach the log."""
 
 from __future__ import annotations
 

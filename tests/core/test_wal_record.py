@@ -1,4 +1,4 @@
-"""The compiled reader of log records against its readable twin, on good bytes and on damaged ones."""
+"""The compiled log record parser matches the reference, for valid and corrupt bytes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log writer's thread: order, durability, group commit, and what a failing disk does."""
+"""The log writer thread: ordering, durability, group commit and disk failures."""
 
 from __future__ import annotations
 

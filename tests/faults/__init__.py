@@ -1,1 +1,1 @@
-"""Faults on real processes: crashes at every call, failing and full disks, and the order of effects."""
+"""Faults on real processes: crashes at every system call, failing and full disks, and the order of syncs and sends."""

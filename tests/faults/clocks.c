@@ -1,8 +1,8 @@
-/* Clocks that a test shifts while a process runs: to be preloaded (LD_PRELOAD).
+/* An LD_PRELOAD library that lets a test shift the clocks of a running process.
 
-   FASTKV_TEST_CLOCKS names a file of three int64: what is added, in nanoseconds, to CLOCK_REALTIME, to CLOCK_MONOTONIC
-   and to CLOCK_BOOTTIME. The file is mapped, so that a change holds at once. A moment that a process waits for by one of
-   these clocks is shifted back before the kernel sees it; a wait that is under way when a clock is shifted is not. */
+   FASTKV_TEST_CLOCKS names a file of three int64: the offsets, in nanoseconds, of CLOCK_REALTIME, CLOCK_MONOTONIC and
+   CLOCK_BOOTTIME. The file is mapped, so a change applies immediately. An absolute deadline on one of these clocks is
+   shifted back before the kernel sees it; a wait that is already in progress when a clock shifts is not adjusted. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -48,7 +48,7 @@ static int64_t shift_of(clockid_t clock)
     case CLOCK_BOOTTIME:
         return shifts[BOOT];
     default:
-        return 0; /* processor time */
+        return 0; /* CPU time */
     }
 }
 

@@ -1,6 +1,6 @@
-"""Shifts the clocks of a running process: `clocks.c`, compiled and preloaded, and the file that it reads the shifts of.
+"""Shifts the clocks of a running process by preloading `clocks.c`, which reads the shifts from a file.
 
-Debian's faketime will not do: it knows nothing of `sem_clockwait`, by which Python waits for a lock.
+Debian's faketime does not work here: it does not intercept `sem_clockwait`, which Python uses to wait for a lock.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ SHIFTS = struct.Struct("<3q")
 
 
 def compile_shim(directory: Path) -> Path:
-    """The shared object that is to be preloaded."""
+    """Compile the shared object to preload, and return its path."""
     assert COMPILER is not None
     shim = directory / "clocks.so"
     command = [COMPILER, "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", str(shim), str(SOURCE), "-ldl"]
@@ -27,7 +27,7 @@ def compile_shim(directory: Path) -> Path:
 
 
 class Clocks:
-    """The clocks of whoever runs in `environment`. Shifts are seconds, and hold at once."""
+    """The clocks of the processes that run with `environment`. Shifts are in seconds and apply immediately."""
 
     def __init__(self, shim: Path, shifts: Path) -> None:
         shifts.write_bytes(SHIFTS.pack(0, 0, 0))
@@ -36,13 +36,13 @@ class Clocks:
             self._mapped = mmap.mmap(file.fileno(), SHIFTS.size)
 
     def set_wall(self, shift_s: float) -> None:
-        """What the time of day is off by."""
+        """Set the offset of the wall clock."""
         struct.pack_into("<q", self._mapped, 0, int(shift_s * 1e9))
 
     def simulate_suspend(self, for_s: float, *, also_boot_time: bool = False) -> None:
-        """CLOCK_MONOTONIC has not moved for so long, as in a machine that was suspended.
+        """Set CLOCK_MONOTONIC back by `for_s`, as if the machine had been suspended for that long.
 
-        CLOCK_BOOTTIME moves in such a machine; `also_boot_time` makes one that no kernel has.
+        CLOCK_BOOTTIME keeps running during a suspend; `also_boot_time` stops it too, which no kernel does.
         """
         still = (1, 2) if also_boot_time else (1,)
         for clock in still:

@@ -1,4 +1,4 @@
-"""Lives of single parts of a node's storage, for `small_node.run_in_process`: each says what a node would rely on."""
+"""Runs of single storage components for `storage_node.run_in_process`. Each reports what a node would rely on."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.faults.storage_node import RUN_TIMEOUT_S, entries, load_snapshot
 CLUSTER, NODE_ID = "cluster", "node-1"
 SEGMENT_BYTES = 4096
 LONG_ENTRIES = 40
-"""So many of `small_node.entries` are more than a segment."""
+"""This many of `storage_node.entries` exceed one segment."""
 
 
 def _die() -> None:
@@ -32,7 +32,7 @@ def _die() -> None:
 
 
 class _Store:
-    """An open store, and the loop's side of it."""
+    """An open store, with a queue in place of the event loop."""
 
     def __init__(self, path: Path) -> None:
         self._posted: queue.SimpleQueue[Any] = queue.SimpleQueue()
@@ -45,7 +45,7 @@ class _Store:
         )
 
     def until(self, outcome: list[BaseException | None]) -> None:
-        """Run what is posted until there is an outcome; raise it where it is an error."""
+        """Run posted callbacks until there is an outcome, and raise it if it is an error."""
         while not outcome:
             callback, arguments = self._posted.get(timeout=RUN_TIMEOUT_S)
             callback(*arguments)
@@ -54,7 +54,7 @@ class _Store:
 
 
 def checkpoints(path: Path, pipe: Connection, count: int) -> None:
-    """Say how far the store goes, write checkpoints, and be killed."""
+    """Report the store's applied index, write checkpoints, and die by SIGKILL."""
     opened = _Store(path)
     applied = opened.store.meta.applied_index
     pipe.send_bytes(json.dumps({"applied": applied}).encode())
@@ -69,7 +69,7 @@ def checkpoints(path: Path, pipe: Connection, count: int) -> None:
 
 
 def receive(path: Path, pipe: Connection, snapshot: Path, overtaken: bool = False) -> None:
-    """Take in a snapshot, as far as it comes before the installation; or else go past it by the log meanwhile."""
+    """Receive and verify a snapshot without installing it. With `overtaken`, then checkpoint past its index."""
     opened = _Store(path)
     info, content = load_snapshot(snapshot)
     incoming = opened.store.receive(info)
@@ -86,12 +86,12 @@ def receive(path: Path, pipe: Connection, snapshot: Path, overtaken: bool = Fals
 
 
 def pending(path: Path, pipe: Connection) -> None:
-    """Say which snapshot is to be installed."""
+    """Report which snapshot awaits installation."""
     pipe.send_bytes(json.dumps({"pending": pending_install(path)}).encode())
 
 
 def roll(path: Path, pipe: Connection) -> None:
-    """Write entries until the log goes on in its second segment; a third is never prepared."""
+    """Write entries until the log rolls into its second segment. A third is never prepared."""
     make = SegmentPreparer._create_segment
 
     def make_only_the_second(self: SegmentPreparer, segment_id: int, nbytes: int) -> None:
@@ -109,7 +109,7 @@ def roll(path: Path, pipe: Connection) -> None:
 
 
 def prepare(path: Path, pipe: Connection) -> None:
-    """Open a log, and let its second segment be prepared."""
+    """Open a log and wait until its second segment is prepared."""
     wal = Wal(path, cluster=CLUSTER, node_id=NODE_ID, segment_bytes=SEGMENT_BYTES)
     while not wal._preparer.ready_bytes:
         wal.poll()
@@ -117,13 +117,13 @@ def prepare(path: Path, pipe: Connection) -> None:
 
 
 def last_index(path: Path, pipe: Connection) -> None:
-    """Say which the log's last entry is."""
+    """Report the log's last index."""
     wal = Wal(path, cluster=CLUSTER, node_id=NODE_ID, segment_bytes=SEGMENT_BYTES)
     pipe.send_bytes(json.dumps({"index": wal.last_index}).encode())
     wal.close()
 
 
 def store_meta(path: Path, pipe: Connection) -> None:
-    """Say how far the store of a node goes that is running, and has nothing to do."""
+    """Report the checkpoint metadata of a running but idle node's store."""
     meta, _ = read_meta(path / DATA_FILE)
     pipe.send_bytes(json.dumps([meta.applied_index, meta.revision, meta.key_count, meta.state_hash]).encode())

@@ -1,4 +1,4 @@
-"""Ways in which a disk gives back something else than what was written, and a data directory that they are tried on."""
+"""Ways to corrupt files, and a data directory to apply them to."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SEGMENT_BYTES = 64 * 1024
 
 
 class State(NamedTuple):
-    """What a node has once all that its directory holds is applied."""
+    """A node's state after it has applied everything in its directory."""
 
     index: int
     state_hash: int
@@ -34,7 +34,7 @@ class State(NamedTuple):
 
 
 def config_for(path: Path) -> NodeConfig:
-    """A single node's configuration, whose data is in `path`."""
+    """Return the configuration of a single node whose data is in `path`."""
     config = path.parent / f"{path.name}.yaml"
     config.write_text(
         f'cluster:\n  name: "{CLUSTER}"\n  data_dir: "{path}"\n  nodes:\n    {NODE}: "127.0.0.1:9001"\n'
@@ -44,7 +44,7 @@ def config_for(path: Path) -> NodeConfig:
 
 
 class PostedCalls:
-    """The loop's side: what other threads post is run when it is waited for."""
+    """Replaces the event loop: callbacks that other threads post run in `run_one`."""
 
     def __init__(self) -> None:
         self._calls: queue.SimpleQueue[tuple[Callable[..., object], tuple[Any, ...]]] = queue.SimpleQueue()
@@ -58,7 +58,7 @@ class PostedCalls:
 
 
 def opened(config: NodeConfig, directory: DataDirectory, posted: PostedCalls) -> NodeBuilder:
-    """What a start makes of the directory."""
+    """Open the directory as a starting node does."""
     return NodeBuilder(config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None)
 
 
@@ -69,7 +69,7 @@ def closed(parts: NodeBuilder) -> None:
 
 
 def start(path: Path) -> State:
-    """Open a node's data directory as a start does, apply its whole log, and say what it has. StorageError, OSError."""
+    """Open a data directory, apply its whole log, and return the state. Raise StorageError or OSError on failure."""
     config = config_for(path)
     with DataDirectory.open(config.data_dir, cluster=CLUSTER, node_id=NODE) as directory:
         parts = opened(config, directory, PostedCalls())
@@ -88,9 +88,9 @@ def start(path: Path) -> State:
 
 
 def make(path: Path, *, entries: int, seed: int) -> tuple[State, dict[bytes, bytes]]:
-    """A directory whose log has several segments, whose store is behind its log, and that was closed cleanly.
+    """Create a cleanly closed directory whose log has several segments and is ahead of the store.
 
-    What a start makes of it, and every key with its value.
+    Return the state that a start recovers, and every key with its value.
     """
     acknowledged: dict[bytes, bytes] = {}
     rng = random.Random(seed)
@@ -116,11 +116,11 @@ def make(path: Path, *, entries: int, seed: int) -> tuple[State, dict[bytes, byt
     return start(path), acknowledged
 
 
-# -- what happens to it ------------------------------------------------------------------------------------------------
+# -- corruption --------------------------------------------------------------------------------------------------------
 
 
 class Mutation(NamedTuple):
-    """What was done to a file."""
+    """One corruption of a file."""
 
     kind: str
     file: str
@@ -133,7 +133,7 @@ def _block(rng: random.Random, nbytes: int, block: int) -> int:
 
 
 def mutate(path: Path, rng: random.Random, files: list[Path]) -> Mutation:
-    """Damage one of the files, somewhere; what was done."""
+    """Corrupt a random place in one of the files, and return what was done."""
     file = rng.choice(files)
     data = bytearray(file.read_bytes())
     kind = rng.choice(["cut", "flip", "flip", "zero", "swap", "copy", "garbage", "old sector"])
@@ -161,12 +161,12 @@ def mutate(path: Path, rng: random.Random, files: list[Path]) -> Mutation:
 
 
 def copied(source: Path, target: Path) -> Path:
-    """A fresh copy of a directory."""
+    """Replace `target` with a copy of `source`."""
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(source, target)
     return target
 
 
 def files_of(path: Path) -> list[Path]:
-    """Every file that a node has written, but for its lock."""
+    """Return every file that a node has written, except its lock files."""
     return sorted(file for file in path.rglob("*") if file.is_file() and file.name not in ("LOCK", "lock.mdb"))

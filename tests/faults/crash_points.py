@@ -1,9 +1,9 @@
-"""A node killed at every call that changes its data directory, started again, and held to what it had acknowledged.
+"""Kills a node at each system call that changes its data directory, restarts it, and checks its acknowledged writes.
 
     python -m tests.faults.crash_points [--all | --seed S --count N] [--scenario NAME]...
 
-First a run is watched and its places are counted; then, for each of them, a run is killed at it. What a killed process
-had written stays in the kernel's memory: what only power loss takes is tested elsewhere.
+A first run is traced to count the crash points; then one run is killed at each of them. The writes of a killed process
+stay in the page cache, so power loss is tested elsewhere.
 """
 
 from __future__ import annotations
@@ -36,27 +36,27 @@ storage:
   lmdb_map_bytes: 16777216
 limits: {request_timeout_ms: 2000, leader_wait_ms: 2000}
 """
-"""Segments, checkpoints and what is kept for laggards as small as they may be; elections that a slow node survives."""
+"""The smallest segments, checkpoints and log retention, with an election timeout that a slow node survives."""
 WRITES = 40
-"""Of 6 kB: the log goes through four segments, and there are about four checkpoints."""
+"""Writes of 6 kB each: they fill four segments and cause about four checkpoints."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """Of one run: how the victim ended, and how many writes had been acknowledged by then."""
+    """The victim's exit status in one run, and the number of writes acknowledged by then."""
 
     status: int
     acknowledged: int
 
     @property
     def reached(self) -> bool:
-        """Whether it was killed, or ended itself: a run that is not cut short ends with a clean stop."""
+        """Whether the victim was killed or exited with an error; otherwise a run ends with a clean stop."""
         return self.status != 0
 
 
 @contextmanager
 def cluster_in(directory: Path, nodes: int, ports: Sequence[int] | None = None) -> Iterator[Cluster]:
-    """A cluster whose nodes are started one by one, killed at the end."""
+    """Yield a cluster whose nodes are not yet started, and kill them at the end."""
     cluster = Cluster(directory, nodes, extra=SETTINGS, ports=ports)
     try:
         yield cluster
@@ -65,16 +65,16 @@ def cluster_in(directory: Path, nodes: int, ports: Sequence[int] | None = None) 
 
 
 def write_until_exit(victim: Node, asked: Node, journal: Journal, count: int = WRITES) -> None:
-    """Ask `asked` to write until `victim` is dead, or `count` writes have been acknowledged."""
+    """Write through `asked` until `victim` exits or `count` writes are acknowledged."""
     deadline = time.monotonic() + DEADLINE_S
     before = len(journal.acknowledged)
     while victim.running and len(journal.acknowledged) < before + count and time.monotonic() < deadline:
         if not journal.write(asked):
-            time.sleep(0.01)        # not there yet
+            time.sleep(0.01)        # not ready yet
 
 
 def ended(victim: Node) -> int:
-    """The victim's exit status; where it still runs, it is stopped in good order."""
+    """Return the victim's exit status, after stopping it cleanly if it is still running."""
     assert victim.process is not None
     if victim.running:
         victim.process.terminate()
@@ -82,28 +82,28 @@ def ended(victim: Node) -> int:
 
 
 def leads(node: Node) -> bool:
-    """Whether a node leads; where not, it is asked for. A snapshot is asked of whoever does not lead."""
+    """Return whether a node leads, and request a transfer to it if not. Snapshots are fetched from followers."""
     if node.status().get("is_leader"):
         return True
     try:
         body = json.dumps({"to": node.node_id}).encode()
         node.request("POST", "/cluster/leader", body, {"Content-Type": "application/json"})
     except (OSError, http.client.HTTPException):
-        time.sleep(0.01)        # not there yet
+        time.sleep(0.01)        # not ready yet
     return False
 
 
 class Single:
-    """A node by itself, from its very first start to its clean stop."""
+    """A single node, from its first start to its clean stop."""
 
     name = "single"
     writes = WRITES
 
     def prepare(self, directory: Path) -> None:
-        """What is there before the run that is watched or killed."""
+        """Create the data that exists before the traced or killed run."""
 
     def concerns(self, place: Place) -> bool:
-        """Whether this scenario is about that place."""
+        """Return whether this scenario tests that place."""
         return True
 
     def run(self, directory: Path, wrap: tuple[str, ...]) -> Outcome:
@@ -124,7 +124,7 @@ class Single:
 
 
 class Restart(Single):
-    """The second life of a node that was killed amid its writes: recovery, and then more of the same."""
+    """The second run of a node that was killed during writes: recovery, followed by more writes."""
 
     name = "restart"
     writes = 12
@@ -146,9 +146,9 @@ class Restart(Single):
 
 
 class Pair(Single):
-    """Two of three nodes, so that every write needs both; one is killed. In the end the other one is gone for good.
+    """Two of three nodes run, so that every write needs both. One is killed, and the other is then lost permanently.
 
-    The third, which has nothing yet, and the one that was killed then have to have every acknowledged write.
+    The killed node and the third, which is still empty, must then have every acknowledged write.
     """
 
     victim = ""
@@ -171,7 +171,7 @@ class Pair(Single):
             return Outcome(status, acknowledged)
 
     def roles(self, cluster: Cluster) -> tuple[Node, Node, Node]:
-        """(the victim, its partner, the one that comes last). Node 1 calls the first election, and mostly wins it."""
+        """Return (victim, partner, late joiner). Node 1 starts the first election and usually wins it."""
         first, second, third = cluster
         return (first, second, third) if self.victim == "leader" else (second, first, third)
 
@@ -187,9 +187,10 @@ class Follower(Pair):
 
 
 class Receiver(Single):
-    """A member with an empty disk, which needs what the others' logs have no more: killed while it takes a snapshot in.
+    """A member with an empty disk needs compacted entries, and is killed while it receives a snapshot.
 
-    The snapshot comes in pieces, is verified, made ready, and takes the place of log and store; or is begun anew.
+    The snapshot arrives in chunks, is verified and marked ready, and replaces the log and the store; otherwise the
+    transfer starts again.
     """
 
     name = "receiver"
@@ -237,7 +238,7 @@ class Receiver(Single):
             return Outcome(status, 0)
 
     def caught_up(self, node: Node, kept: list[bool]) -> bool:
-        """Whether a node has the last key that was written before it came."""
+        """Return whether a node has the last key that was written before it joined."""
         last = max(number for number, there in enumerate(kept) if there)
         try:
             return node.get(f"before/{last:05}", "?consistency=stale")[0] == 200
@@ -246,7 +247,7 @@ class Receiver(Single):
 
 
 class Sender(Receiver):
-    """The member that makes the snapshot, and sends it, is killed on the way: another one serves."""
+    """The member that creates and sends the snapshot is killed during the transfer, and another one takes over."""
 
     name = "maker"
     victim = "node-2"
@@ -261,7 +262,7 @@ SCENARIOS: dict[str, Single] = {
 
 
 class Sweep:
-    """The points of one scenario, each run in a directory of its own."""
+    """The crash points of one scenario. Each runs in a fresh directory."""
 
     def __init__(self, scenario: Single, directory: Path) -> None:
         self.scenario = scenario
@@ -272,7 +273,7 @@ class Sweep:
 
     @contextmanager
     def _fresh(self) -> Iterator[Path]:
-        """A directory as `prepare` left it; always under the same name, which is the cluster's."""
+        """Yield a copy of the prepared directory. Its name is always the same, because it is the cluster's name."""
         run = self._directory / "template"
         shutil.rmtree(self._directory, ignore_errors=True)
         shutil.copytree(self._template, run)
@@ -280,7 +281,7 @@ class Sweep:
         shutil.rmtree(self._directory)
 
     def count(self) -> Counter[Place]:
-        """Watch a run: the places of the victim, and how often it comes by each."""
+        """Trace a run, and return how often the victim reaches each place."""
         with self._fresh() as run:
             output = run / "strace"
             outcome = self.scenario.run(run, watching(output))
@@ -293,7 +294,7 @@ class Sweep:
         return [Point(place, n) for place, most in counted for n in range(1, most + 1)]
 
     def draw(self, seed: int, count: int) -> list[Point]:
-        """So many points, of as many kinds of calls as there are."""
+        """Draw `count` points, spread over all kinds of system calls."""
         rng, of_call = random.Random(seed), defaultdict[str, list[Point]](list)
         for point in self.points():
             of_call[point.place.call].append(point)
@@ -302,18 +303,18 @@ class Sweep:
         return [rng.choice(of_call[calls[number % len(calls)]]) for number in range(count if calls else 0)]
 
     def kill(self, point: Point) -> Outcome:
-        """Run, be killed at the point, start again, check."""
+        """Run, kill the victim at the point, restart it, and check it."""
         return self.run(lambda data, output: killing(point, data, output))
 
     def run(self, wrapping: Callable[[Path, Path], tuple[str, ...]]) -> Outcome:
-        """Run the victim under what `wrapping` makes of data directory and output, start it again, check."""
+        """Run the victim under the command `wrapping(data directory, trace file)`, restart it, and check it."""
         with self._fresh() as run:
             return self.scenario.run(run, wrapping(run / "data", run / "strace"))
 
 
 @dataclass(slots=True)
 class SweepResult:
-    """What a sweep came to."""
+    """The totals of a sweep."""
 
     points: int = 0
     unreached: list[Point] = field(default_factory=list)

@@ -1,8 +1,8 @@
-"""System calls that kill a process or fail, by strace: how a run is watched, and how one call of it is chosen.
+"""Uses strace to trace a run, and to kill the process or fail a system call at a chosen point.
 
-A *place* is a system call on one file of a data directory. Names there do not depend on chance, so a run without any
-injection shows which places there are and how often each is come by; a second run is then cut short at the n-th time.
-strace counts the calls of each thread for itself; all calls but a few (of the start) of one place are made by one.
+A *place* is one kind of system call on one file of a data directory. File names there are deterministic, so a run
+without injection shows which places exist and how often each is reached; a second run is then interrupted at the n-th
+occurrence. strace counts calls per thread, and except for a few during startup, one thread makes all calls of a place.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MUTATING = (
     "write", "writev", "pwrite64", "pwritev", "fdatasync", "fsync", "msync", "rename", "unlink", "unlinkat", "rmdir",
     "ftruncate", "fallocate", "mkdir",
 )  # fmt: skip
-"""All that changes what is in a data directory, but for files that are created: see `PLACES`."""
+"""All calls that change a data directory, except those that create files: see `PLACES`."""
 PLACES = (*MUTATING, "openat")
 _CALL = re.compile(r"(\d+) +(\w+)\((.*)")
 
@@ -41,7 +41,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Point:
-    """The n-th time, in one thread, that a process comes by a place."""
+    """The n-th time that one thread of a process reaches a place."""
 
     place: Place
     number: int
@@ -51,12 +51,12 @@ class Point:
 
 
 def watching(output: Path) -> tuple[str, ...]:
-    """The command to run a process under whose places are to be counted with `places`."""
+    """Return the command prefix that traces a process for `places`."""
     return (str(STRACE), "-D", "-f", "-y", "-s", "0", "-e", f"trace={','.join(PLACES)}", "-o", str(output))
 
 
 def places(output: Path, data: Path) -> Counter[Place]:
-    """How often each place was come by, in the thread that did so most."""
+    """Return how often each place was reached by the thread that reached it most."""
     counts: dict[str, Counter[Place]] = {}
     for line in output.read_text(errors="replace").splitlines():
         match = _CALL.match(line)
@@ -71,17 +71,17 @@ def places(output: Path, data: Path) -> Counter[Place]:
 
 
 def paths_within(arguments: str, data: Path) -> list[str]:
-    """The paths in a call's arguments, relative to `data`; a rename has two."""
+    """Return the paths in a call's arguments, relative to `data`. A rename has two."""
     return re.findall(rf'[<"]{re.escape(str(data))}(?:/([^>"]*))?[>"]', arguments)
 
 
 def killing(point: Point, data: Path, output: Path) -> tuple[str, ...]:
-    """The command to run a process under that is killed as it enters that call, which is not carried out any more."""
+    """Return the command prefix that kills a process as it enters that call, before the call executes."""
     return _injecting(point.place, data, output, f"signal=SIGKILL:when={point.number}")
 
 
 def failing_at(place: Place, error: int, when: str, data: Path, output: Path) -> tuple[str, ...]:
-    """The command to run a process under whose calls at that place fail: `when` is "3", "1..4" or "3+"."""
+    """Return the command prefix that fails a process's calls at that place. `when` is "3", "1..4" or "3+"."""
     return _injecting(place, data, output, f"error={errno.errorcode[error]}:when={when}")
 
 
@@ -96,10 +96,10 @@ def failing(
     process: subprocess.Popen[bytes], calls: Iterable[str], paths: Iterable[Path], error: int, output: Path,
     *, times: int | None = None,
 ) -> Iterator[None]:
-    """From now on, those calls of a running process on those files fail without doing anything; or so many `times`.
+    """Fail these calls of a running process on these files without executing them: always, or `times` times.
 
-    The process has ended when the context does. A tracer that lets go of one whose call it is about to fail would
-    leave it with another error, which no disk has.
+    The process is killed when the context exits. Detaching while a call is about to fail would give the process an
+    error that no disk produces.
     """  # fmt: skip
     names = ",".join(calls)
     command = [str(STRACE), "-f", "-y", "-s", "0", "-p", str(process.pid), "-o", str(output)]
@@ -119,5 +119,5 @@ def failing(
 
 
 def injected(output: Path) -> list[str]:
-    """The calls that were made to fail, as strace wrote them down."""
+    """Return strace's lines for the calls that were made to fail."""
     return [line for line in output.read_text(errors="replace").splitlines() if "(INJECTED)" in line]

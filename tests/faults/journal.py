@@ -1,4 +1,4 @@
-"""What a writer was told, and whether a node agrees: nothing acknowledged is lost, nothing refused was done."""
+"""Records a writer's results and checks them on a node: no acknowledged write is lost and no rejected one applied."""
 
 from __future__ import annotations
 
@@ -9,33 +9,33 @@ from typing import Any
 from tests.e2e.cluster import Node, eventually
 
 DEADLINE_S = 60.0
-"""For whatever has to come about, on a machine however busy."""
+"""The timeout for anything that must eventually happen, even on a busy machine."""
 NOT_DONE = (429, 503, 507)
-"""HTTP's answers for what was provably not done: OVERLOADED, NO_LEADER and SHUTTING_DOWN, NO_SPACE."""
+"""HTTP statuses that mean not done: OVERLOADED, NO_LEADER and SHUTTING_DOWN, NO_SPACE."""
 
 
 @dataclass(slots=True)
 class Write:
-    """One write of a key that no other write has."""
+    """One write, with a unique key."""
 
     key: str
     value: str
     revision: int = 0
-    """As acknowledged; 0 where it was not."""
+    """The acknowledged revision, or 0."""
     refused: bool = False
-    """Whether it was said not to have been done."""
+    """Whether the write was reported as not done."""
 
 
 @dataclass(slots=True)
 class Journal:
-    """One writer, and what it was told."""
+    """One writer and its results."""
 
     name: str
     value_bytes: int = 6000
     writes: list[Write] = field(default_factory=list)
 
     def write(self, node: Node) -> int:
-        """Write the next key; the status, or 0 where there was no answer."""
+        """Write the next key. Return the status, or 0 without a response."""
         number = len(self.writes)
         write = Write(f"{self.name}/{number:05}", f"{self.name} {number} ".ljust(self.value_bytes, "x"))
         self.writes.append(write)
@@ -53,7 +53,7 @@ class Journal:
         return [write for write in self.writes if write.revision]
 
     def check(self, node: Node, query: str = "") -> None:
-        """Compare with what a node says now. AssertionError where it says anything else."""
+        """Assert that the node's current data agrees with the recorded results."""
         for write in self.writes:
             status, answer = settled(node, write.key, query)
             if write.revision:
@@ -65,7 +65,7 @@ class Journal:
         assert revisions == sorted(set(revisions)), f"revisions do not rise: {revisions}"
 
     def check_and_write(self, node: Node) -> None:
-        """The same, and the node takes further writes, whose revisions lie above all that it acknowledged before."""
+        """Run `check`, and assert that the node accepts a new write at a higher revision than all earlier ones."""
         self.check(node)
         status = eventually(lambda: self.write(node) in (200, 201), within_s=DEADLINE_S, what="a write that succeeds")
         assert status
@@ -74,7 +74,7 @@ class Journal:
 
 
 def settled(node: Node, key: str, query: str = "") -> tuple[int, Any]:
-    """What a node answers to a read once it answers."""
+    """Retry a read until the node answers it, and return the status and body."""
 
     def asked() -> tuple[int, Any] | None:
         try:

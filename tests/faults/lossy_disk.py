@@ -1,16 +1,17 @@
-"""A disk that keeps what was synced and may lose the rest: the rules, without a file system around them.
+"""A model of a disk that keeps synced data and may lose the rest. `lossy_fs` wraps it in a file system.
 
-What is written, created, renamed or removed is seen at once, as the kernel's caches show it, and is *volatile* until it
-is synced. Syncing a file makes its bytes and its size durable, not its name; syncing a directory makes the names in it
-durable, not what they stand for. `cut` is the power loss: of what was volatile it keeps nothing, or what a seed says.
+Writes, creations, renames and removals are visible immediately, as in the kernel's caches, and are *volatile* until
+they are synced. Syncing a file makes its bytes and size durable, but not its name; syncing a directory makes its names
+durable, but not their contents. `cut` is the power loss: it keeps none of the volatile changes, or a subset chosen by a
+seed.
 
-* A sector of 512 bytes is written whole or not at all. It comes back as it was after any one of the writes that
-  touched it since the last sync, each sector for itself; or all of a file comes back as of one moment, the write under
-  way at that moment torn behind one of its sectors.
-* The changes of a directory come back up to one of them, as from a journal, or each by itself. A rename within a
-  directory is one change; into another directory it is one change in each.
+* A 512-byte sector is written atomically. Either each sector independently reverts to its state after any one of the
+  writes since the last sync, or the whole file reverts to one moment, with the write then in flight torn after one of
+  its sectors.
+* Either a prefix of a directory's changes survives, as with a journal, or each change survives independently. A rename
+  within a directory is one change; a rename into another directory is one change in each.
 
-POSIX promises no more than that; real file systems are kinder.
+POSIX guarantees no more than this; real file systems lose less.
 """
 
 from __future__ import annotations
@@ -29,18 +30,18 @@ ROOT = 1
 
 
 class Loss(enum.StrEnum):
-    """What becomes of what was not synced."""
+    """What a power loss does to unsynced changes."""
 
     ALL = "all"
-    """It is gone."""
+    """All are lost."""
     MOMENT = "moment"
-    """Each file and directory is as of one moment since its last sync."""
+    """Each file and directory reverts to one moment since its last sync."""
     SECTORS = "sectors"
-    """Each sector, and each change of a name, is kept or lost by itself."""
+    """Each sector and each name change is kept or lost independently."""
 
 
 class Kind(enum.StrEnum):
-    """What a change of the disk is."""
+    """The kind of a change to the disk."""
 
     WRITE = "write"
     """Bytes, or a size."""
@@ -53,7 +54,7 @@ class Kind(enum.StrEnum):
 
 
 class _Write(NamedTuple):
-    """Bytes written at an offset, and how long the file is behind it."""
+    """Bytes written at an offset, and the file's size afterwards."""
 
     offset: int
     data: bytes
@@ -62,7 +63,7 @@ class _Write(NamedTuple):
 
 @dataclass(slots=True)
 class File:
-    """A file: what readers see, what is durable, and the writes that lie between."""
+    """A file: its visible contents, its durable contents, and the writes in between."""
 
     mode: int
     data: bytearray = field(default_factory=bytearray)
@@ -70,13 +71,13 @@ class File:
     pending: list[_Write] = field(default_factory=list)
 
     def write(self, offset: int, data: bytes) -> None:
-        """Write bytes; a gap in front of them is zeros."""
+        """Write bytes, filling any gap before them with zeros."""
         self._change(_Write(offset, data, max(len(self.data), offset + len(data))))
 
     def resize(self, size: int) -> None:
-        """Cut the file off, or lengthen it with zeros."""
+        """Truncate the file, or extend it with zeros."""
         end = len(self.data)
-        self._change(_Write(size, bytes(max(0, end - size)), size))     # what comes back later is zeros
+        self._change(_Write(size, bytes(max(0, end - size)), size))  # truncated bytes read as zeros if it grows again
 
     def _change(self, write: _Write) -> None:
         _apply(self.data, write)
@@ -89,7 +90,7 @@ class File:
         self.pending.clear()
 
     def lose(self, loss: Loss, rng: random.Random) -> None:
-        """The power is gone."""
+        """Apply a power loss."""
         if loss is Loss.MOMENT:
             self._come_back_as_of_a_moment(rng)
         elif loss is Loss.SECTORS:
@@ -138,7 +139,7 @@ def _apply(data: bytearray, write: _Write) -> None:
 
 
 def _sectors(write: _Write) -> Iterator[_Write]:
-    """A write, sector by sector."""
+    """Split a write into sectors."""
     start, stop = write.offset, write.offset + len(write.data)
     while start < stop:
         end = min(stop, start - start % SECTOR_BYTES + SECTOR_BYTES)
@@ -147,7 +148,7 @@ def _sectors(write: _Write) -> Iterator[_Write]:
 
 
 class _Change(NamedTuple):
-    """One change of a directory: `old` goes, `new` comes and stands for the number. An empty name is none."""
+    """One change of a directory: remove `old`, and bind `new` to the number. Either name may be empty."""
 
     old: str
     new: str
@@ -156,7 +157,7 @@ class _Change(NamedTuple):
 
 @dataclass(slots=True)
 class Directory:
-    """A directory: names as they are seen, names that are durable, and the changes that lie between."""
+    """A directory: its visible names, its durable names, and the changes in between."""
 
     mode: int
     names: dict[str, int] = field(default_factory=dict)
@@ -175,7 +176,7 @@ class Directory:
         self.pending.clear()
 
     def lose(self, loss: Loss, rng: random.Random) -> None:
-        """The power is gone."""
+        """Apply a power loss."""
         kept: Iterable[_Change] = ()
         if loss is Loss.MOMENT:
             kept = self.pending[: rng.randint(0, len(self.pending))]
@@ -200,13 +201,13 @@ class LossyDisk:
     def __init__(self) -> None:
         self.nodes: dict[int, File | Directory] = {ROOT: Directory(stat.S_IFDIR | 0o755)}
         self.syncs_lie = False
-        """Whether a sync says that it has succeeded, and does nothing."""
+        """Whether a sync reports success without doing anything."""
         self._next = ROOT + 1
 
     # -- names ---------------------------------------------------------------------------------------------------------
 
     def find(self, path: str) -> int:
-        """The number of what is at a path."""
+        """Return the inode number at a path."""
         number = ROOT
         for name in _parts(path):
             found = self.directory(number).names.get(name)
@@ -216,14 +217,14 @@ class LossyDisk:
         return number
 
     def file(self, number: int) -> File:
-        """The file of that number."""
+        """Return the file with this number."""
         node = self.nodes[number]
         if isinstance(node, Directory):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
         return node
 
     def directory(self, number: int) -> Directory:
-        """The directory of that number."""
+        """Return the directory with this number."""
         node = self.nodes[number]
         if isinstance(node, File):
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
@@ -234,11 +235,11 @@ class LossyDisk:
         return self.directory(self.find("/".join(above))), name
 
     def create(self, path: str, mode: int) -> int:
-        """A new empty file; its number."""
+        """Create an empty file and return its number."""
         return self._add(path, File(stat.S_IFREG | stat.S_IMODE(mode)))
 
     def mkdir(self, path: str, mode: int) -> int:
-        """A new directory; its number."""
+        """Create a directory and return its number."""
         return self._add(path, Directory(stat.S_IFDIR | stat.S_IMODE(mode)))
 
     def _add(self, path: str, node: File | Directory) -> int:
@@ -260,7 +261,7 @@ class LossyDisk:
         above.change(name, "", number)
 
     def rename(self, old: str, new: str) -> None:
-        """Give a file or directory another name, in place of what has it."""
+        """Rename a file or directory, replacing the target if it exists."""
         number = self.find(old)
         (source, old_name), (target, new_name) = self._place(old), self._place(new)
         replaced = self.nodes.get(target.names.get(new_name, 0))
@@ -280,14 +281,14 @@ class LossyDisk:
             self.nodes[number].sync()
 
     def cut(self, loss: Loss, seed: int) -> None:
-        """The power is gone and comes back: what is left is all there is, and durable."""
+        """Simulate a power loss. Whatever survives is then durable."""
         rng = random.Random(seed)
         for _, node in sorted(self.nodes.items()):
             node.lose(loss, rng)
         self.collect(())
 
     def collect(self, opened: Iterable[int]) -> None:
-        """Forget what has no name any more, seen or durable, and is not open."""
+        """Discard the inodes that are not open and have neither a visible nor a durable name."""
         kept: set[int] = set()
         ahead = [ROOT, *opened]
         while ahead:

@@ -1,17 +1,16 @@
-"""The lossy disk as a file system (FUSE), in a process of its own that takes orders on its standard input.
+"""The lossy disk as a FUSE file system, in a separate process that reads commands from its standard input.
 
     python -m tests.faults.lossy_fs MOUNT_POINT DISK_FILE
 
-The disk is read from DISK_FILE, where there is one, and written there at a power cut. Orders and answers are JSON, one
-a line; see `LossyMount` for what they mean. Whatever is changed goes through here at once (the kernel's cache is
-written through), so a process that is killed loses nothing: its data is where the page cache of a real disk would be,
-in the disk's volatile layer.
+The disk is loaded from DISK_FILE if that exists, and saved there at a power cut. Commands and responses are JSON lines;
+see `LossyMount` for their meaning. The kernel's cache is write-through, so a killed process loses nothing: its data is
+in the disk's volatile layer, which represents the page cache.
 
-A *change* is any call that would change what is seen or what is durable. They are counted by kind (`Kind`), and the
-n-th of some kinds can be armed: before it takes effect, whoever calls is killed, or the power goes.
+A *change* is any call that would alter the visible or durable state. Changes are counted by `Kind`, and the n-th of
+selected kinds can be armed: before it takes effect, the caller is killed or the power is cut.
 
-One thing is missing that a real file system has: `fstat` of a file that was unlinked while it is open (the kernel does
-not say by which descriptor it asks).
+Unlike on a real file system, `fstat` fails for an open file that was unlinked, because the kernel does not pass the
+descriptor.
 """
 
 from __future__ import annotations
@@ -34,30 +33,30 @@ import mfusepy
 from tests.faults.lossy_disk import ROOT, Directory, File, Kind, Loss, LossyDisk
 
 CACHE_S = 3600.0
-"""Nobody changes the disk behind the kernel's back."""
+"""The disk changes only through the kernel, so its caches stay valid."""
 
 
 class LossyFileSystem(mfusepy.Operations):
-    """What the kernel asks of a file system, answered by a `LossyDisk`."""
+    """Implements the FUSE operations on a `LossyDisk`."""
 
     use_ns = True
 
     def __init__(self, disk: LossyDisk, disk_file: Path) -> None:
         self._disk = disk
         self._disk_file = disk_file
-        self._lock = threading.Lock()       # the orders come on another thread
+        self._lock = threading.Lock()       # commands arrive on another thread
         self._open: Counter[int] = Counter()
         self._off = False
-        """Whether the power is gone: every call fails."""
+        """Whether the power is off, so that every call fails."""
         self._armed: Callable[[], None] | None = None
         self._armed_kinds: frozenset[str] = frozenset()
         self._changes = 0
         self._at = 0
 
-    # -- orders --------------------------------------------------------------------------------------------------------
+    # -- commands ------------------------------------------------------------------------------------------------------
 
     def execute(self, order: dict[str, Any]) -> dict[str, Any]:
-        """Carry out an order; the answer."""
+        """Execute a command and return its response."""
         with self._lock:
             answer: dict[str, Any] = getattr(self, "_order_" + order.pop("do"))(**order) or {}
         return answer
@@ -72,7 +71,7 @@ class LossyFileSystem(mfusepy.Operations):
         self._disk.syncs_lie = lies
 
     def _order_arm(self, at: int, kinds: list[str], loss: str, seed: int) -> None:
-        """Before the `at`-th change of these kinds the power goes, or, without a `loss`, only the caller."""
+        """Kill the caller before the `at`-th change of these kinds, and cut the power too if `loss` is set."""
         self._changes, self._at, self._armed_kinds = 0, at, frozenset(kinds)
         self._armed = (lambda: self._order_cut(loss, seed)) if loss else (lambda: None)
 
@@ -84,11 +83,11 @@ class LossyFileSystem(mfusepy.Operations):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def _change(self, kind: Kind) -> None:
-        """Something is about to change."""
+        """Count a change that is about to happen, and trigger the armed fault if it is due."""
         self._alive()
         caller = mfusepy.fuse_get_context()[2]
         if caller == 0 or kind not in self._armed_kinds:
-            return          # 0 is the kernel itself: a mapped page that it writes when it likes to
+            return          # 0 is the kernel, which writes back mapped pages at unpredictable times
         self._changes += 1
         if self._armed is not None and self._changes == self._at:
             armed, self._armed = self._armed, None
@@ -97,10 +96,10 @@ class LossyFileSystem(mfusepy.Operations):
             armed()
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    # -- the start -----------------------------------------------------------------------------------------------------
+    # -- startup -------------------------------------------------------------------------------------------------------
 
     def init_with_config(self, conn_info: Any, config_3: Any) -> None:
-        """Mounted: caches may be kept for ever, and what is unlinked needs no other name while it is open."""
+        """Configure the mount: cache indefinitely, and do not rename open files when they are unlinked."""
         config = config_3
         config.hard_remove = config.nullpath_ok = config.kernel_cache = 1
         config.entry_timeout = config.attr_timeout = CACHE_S
@@ -111,12 +110,12 @@ class LossyFileSystem(mfusepy.Operations):
         _respond({"mounted": True})
         for line in sys.stdin:
             _respond(self.execute(json.loads(line)))
-        os._exit(0)         # whoever gives the orders is gone
+        os._exit(0)         # the controlling process has exited
 
     # -- names ---------------------------------------------------------------------------------------------------------
 
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:
-        """Kind, size and number."""
+        """Return the type, size and inode number."""
         with self._lock:
             self._alive()
             number = fh or self._disk.find(path)
@@ -133,21 +132,21 @@ class LossyFileSystem(mfusepy.Operations):
             }
 
     def readdir(self, path: str, fh: int) -> list[str]:
-        """The names in a directory."""
+        """List a directory."""
         with self._lock:
             self._alive()
             return [".", "..", *self._disk.directory(fh).names]
 
     def opendir(self, path: str) -> int:
-        """A descriptor for `readdir` and `fsyncdir`."""
+        """Open a handle for `readdir` and `fsyncdir`."""
         return self.open(path, 0)
 
     def releasedir(self, path: str, fh: int) -> int:
-        """The last use of such a descriptor."""
+        """Release a directory handle."""
         return self.release(path, fh)
 
     def mkdir(self, path: str, mode: int) -> int:
-        """A new directory."""
+        """Create a directory."""
         with self._lock:
             self._change(Kind.NAME)
             self._disk.mkdir(path, mode)
@@ -165,7 +164,7 @@ class LossyFileSystem(mfusepy.Operations):
         return self.unlink(path)
 
     def rename(self, old: str, new: str) -> int:
-        """Another name."""
+        """Rename a file or directory."""
         with self._lock:
             self._change(Kind.NAME)
             self._disk.rename(old, new)
@@ -174,7 +173,7 @@ class LossyFileSystem(mfusepy.Operations):
     # -- files ---------------------------------------------------------------------------------------------------------
 
     def create(self, path: str, mode: int) -> int:
-        """A new file, open."""
+        """Create and open a file."""
         with self._lock:
             self._change(Kind.NAME)
             number = self._disk.create(path, mode)
@@ -182,7 +181,7 @@ class LossyFileSystem(mfusepy.Operations):
             return number
 
     def open(self, path: str, flags: int) -> int:
-        """A descriptor: the number of what it is open for."""
+        """Open a file. The handle is its inode number."""
         with self._lock:
             self._alive()
             number = self._disk.find(path)
@@ -190,20 +189,20 @@ class LossyFileSystem(mfusepy.Operations):
             return number
 
     def release(self, path: str, fh: int) -> int:
-        """The last use of a descriptor."""
+        """Release a handle."""
         with self._lock:
             self._open[fh] -= 1
             self._disk.collect(+self._open)
         return 0
 
     def read(self, path: str, size: int, offset: int, fh: int) -> bytes:
-        """Bytes as they are seen."""
+        """Read the visible contents."""
         with self._lock:
             self._alive()
             return bytes(memoryview(self._disk.file(fh).data)[offset : offset + size])
 
     def write(self, path: str, data: bytes, offset: int, fh: int) -> int:
-        """Write; with O_DSYNC the kernel asks for a sync by itself."""
+        """Write bytes. With O_DSYNC, the kernel requests the sync separately."""
         with self._lock:
             self._change(Kind.WRITE)
             self._disk.file(fh).write(offset, data)
@@ -217,7 +216,7 @@ class LossyFileSystem(mfusepy.Operations):
         return 0
 
     def fallocate(self, path: str, mode: int, offset: int, size: int, fh: int) -> int:
-        """Make room: the file gets longer, with zeros. The other modes are not there."""
+        """Extend the file with zeros. Other modes are not supported."""
         with self._lock:
             if mode:
                 raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
@@ -227,7 +226,7 @@ class LossyFileSystem(mfusepy.Operations):
         return 0
 
     def fsync(self, path: str, datasync: int, fh: int) -> int:
-        """Make a file durable; its size too, whatever the call was."""
+        """Make a file and its size durable, for both fsync and fdatasync."""
         return self._sync(Kind.SYNC, fh)
 
     def fsyncdir(self, path: str, datasync: int, fh: int) -> int:
@@ -240,10 +239,10 @@ class LossyFileSystem(mfusepy.Operations):
             self._disk.sync(fh)
         return 0
 
-    # -- what nobody here depends on -----------------------------------------------------------------------------------
+    # -- operations that no test depends on ----------------------------------------------------------------------------
 
     def chmod(self, path: str, mode: int) -> int:
-        """The mode is seen, and as durable as the file."""
+        """Set the mode, which is as durable as the file."""
         with self._lock:
             self._alive()
             node = self._disk.nodes[self._disk.find(path)]
@@ -251,19 +250,19 @@ class LossyFileSystem(mfusepy.Operations):
         return 0
 
     def utimens(self, path: str, times: tuple[int, int] | None = None) -> int:
-        """There are no times."""
+        """Ignore timestamps."""
         return 0
 
     def statfs(self, path: str) -> dict[str, int]:
-        """There is room."""
+        """Always report free space."""
         return {"f_bsize": 4096, "f_frsize": 4096, "f_blocks": 1 << 20, "f_bfree": 1 << 20, "f_bavail": 1 << 20}
 
 
 class _Mount(mfusepy.FUSE):
-    """The binding, which forgets by which descriptor a file is truncated; it may have no path any more."""
+    """Fixes the binding, which drops the handle of a truncated file even though the file may no longer have a path."""
 
     def truncate_fuse_3(self, path: bytes | None, length: int, fip: Any) -> int:
-        """Called by libfuse."""
+        """Pass libfuse's truncate call on with its handle."""
         return self.operations.truncate((path or b"").decode(), length, fip.contents.fh if fip else None)
 
 
@@ -272,7 +271,7 @@ def _respond(answer: dict[str, Any]) -> None:
 
 
 def main() -> None:
-    """Serve until the file system is unmounted, or whoever started this is gone."""
+    """Serve until the file system is unmounted or the parent process exits."""
     mount_point, disk_file = Path(sys.argv[1]), Path(sys.argv[2])
     disk = pickle.loads(disk_file.read_bytes()) if disk_file.exists() else LossyDisk()
     assert ROOT in disk.nodes

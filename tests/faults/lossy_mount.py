@@ -1,4 +1,4 @@
-"""A mounted lossy disk, as a test holds it: cut its power, mount it anew, and unmount it whatever happens."""
+"""A test's handle on a mounted lossy disk: cut its power, remount it, and always unmount it at the end."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from tests.faults.lossy_disk import Kind, Loss
 
 ROOT = Path(__file__).parents[2]
 LIBRARY = "fuse3"
-"""The binding would take version 2 where both are there."""
+"""The binding would otherwise choose version 2 if both are installed."""
 
 
 class CannotMount(Exception):
-    """This machine mounts no file systems of ours; the text says what is missing."""
+    """This machine cannot mount a FUSE file system; the message says what is missing."""
 
 
 class LossyMount:
-    """A lossy disk at `path`, which is made. `directory` holds the mount point, the disk between mounts, and a log."""
+    """A lossy disk mounted at `path`. `directory` holds the mount point, the saved disk and a log."""
 
     def __init__(self, directory: Path, name: str = "disk") -> None:
         self.path = directory / name
@@ -41,7 +41,7 @@ class LossyMount:
     # -- mounting ------------------------------------------------------------------------------------------------------
 
     def mount(self) -> None:
-        """Mount what the last power cut has left. CannotMount where the machine does not let us."""
+        """Mount what survived the last power cut. Raise CannotMount if the machine does not allow it."""
         missing = what_is_missing()
         if missing:
             raise CannotMount(missing)
@@ -65,9 +65,9 @@ class LossyMount:
             raise CannotMount(f"mounting failed: {self._log_file.read_text(errors='replace').strip()[-500:]}")
 
     def unmount(self) -> None:
-        """End the server, and take the mount away, whoever still has something open there. Idempotent."""
+        """Stop the server and unmount, even if files are still open. Idempotent."""
         if self._server is not None:
-            self._server.kill()         # with it goes the connection: every call there fails from now on
+            self._server.kill()         # this closes the FUSE connection, so every later call fails
             self._server.wait()
             for pipe in (self._server.stdin, self._server.stdout):
                 assert pipe is not None
@@ -85,32 +85,32 @@ class LossyMount:
     ) -> None:
         self.unmount()
 
-    # -- what happens to the disk --------------------------------------------------------------------------------------
+    # -- faults --------------------------------------------------------------------------------------------------------
 
     def cut(self, loss: Loss, seed: int) -> None:
-        """The power goes: what was not synced is lost, as `loss` and the seed say, and every call fails from now on."""
+        """Cut the power: unsynced data is lost according to `loss` and the seed, and every later call fails."""
         self._order("cut", loss=loss, seed=seed)
 
     def power_on(self) -> None:
-        """After a cut: mount anew. Whoever had something open there has lost it."""
+        """Remount after a cut. Descriptors that were open stay invalid."""
         assert self.changes()["off"], "the power was not cut"
         self.unmount()
         self.mount()
 
     def lie(self, lies: bool = True) -> None:
-        """From now on a sync says that it has succeeded, and makes nothing durable."""
+        """Make syncs report success without making anything durable."""
         self._order("lie", lies=lies)
 
     def arm_kill(self, at: int, kinds: Iterable[Kind] = tuple(Kind)) -> None:
-        """Before the `at`-th change of these kinds takes effect, whoever calls is killed; the disk goes on."""
+        """Kill the caller before the `at`-th change of these kinds takes effect. The disk keeps running."""
         self._order("arm", at=at, kinds=list(kinds), loss="", seed=0)
 
     def arm_cut(self, at: int, loss: Loss, seed: int, kinds: Iterable[Kind] = tuple(Kind)) -> None:
-        """Before the `at`-th change of these kinds takes effect, the power goes, and whoever calls is killed."""
+        """Cut the power and kill the caller before the `at`-th change of these kinds takes effect."""
         self._order("arm", at=at, kinds=list(kinds), loss=loss, seed=seed)
 
     def changes(self) -> dict[str, Any]:
-        """`changes` of the armed kinds since then, whether it has `fired`, whether the power is `off`."""
+        """Return the count of armed `changes`, whether the fault has `fired`, and whether the power is `off`."""
         return self._order("changes")
 
     def _order(self, what: str, **more: object) -> dict[str, Any]:
@@ -131,7 +131,7 @@ class LossyMount:
 
 
 def _is_dead(path: Path) -> bool:
-    """Whether a mount is there whose server is gone."""
+    """Return whether the path is a mount whose server has exited."""
     try:
         path.stat()
     except OSError:
@@ -140,7 +140,7 @@ def _is_dead(path: Path) -> bool:
 
 
 def what_is_missing() -> str:
-    """What this machine lacks for mounting a file system of ours; empty where it has all."""
+    """Return what this machine lacks for mounting a FUSE file system, or an empty string."""
     if not Path("/dev/fuse").exists():
         return "there is no /dev/fuse: load the kernel's fuse module, or start the container with --device /dev/fuse"
     if os.geteuid() != 0 and shutil.which("fusermount3") is None:
@@ -153,7 +153,7 @@ def what_is_missing() -> str:
 
 
 def mounted_or_skipped(directory: Path, name: str = "disk") -> LossyMount:
-    """A fresh lossy disk, for a test; skips it, and says so, where none can be mounted."""
+    """Mount a fresh lossy disk, or skip the test with the reason why that is impossible."""
     try:
         return LossyMount(directory, name)
     except CannotMount as why:

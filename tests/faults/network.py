@@ -1,4 +1,4 @@
-"""Clusters whose nodes reach each other through proxies: links that a test makes slow, or cuts."""
+"""Clusters whose nodes reach each other through proxies, so that a test can delay or partition their links."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BLOCKED = Rule(blocked=True)
 
 
 class Network:
-    """The proxies, on a loop and a thread of their own."""
+    """The proxies, on their own event loop and thread."""
 
     def __init__(self, nodes: Mapping[str, tuple[int, int]]) -> None:
         self._links = Links(nodes)
@@ -26,7 +26,7 @@ class Network:
         asyncio.run_coroutine_threadsafe(self._links.start(), self._loop).result()
 
     def set_around(self, node: Node, others: list[Node], rule: Rule) -> None:
-        """The rule for both directions between a node and others; holds once this returns."""
+        """Set the rule for both directions between a node and others. It is in effect when this returns."""
 
         async def set_all() -> None:
             for other in others:
@@ -37,7 +37,7 @@ class Network:
 
     @contextmanager
     def cut_off(self, node: Node, others: list[Node]) -> Iterator[None]:
-        """Nothing passes between a node and others; what was sent meanwhile arrives afterwards."""
+        """Block traffic between a node and others. Data sent meanwhile arrives afterwards."""
         self.set_around(node, others, BLOCKED)
         try:
             yield
@@ -52,7 +52,7 @@ class Network:
 
 
 class LinkedNode(Node):
-    """A node that others reach at another port than it listens on."""
+    """A node whose advertised port differs from the one that it listens on."""
 
     def __init__(self, like: Node, config: Path, directory: Path) -> None:
         own = directory / f"{like.node_id}.yaml"
@@ -60,11 +60,11 @@ class LinkedNode(Node):
         super().__init__(like.node_id, own, like.http_port, like.raft_port, directory)
 
     def ports(self) -> dict[str, str]:
-        return {}       # they are in its file; from the environment they would be where others are to reach it
+        return {}       # the ports are in its file; environment variables would also change the advertised address
 
 
 class LinkedCluster(Cluster):
-    """A cluster whose configuration names the proxies; clients talk to the nodes themselves."""
+    """A cluster whose configuration names the proxies. Clients connect to the nodes directly."""
 
     def __init__(self, directory: Path, nodes: int = 3, *, extra: str = "") -> None:
         super().__init__(directory, nodes, extra=extra)
@@ -84,7 +84,7 @@ class LinkedCluster(Cluster):
 
 @contextmanager
 def linked_cluster(directory: Path, *, extra: str = "") -> Iterator[LinkedCluster]:
-    """Three nodes with a leader; killed at the end."""
+    """Yield three running nodes with a leader, and kill them at the end."""
     cluster = LinkedCluster(directory, extra=extra)
     try:
         cluster.start()

@@ -1,8 +1,8 @@
-"""Rounds of power loss on real nodes, each with its data directory on a lossy disk of its own.
+"""Rounds of power loss on real nodes, each with its data directory on its own lossy disk.
 
-Writers record what was acknowledged while the power of one node, or of all at once, is cut: at once or before some
-change of its disk, with or without a kill and a restart before. In the end every acknowledged write is there, and the
-nodes' stores have equal hashes. Nobody assumes which node leads, or how long anything takes.
+Writers record acknowledged writes while the power of one node or of all nodes is cut: immediately or before some change
+of the disk, and with or without a preceding kill and restart. At the end, every acknowledged write must exist and the
+nodes' stores must have equal hashes. Nothing depends on which node leads or on timing.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ raft: {election_timeout_ms: 1000, heartbeat_timeout_ms: 100, snapshot_log_bytes:
 storage: {segment_bytes: 65536, memtable_bytes: 65536, checkpoint_age_s: 1, checkpoint_wal_bytes: 1048576,
           lmdb_map_bytes: 67108864}
 """
-"""Small, so that a few hundred writes roll segments, write checkpoints, cut the log, and make snapshots necessary."""
+"""Small enough that a few hundred writes roll segments, write checkpoints, compact the log and require snapshots."""
 WRITERS = 4
 RETRY_DELAY_S = 0.02
-"""After a write that failed, before the next: there may be nobody to write to."""
+"""The pause after a failed write, because all nodes may be down."""
 
 
 class Writers(Background):
-    """Threads that put ever new keys, and remember which were acknowledged."""
+    """Threads that put unique keys and record which were acknowledged."""
 
     def __init__(self, endpoints: str) -> None:
         super().__init__(*(partial(self._write, f"writer-{number}") for number in range(WRITERS)))
@@ -53,7 +53,7 @@ class Writers(Background):
             try:
                 self._client.put(key, value_of(key))
             except fastkv.FastKVError:
-                self.ended.wait(RETRY_DELAY_S)     # nothing was promised
+                self.ended.wait(RETRY_DELAY_S)     # not acknowledged
             else:
                 with self.lock:
                     self.acknowledged.append(key)
@@ -65,12 +65,12 @@ class Writers(Background):
 
 
 def value_of(key: str) -> str:
-    """What the writers put there: 1 KB on average."""
+    """Return the value that the writers put for a key: 1 KB on average."""
     return f"{key} " * (len(key) + 13 * int(key[-2:]))
 
 
 class LossyCluster:
-    """Nodes on lossy disks. Ends everything, and unmounts, whatever happens."""
+    """Nodes on lossy disks. The context manager always stops the nodes and unmounts the disks."""
 
     def __init__(self, directory: Path, nodes: int) -> None:
         self._stack = ExitStack()
@@ -92,17 +92,17 @@ class LossyCluster:
 
     @property
     def nodes(self) -> list[Node]:
-        """All of them."""
+        """All nodes."""
         return list(self.cluster)
 
     def start(self) -> None:
-        """Start all, and wait for a leader."""
+        """Start all nodes and wait for a leader."""
         for node in self.nodes:
             node.start()
         self.cluster.leader(within_s=DEADLINE_S)
 
     def lose_power(self, victims: list[Node], loss: Loss, seed: int) -> None:
-        """Cut the power of these nodes' disks where it is not off already, kill the nodes, and mount anew."""
+        """Cut the power of these nodes' disks unless it is already off, kill the nodes, and remount."""
         for node in victims:
             self.disks[node.node_id].cut(loss, seed)
         for node in victims:
@@ -111,7 +111,7 @@ class LossyCluster:
             self.disks[node.node_id].power_on()
 
     def until_all_agree(self) -> list[int]:
-        """Wait until every store has all that was applied: [applied index, revision, keys, state hash] of them all."""
+        """Wait until all stores hold the same applied state. Return [applied index, revision, keys, state hash]."""
         metas: list[Any] = []
 
         def agree() -> bool:
@@ -126,7 +126,7 @@ class LossyCluster:
 
 
 def health(node: Node) -> dict[str, Any]:
-    """GET /health; empty while the node does not answer."""
+    """Return the body of GET /health, or an empty dictionary if the node does not respond."""
     try:
         answer = node.request("GET", "/health", timeout_s=5)[1]
     except (OSError, ValueError):
@@ -135,7 +135,7 @@ def health(node: Node) -> dict[str, Any]:
 
 
 def lost(endpoints: str, acknowledged: list[str]) -> list[str]:
-    """Which acknowledged writes are not there."""
+    """Return the keys of the acknowledged writes that are missing."""
     deadline = time.monotonic() + DEADLINE_S
     missing = []
     with fastkv.connect(endpoints, timeout=10) as client:
@@ -154,7 +154,7 @@ def lost(endpoints: str, acknowledged: list[str]) -> list[str]:
 
 
 def node_round(seed: int, lossy: LossyCluster, cuts: int = 3) -> Outcome:
-    """Some power cuts under load, the last of all nodes at once, and what was lost by them."""
+    """Cut the power several times under load, the last time on all nodes, and return what was lost."""
     rng, outcome = random.Random(seed), Outcome()
     lossy.start()
     with Writers(lossy.cluster.endpoints) as writers:
@@ -198,13 +198,13 @@ def _cut(
 
 
 def _wait_for(come: Callable[[], object]) -> None:
-    """Until it has come, or for a while: that it comes depends on what the nodes happen to write."""
+    """Wait a limited time for a condition that depends on what the nodes happen to write."""
     deadline = time.monotonic() + 5
     while not come() and time.monotonic() < deadline:
         time.sleep(0.01)
 
 
 def _is_well(node: Node) -> bool:
-    """Whether it runs and has a leader; a node that has ended by itself never will."""
+    """Return whether the node has a leader. Fail if it has exited."""
     assert node.running, f"{node.node_id} has ended: {node.log_text()[-1500:]}"
     return bool(health(node).get("leader"))

@@ -1,9 +1,9 @@
-"""Power loss from the command line: more rounds than a run of the suite has time for.
+"""Runs power loss rounds from the command line, for more seeds than the test suite has time for.
 
     python -m tests.faults.power_loss storage|one|three [--seeds FIRST:BEHIND] [--directory D]
 
-`storage`: lives of a node's storage half (`storage_rounds`). `one` and `three`: so many real nodes under load
-(`node_rounds`). One line a round; exit status 1 where anything that was promised is not there.
+`storage` tests a node's storage layer (`storage_rounds`); `one` and `three` test that many real nodes under load
+(`node_rounds`). It prints one line per round, and exits with status 1 if anything acknowledged is missing.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NODES = {"one": 1, "three": 3}
 
 
 def run(what: str, seed: int, directory: Path, snapshot: Path | None) -> Outcome:
-    """One round in a fresh directory. What breaks is an outcome as well."""
+    """Run one round in a fresh directory. A failed assertion of a node round is returned as its outcome."""
     directory.mkdir(parents=True)
     if snapshot is not None:
         with LossyMount(directory) as disk:
@@ -37,7 +37,7 @@ def run(what: str, seed: int, directory: Path, snapshot: Path | None) -> Outcome
 
 
 def main() -> int:
-    """Run the rounds; the exit status."""
+    """Run the rounds and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.faults.power_loss", description="Rounds of power loss.")
     parser.add_argument("what", choices=["storage", *NODES])
     parser.add_argument("--seeds", default="0:10", help="FIRST:BEHIND; default 0:10")

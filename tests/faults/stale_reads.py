@@ -1,8 +1,7 @@
-"""Somebody who counts up, and others who look at every node: nobody may ever see less than was there before.
+"""Detects stale reads: a writer increments a counter, and readers on every node must never see it decrease.
 
-A value counts from when its write was acknowledged, or when anybody has read it: whoever asks later, of whichever node,
-must see it or a newer one. The writer compares revisions, so that a write whose answer was lost, and that comes late,
-changes nothing.
+Once a value has been acknowledged or read, every later read on any node must return it or a newer one. The writer uses
+compare-and-set, so a delayed write whose response was lost changes nothing.
 """
 
 from __future__ import annotations
@@ -23,16 +22,16 @@ from tests.e2e.cluster import Cluster, Node, eventually
 
 KEY = "counter"
 PACE_S = 0.005
-"""Between two requests of a thread: what is tested is not load."""
+"""The pause between two requests of a thread; this is not a load test."""
 
 FRESH = ("linearizable", "lease")
-"""The consistencies that promise the newest value."""
+"""The consistency levels that guarantee the newest value."""
 
 NO_ANSWER = (OSError, http.client.HTTPException)
 
 
 class StaleReadChecker(Background):
-    """A writer and a reader for each node, each on a thread, until the end of the `with` block."""
+    """Runs one writer thread, and one reader thread per node, until the end of the `with` block."""
 
     FIRST_WRITES = 10
 
@@ -40,13 +39,13 @@ class StaleReadChecker(Background):
         super().__init__(self._write, *(partial(self._read, node) for node in cluster))
         self.stale: list[str] = []
         self.answered: Counter[str] = Counter()
-        """Reads of each node that were answered with a value."""
+        """The number of successful reads on each node."""
         self.floor = 0
         """The oldest value that a read which begins now may see."""
         self._nodes = list(cluster)
 
     def saw(self, value: int, floor: int, what: str) -> None:
-        """A read that began when `floor` held has seen a value."""
+        """Record the value of a read that began when the floor was `floor`."""
         with self.lock:
             if value < floor:
                 self.stale.append(f"{what}: {value}, after {floor}")
@@ -60,11 +59,11 @@ class StaleReadChecker(Background):
                 known = self._read_counter(node) if known is None else self._count_up(node, *known)
             except NO_ANSWER:
                 known = None
-            turn += known is None       # a node that has no answer for us may be paused
+            turn += known is None       # a node that does not respond may be paused
 
     @staticmethod
     def _read_counter(node: Node) -> tuple[int, int] | None:
-        """Value and revision; None where the node does not say."""
+        """Return the value and revision, or None if the read fails."""
         status, answer = node.request("GET", f"/kv/{KEY}", timeout_s=1)
         if status == 404:
             return 0, 0
@@ -94,8 +93,11 @@ class StaleReadChecker(Background):
 
 
 class PendingReads:
-    """Reads that are sent to a node at a moment of the test's choice, and may wait in its sockets: over HTTP, and many
-    on one binary connection, which is opened here, while the node answers."""
+    """Reads that a test sends at a chosen moment, and that may wait in a paused node's sockets.
+
+    Some use HTTP. The others are pipelined on one binary connection, which the constructor opens while the node still
+    responds.
+    """
 
     PIPELINED = 32
 
@@ -112,7 +114,7 @@ class PendingReads:
             return None
 
     def ask(self, key: str = KEY) -> None:
-        """Send them all, and wait for nothing."""
+        """Send all reads without waiting for responses."""
         for consistency in FRESH * 2:
             connection = http.client.HTTPConnection("127.0.0.1", self.node.http_port, timeout=LIMIT_S)
             connection.request("GET", f"/kv/{key}?consistency={consistency}")
@@ -126,7 +128,7 @@ class PendingReads:
         )
 
     def answers(self) -> list[tuple[str, str]]:
-        """How each was asked and what it was answered, but for those that were refused. Closes the connections."""
+        """Return (kind of read, value) for each read that was not rejected, and close the connections."""
         answers = []
         for consistency, connection in self._http:
             response = connection.getresponse()

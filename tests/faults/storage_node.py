@@ -1,9 +1,9 @@
-"""Lives of the storage half of a node, each in a process of its own that may be killed at any moment.
+"""Runs a node's storage layer in child processes that may be killed at any moment.
 
-Directory, log, store and state machine are the real ones, opened as `NodeBuilder` opens them; consensus is left out,
-as if this node were a cluster of its own: what its log has is committed. Entry i puts key i, so that the state at any
-index is known. Whatever a life promises (an entry acknowledged, a vote, the number of its disk, that it founds no
-cluster) it says on a pipe, after it has become durable; a later life has to keep it.
+The directory, log, store and state machine are the real ones, opened by `NodeBuilder`. There is no consensus: as in a
+single-node cluster, everything in the log is committed. Entry i puts key i, so the state at any index is known. A run
+reports each promise (an acknowledged entry, a vote, its disk number, that it must not bootstrap a cluster) on a pipe
+once it is durable, and later runs must keep it.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ STORAGE = StorageSettings(
 
 
 def key_of(index: int) -> bytes:
-    """What entry `index` puts."""
+    """Return the key that entry `index` puts."""
     return b"key %08d" % index
 
 
 def value_of(index: int) -> bytes:
-    """The value that it puts there."""
+    """Return the value that entry `index` puts."""
     return b"%d " % index * (1 + index * 7 % 40)
 
 
 def entries(first: int, count: int, term: int) -> Segment:
-    """Entries `first` and so on."""
+    """Return a segment of `count` entries from index `first`."""
     builder = BatchBuilder()
     for index in range(first, first + count):
         builder.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key_of(index), value_of(index)))
@@ -58,7 +58,7 @@ def entries(first: int, count: int, term: int) -> Segment:
 
 @dataclass
 class Promises:
-    """What has been promised, by all lives so far."""
+    """The promises of all runs so far."""
 
     index: int = 0
     term: int = 0
@@ -66,7 +66,7 @@ class Promises:
     joins: bool = False
 
     def take(self, said: dict[str, Any]) -> None:
-        """One more."""
+        """Add a promise."""
         self.index = max(self.index, said.get("index", 0))
         self.term = max(self.term, said.get("term", 0))
         self.disk = self.disk or said.get("disk", 0)
@@ -75,22 +75,22 @@ class Promises:
 
 @dataclass(frozen=True)
 class Plan:
-    """What a life does, and how it ends: killed, unless something else has killed it before."""
+    """The workload of one run. At its end the run kills itself, unless a fault has killed it earlier."""
 
     steps: int
     batch: int = 2
     joins_at: int = -1
-    """The step at which it is told that it founds no cluster."""
+    """The step at which the node records that it must not bootstrap a cluster."""
     snapshot: str = ""
     """A snapshot to install, as `save_snapshot` wrote it."""
     snapshot_at: int = -1
     idle: bool = field(default=False)
-    """Whether it writes nothing of its own."""
+    """Whether the run writes no entries."""
     engine: Engine = LMDB
 
 
 class StorageNode:
-    """The storage half of a node, from its start on."""
+    """The storage layer of a node."""
 
     def __init__(self, path: Path, node_id: str = NODE_ID, engine: Engine = LMDB) -> None:
         self._posted: queue.SimpleQueue[tuple[Callable[..., object], tuple[object, ...]]] = queue.SimpleQueue()
@@ -124,7 +124,7 @@ class StorageNode:
         self.run_maintenance()
 
     def run_maintenance(self) -> None:
-        """What a node does besides."""
+        """Do a node's periodic work: tick, run posted callbacks, checkpoint and compact."""
         self.machine.tick()
         self.log.poll()
         while not self._posted.empty():
@@ -138,12 +138,12 @@ class StorageNode:
         callback(*arguments)
 
     def wait_for_checkpoint(self) -> None:
-        """Wait for the checkpoint under way."""
+        """Wait for the checkpoint in progress."""
         while self.machine.checkpointing:
             self._run_posted()
 
     def install(self, info: SnapshotInfo, content: bytes) -> None:
-        """Take in a snapshot and go on from there, where it is ahead: as `node.installation` does."""
+        """Receive and install a snapshot if it is ahead of the state, as `node.snapshot_install` does."""
         self.wait_for_checkpoint()
         if info.applied_index <= self.machine.applied_index:
             return
@@ -161,7 +161,7 @@ class StorageNode:
         self.machine.install()
 
     def snapshot(self) -> Snapshot:
-        """A snapshot of the newest checkpoint."""
+        """Create a snapshot of the newest checkpoint."""
         made: list[Snapshot] = []
 
         def take(snapshot: Snapshot | None, error: BaseException | None) -> None:
@@ -174,22 +174,22 @@ class StorageNode:
         return made[0]
 
     def contents(self) -> list[tuple[bytes, bytes]]:
-        """Keys and values."""
+        """Return all keys and values."""
         with self.machine.open_view() as view:
             return [(key, record[len(record) - len(value_of(int(key[4:]))) :]) for key, record in view.items()]
 
 
-# -- lives -------------------------------------------------------------------------------------------------------------
+# -- child processes ---------------------------------------------------------------------------------------------------
 
 
 def _run_workload(path: Path, pipe: Connection, plan: Plan) -> None:
-    """Start, promise, write, and be killed."""
+    """Start, write and report promises, and die by SIGKILL."""
 
     def say(**what: object) -> None:
         pipe.send_bytes(json.dumps(what).encode())
 
     node = StorageNode(path, engine=plan.engine)
-    # A node that is a cluster of its own counts as committed what its log has, and says so.
+    # A single-node cluster treats everything in its log as committed, and acknowledges it.
     say(disk=node.directory.disk, joins=node.directory.joins, index=node.log.last_index, term=node.hard_state.term)
     node.vote(node.hard_state.term + 1)
     say(term=node.hard_state.term)
@@ -209,7 +209,7 @@ def _run_workload(path: Path, pipe: Connection, plan: Plan) -> None:
 
 
 def _check(path: Path, pipe: Connection, promises: Promises, engine: Engine) -> None:
-    """Start, and say what is not as was promised."""
+    """Start, and report the broken promises."""
     node = StorageNode(path, engine=engine)
     wrong = []
     last = node.machine.applied_index
@@ -229,7 +229,7 @@ def _check(path: Path, pipe: Connection, promises: Promises, engine: Engine) -> 
 
 
 def _tables_of(node: StorageNode, engine: Engine) -> int:
-    """The entry whose state the tables have after one more checkpoint; -1 where it is no entry's. The node ends."""
+    """Checkpoint and close the node. Return the index whose state the tables hold, or -1 if they match none."""
     while not node.machine.checkpoints:
         node.run_maintenance()
         node.wait_for_checkpoint()
@@ -252,15 +252,15 @@ def _save(path: Path, pipe: Connection, target: Path, steps: int) -> None:
 
 
 def load_snapshot(path: Path) -> tuple[SnapshotInfo, bytes]:
-    """A snapshot that `save_snapshot` has written."""
+    """Load a snapshot that `save_snapshot` has written."""
     info, _, content = path.read_bytes().partition(b"\n")
     return SnapshotInfo(**json.loads(info)), content
 
 
-# -- how a test drives them --------------------------------------------------------------------------------------------
+# -- the interface for tests -------------------------------------------------------------------------------------------
 
 _processes = multiprocessing.get_context("forkserver")
-# Each process imports the main module again: what that needs is there already.
+# Each child imports the main module again, so preload its dependencies.
 _processes.set_forkserver_preload(["pytest", "tests.faults.component_runs", "tests.faults.node_rounds"])
 
 
@@ -268,7 +268,7 @@ _processes.set_forkserver_preload(["pytest", "tests.faults.component_runs", "tes
 def _process(
     work: Callable[..., None], path: Path, *arguments: object
 ) -> Iterator[tuple[Iterator[dict[str, Any]], Any]]:
-    """What a process says on its pipe until it ends, and the process."""
+    """Start a child. Yield an iterator over its messages, and the process."""
     here, there = _processes.Pipe(duplex=False)
     process = _processes.Process(target=work, args=(path, there, *arguments), daemon=True)
     process.start()
@@ -292,13 +292,13 @@ def _process(
 
 
 def run_in_process(work: Callable[..., None], path: Path, *arguments: object) -> tuple[list[dict[str, Any]], int]:
-    """Run `work(path, pipe, *arguments)` in a process of its own: what it said, and its exit status."""
+    """Run `work(path, pipe, *arguments)` in a child process. Return its messages and its exit status."""
     with _process(work, path, *arguments) as (said, process):
         return list(said), process.exitcode
 
 
 def run_until_killed(path: Path, plan: Plan, promises: Promises) -> bool:
-    """One life, until it is killed. What it promised is added. False where it did not start, or broke by itself."""
+    """Run the plan in a child and add its promises. Return False if it failed instead of being killed."""
     with _process(_run_workload, path, plan) as (said, process):
         for promise in said:
             promises.take(promise)
@@ -306,13 +306,13 @@ def run_until_killed(path: Path, plan: Plan, promises: Promises) -> bool:
 
 
 def check(path: Path, promises: Promises, engine: Engine = LMDB) -> list[str]:
-    """Start once more; what is not as was promised."""
+    """Start the node once more, and return the broken promises."""
     said, status = run_in_process(_check, path, promises, engine)
     return said[0]["wrong"] if said else [f"it did not start (exit status {status})"]
 
 
 def save_snapshot(directory: Path, steps: int = 60) -> Path:
-    """A snapshot of another node with 4 entries a step, as a file."""
+    """Save a snapshot of another node with 4 entries per step, and return its path."""
     target = directory / "snapshot"
     said, status = run_in_process(_save, directory / "sender", target, steps)
     assert said, status

@@ -1,8 +1,8 @@
-"""Rounds of kills and power cuts on the storage half of a node: see `small_node`.
+"""Rounds of kills and power cuts on a node's storage layer; see `storage_node`.
 
-A round is drawn from its seed. In each of its cycles a life is killed at some change of its disk (the page cache
-survives), the next one starts from that, so that it reads what was never synced, makes promises on the strength of it,
-and some time later the power goes. What was promised has to be there, and the node has to start.
+A seed determines the round. In each cycle, a run is killed at some change of its disk, which leaves the page cache
+intact. The next run therefore reads unsynced data and makes promises based on it, and later the power is cut. The node
+must then start and keep all promises.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ NEVER = 1 << 30
 
 @dataclass
 class Outcome:
-    """How a round went."""
+    """The result of a round."""
 
     wrong: list[str] = field(default_factory=list)
-    """What was not as it must be; empty where all is well."""
+    """The violations; empty if the round passed."""
     events: list[str] = field(default_factory=list)
-    """What happened."""
+    """A log of the injected faults."""
     promised: int = 0
     cuts: int = 0
     kills: int = 0
 
 
 def storage_round(seed: int, disk: LossyMount, snapshot: Path, engine: Engine = LMDB) -> Outcome:
-    """A few cycles on a fresh disk."""
+    """Run a few cycles on a fresh disk."""
     rng = random.Random(seed)
     outcome, promises = Outcome(), Promises()
     data = disk.path / "data"
@@ -53,7 +53,7 @@ def storage_round(seed: int, disk: LossyMount, snapshot: Path, engine: Engine = 
 
 
 def _moment(rng: random.Random) -> tuple[int, list[Kind]]:
-    """The n-th change of some kinds: what comes before a sync is what hurts most to lose."""
+    """Choose the n-th change of some kinds. Syncs are preferred: a fault just before one loses the most."""
     kinds = rng.choice([[Kind.SYNC_NAMES], [Kind.SYNC_NAMES], [Kind.SYNC], [Kind.NAME], list(Kind)])
     return rng.choice([rng.randint(1, 10), rng.randint(1, 10), rng.randint(1, 100), NEVER]), kinds
 
@@ -74,7 +74,7 @@ def _kill(
     rng: random.Random, disk: LossyMount, data: Path, plan_of: Callable[[int], Plan], promises: Promises,
     outcome: Outcome,
 ) -> None:  # fmt: skip
-    """A life that is killed at some change, or after some steps."""
+    """Run a process that is killed at some change or after some steps."""
     at, kinds = _moment(rng)
     plan = plan_of(rng.randint(1, 40))
     disk.arm_kill(at, kinds)
@@ -89,7 +89,7 @@ def _cut(
     rng: random.Random, disk: LossyMount, data: Path, plan_of: Callable[[int], Plan], promises: Promises,
     outcome: Outcome,
 ) -> None:  # fmt: skip
-    """A life during which, or after which, the power goes."""
+    """Run a process, and cut the power during or after it."""
     at, kinds = _moment(rng)
     loss, seed = rng.choice(list(Loss)), rng.getrandbits(32)
     plan = plan_of(rng.randint(0, 20))
@@ -97,5 +97,5 @@ def _cut(
     run_until_killed(data, plan, promises)
     outcome.events.append(f"{plan}, power cut ({loss}, {seed}) at change {at} of {kinds}: {disk.changes()}, {promises}")
     outcome.cuts += 1
-    disk.cut(loss, seed)        # does nothing where it is off already
+    disk.cut(loss, seed)        # does nothing if the power is already off
     disk.power_on()

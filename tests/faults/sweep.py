@@ -1,11 +1,11 @@
-"""Damage, many times over: each seed damages one place of a copied data directory, and a start must not be fooled.
+"""Corruption sweep: each seed corrupts one place in a copy of a data directory, and a start must not miss it.
 
     python -m tests.faults.sweep --count 5000          # seeds 0 to 4999
     python -m tests.faults.sweep --seed 77 --count 1   # one of them again
 
-In a process of its own, because what is looked for includes that the process ends with a signal. Each time a start
-either refuses with an error that names the file and what to do, or recovers exactly what was acknowledged; and what
-`fastkv check` says goes with it.
+The sweep runs in its own process, because a crash by a signal is one of the failures that it looks for. A start must
+either fail with an error that names the file and the remedy, or recover exactly what was acknowledged, and `fastkv
+check` must agree with it.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from tests.faults.corruption import NODE, Mutation, State, copied, files_of, mak
 
 
 class UndetectedCorruption(Exception):
-    """A start has believed what is damaged, or the check does not say what a start does."""
+    """A start has trusted corrupt data, or the check disagrees with the start."""
 
 
 def one(pristine: Path, acknowledged: State, scratch: Path, seed: int) -> tuple[Mutation, str]:
-    """Damage a copy in one place, and start with it: what was done, and "refused" or "recovered"."""
+    """Corrupt a copy in one place and start from it. Return the mutation, and "refused" or "recovered"."""
     rng = random.Random(seed)
     path = copied(pristine, scratch / "copy")
     files = files_of(path / NODE)
@@ -52,20 +52,20 @@ def one(pristine: Path, acknowledged: State, scratch: Path, seed: int) -> tuple[
 
 
 def sweep(first: int, count: int) -> Counter[tuple[str, str]]:
-    """Some seeds, one after the other: how often each (kind of damage, outcome) came."""
+    """Run the seeds in order, and count each (kind of mutation, outcome)."""
     outcomes: Counter[tuple[str, str]] = Counter()
     with tempfile.TemporaryDirectory() as directory:
         scratch = Path(directory)
         acknowledged, _ = make(scratch / "pristine", entries=240, seed=first)
         for seed in range(first, first + count):
-            print(f"seed {seed}", file=sys.stderr, flush=True)      # after a signal, the last one that was begun
+            print(f"seed {seed}", file=sys.stderr, flush=True)      # identifies the seed after a crash
             mutation, outcome = one(scratch / "pristine", acknowledged, scratch, seed)
             outcomes[mutation.kind, outcome] += 1
     return outcomes
 
 
 def main() -> None:
-    """The command line."""
+    """Run the sweep from the command line."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--seed", type=int, default=0, help="the first")
     parser.add_argument("--count", type=int, default=100)

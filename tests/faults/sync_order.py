@@ -1,9 +1,9 @@
-"""The order of effects, from outside: does every promise that leaves a node come after the syncs that it relies on?
+"""Checks in a system call trace that a node sends each promise only after the syncs that it relies on.
 
-A *promise* is a vote, a request for votes, or an acknowledgement of entries, in a frame that is sent to another node.
-What it relies on is a record of the log: written, then covered by a sync of its file that began after the write had
-ended; and the file's name, which a sync of its directory has to cover in the same way. And whoever creates, renames or
-removes what is to stay in a data directory syncs that directory before he does anything else with names.
+A *promise* is a vote, a vote request or an acknowledgement of entries, in a frame sent to another node. It relies on a
+log record, which must be covered by a sync of its file that began after the write ended, and on the file's name, which
+a sync of the directory must cover in the same way. In addition, a thread that creates, renames or removes a permanent
+name in a data directory must sync that directory before it changes another name.
 """
 
 from __future__ import annotations
@@ -30,19 +30,19 @@ from fastkv.wire.peer import RAFT_BODY, REJECT
 from tests.e2e.trace import SENDS, SYNCS, WRITES, Call
 
 TRACED = ("openat", "close", "rename", "mkdir", "unlink")
-"""What is traced besides writes, syncs and sends."""
+"""The calls traced besides writes, syncs and sends."""
 NAMES = ("rename", "mkdir", "unlink")
 TEMPORARY_NAMES = (".tmp", "store.part", "store.old", "LOCK")
-"""Names that nothing depends on: a start removes them, or makes them anew."""
+"""Names that nothing depends on: a start removes or recreates them."""
 _RECORD = struct.Struct("<IBBHQQIIQ")
 
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """What a frame says that is on the disk."""
+    """What a frame claims to be durable."""
 
     at: float
-    """When the last of its bytes was about to be sent."""
+    """The time just before its last byte was sent."""
     kind: int
     term: int
     index: int
@@ -50,7 +50,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True)
 class Durable:
-    """A record of the log, and since when it is on the disk under a name that is."""
+    """A log record, and the time since which both it and its file's name are durable."""
 
     since: float
     is_state: bool
@@ -61,7 +61,7 @@ class Durable:
 
 @dataclass(slots=True)
 class Verdict:
-    """How much was looked at, and what was wrong."""
+    """The number of promises and names checked, and the violations."""
 
     promises: Counter[int] = field(default_factory=Counter)
     names: int = 0
@@ -69,7 +69,7 @@ class Verdict:
 
 
 class Files:
-    """Which file each call is about: descriptors are used again and again."""
+    """Maps each call to its file, taking into account that descriptors are reused."""
 
     def __init__(self, calls: Sequence[Call]) -> None:
         self.path: dict[Call, Path] = {}
@@ -85,7 +85,7 @@ class Files:
 
 
 def check_order(calls: Sequence[Call], data: Path, node_id: str) -> Verdict:
-    """Look at all that one process did, from its first start on; `calls` are by the time when they began."""
+    """Check all calls of one process since its first start. `calls` must be sorted by start time."""
     verdict, files = Verdict(), Files(calls)
     left = deque(sorted(durable_records(calls, files), key=lambda record: record.since))
     votes: dict[int, str] = {}
@@ -110,7 +110,7 @@ def check_order(calls: Sequence[Call], data: Path, node_id: str) -> Verdict:
 
 
 def durable_records(calls: Sequence[Call], files: Files) -> Iterator[Durable]:
-    """Every record that became durable. A file's first sync behind a write counts, if it succeeded."""
+    """Yield every record that became durable, through the first successful sync of its file after the write."""
     syncs: dict[Path, list[Call]] = defaultdict(list)
     for call in calls:
         if call.name in SYNCS and call.result == 0 and call in files.path:
@@ -131,7 +131,7 @@ def durable_records(calls: Sequence[Call], files: Files) -> Iterator[Durable]:
 
 
 def records(data: bytes) -> Iterator[tuple[bool, int, str, int]]:
-    """The records of one write, as (is it a state, term, vote, the log's last index from then on)."""
+    """Yield the records of one write as (is a state record, term, vote, the log's new last index)."""
     offset = SEGMENT_HEADER_BYTES if data.startswith(MAGIC) else 0
     while offset < len(data):
         length, kind, _, _, _, first_index, count, _, term = _RECORD.unpack_from(data, offset)
@@ -144,7 +144,7 @@ def records(data: bytes) -> Iterator[tuple[bool, int, str, int]]:
 
 
 def promises(calls: Sequence[Call], files: Files) -> Iterator[Promise]:
-    """The promises in all that was sent; streams that are none of fastkv's frames have none."""
+    """Yield the promises in all sent data, ignoring streams that are not fastkv frames."""
     readers: dict[int, FrameReader] = {}
     for call in calls:
         if call.name == "close":
@@ -154,7 +154,7 @@ def promises(calls: Sequence[Call], files: Files) -> Iterator[Promise]:
             try:
                 frames = reader.feed(call.data[: call.result])
             except ValueError:
-                readers[call.fd] = FrameReader(1 << 26)     # HTTP, or a signal for a loop
+                readers[call.fd] = FrameReader(1 << 26)     # HTTP, or an event loop's wakeup
                 continue
             for opcode, _, _, _, body in frames:
                 if opcode == Opcode.RAFT and len(body) == RAFT_BODY.size:
@@ -164,7 +164,7 @@ def promises(calls: Sequence[Call], files: Files) -> Iterator[Promise]:
 
 
 def check_directory_syncs(calls: Sequence[Call], files: Files, data: Path) -> tuple[int, list[str]]:
-    """How many names came or went for good, and those whose directory its thread did not sync before the next."""
+    """Return the number of permanent name changes, and those whose thread made another before syncing the directory."""
     changes: dict[int, list[tuple[Call, Path]]] = defaultdict(list)
     seen: set[Path] = set()
     for call in calls:
@@ -185,12 +185,12 @@ def check_directory_syncs(calls: Sequence[Call], files: Files, data: Path) -> tu
                 and files.path.get(sync) == path.parent
                 for sync in calls if sync.name in SYNCS
             )  # fmt: skip
-            # One sync is enough for all names of a directory that come one after the other.
+            # One sync is enough for consecutive names in the same directory.
             follows_in_place = any(
                 one is call and another.name == "openat" and beside.parent == path.parent
                 for (one, _), (another, beside) in pairwise(made_by_it)
             )
-            # A process that was killed on its way to the sync has not relied on the name.
+            # A process that was killed before the sync has not relied on the name.
             killed = all(
                 later.name == "openat" and Path(later.texts[-1].decode()) == path.parent
                 for later in calls if later.thread == thread and later.began >= call.ended

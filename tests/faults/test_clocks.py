@@ -1,4 +1,4 @@
-"""Clocks that are wrong: the time of day jumps, and a machine is suspended while its monotonic clock stands still."""
+"""Clock faults: the wall clock jumps, or a machine is suspended and its monotonic clock stops."""
 
 from __future__ import annotations
 

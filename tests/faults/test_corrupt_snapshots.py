@@ -1,4 +1,4 @@
-"""A store that is damaged, or was altered, is neither handed on nor taken in: nobody gets what was never written."""
+"""A corrupt or altered store is neither sent nor accepted as a snapshot."""
 
 from __future__ import annotations
 

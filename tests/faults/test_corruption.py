@@ -1,6 +1,6 @@
-"""Real nodes on damaged files: each either has exactly what it acknowledged, or refuses, says what and what to do.
+"""Real nodes on corrupt files either recover exactly what they acknowledged, or refuse to start and name the remedy.
 
-Never other data, and never an end by a signal. Many more places, in less time each: `test_corruption_sweep.py`.
+They never serve other data or crash with a signal. `test_corruption_sweep.py` covers many more places.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Many places, seeded: a start believes no damage, and `fastkv check` says what a start does. See `sweep`."""
+"""Seeded corruption in many places: a start never trusts it, and `fastkv check` agrees. See `sweep`."""
 
 from __future__ import annotations
 

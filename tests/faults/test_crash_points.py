@@ -1,4 +1,4 @@
-"""Nodes killed at calls that change their data directory: a few, drawn by a seed. `crash_points` takes them all."""
+"""Nodes killed at a seeded sample of the calls that change their data directory. `crash_points` runs them all."""
 
 from __future__ import annotations
 

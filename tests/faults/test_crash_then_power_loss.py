@@ -1,7 +1,7 @@
-"""First a process is killed, and its page cache lives; the next start reads what was never synced; then the power goes.
+"""A process is killed, the next start reads unsynced data from the page cache, and then the power is cut.
 
-Whatever that start has relied on has to be there afterwards: it has acknowledged entries, voted, and cut the log on the
-strength of it.
+Everything that this start relied on must survive: it has acknowledged entries, voted and compacted the log on that
+basis.
 """
 
 from __future__ import annotations

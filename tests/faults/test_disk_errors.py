@@ -1,6 +1,6 @@
-"""Calls that fail, on each kind of file: a failed sync ends the node, a want of room does not; neither loses a write.
+"""Failing system calls on each kind of file: a failed sync stops the node, a full disk does not; no write is lost.
 
-strace makes calls of a running node fail without doing anything, all of them or the first few.
+strace makes all or the first few calls of a running node fail without executing them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A real disk that real writes fill, and that has room again; and a limit on the size of files.
+"""A real disk that fills up and is freed again, and a limit on file size.
 
-A file system of 32 MiB in a file, mounted by its loop device: ENOSPC comes from the kernel, wherever it comes.
+The disk is a 32 MiB file system on a loop device, so that ENOSPC comes from the kernel at any call.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A node that is farther away than an election timeout: it follows, and takes requests like any other."""
+"""A node whose network latency exceeds the election timeout still follows and serves requests."""
 
 from __future__ import annotations
 

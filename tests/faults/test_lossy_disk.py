@@ -1,4 +1,4 @@
-"""The rules of the lossy disk: what is synced is there, what is not may be gone, and nothing else ever happens."""
+"""The lossy disk model: synced data survives, unsynced data may be lost, and nothing else happens."""
 
 from __future__ import annotations
 

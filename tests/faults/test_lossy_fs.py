@@ -1,4 +1,4 @@
-"""The lossy disk as the kernel sees it: calls go through, caches hold nothing back, and the power goes when told to."""
+"""The lossy disk through FUSE: calls reach it, no cache delays them, and the power is cut on command."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Nodes that stand still for longer than an election timeout, and go on: they never serve what is old.
+"""Nodes that are paused for longer than an election timeout never serve stale data afterwards.
 
-That the questions would find a stale answer is shown by `test_clocks`: there a lease is given a clock that stands still
-with the machine, and they do.
+`test_clocks` shows that these reads can detect stale data: they do so when a lease uses a clock that stops with the
+machine.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The power of real nodes under load is cut: what was acknowledged is there, and nodes agree. With syncs that lie, not.
+"""Power loss on real nodes under load: acknowledged writes survive, and the nodes agree.
 
-The last is what shows that the first could fail: the same load, the same cut, the same check, on disks that say that a
-sync has succeeded and make nothing durable.
+As a control, the same load, cut and check must fail on disks whose syncs report success without making anything
+durable.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A member with damaged files comes back from its peers: it forgets no promise, and serves nothing that it has not.
+"""A member with corrupt files recovers from its peers. It breaks no promise and serves no incomplete state.
 
-Three real nodes each; what is damaged is the store, the log, or both.
+The tests use real nodes and corrupt the store, the log, or both.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A snapshot on its way from node to node, and a kill or an error at the steps of those who make it and take it in."""
+"""Kills and errors at each step of a snapshot transfer, on the sender and on the receiver."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No vote, no request for votes and no acknowledgement leaves a node before the sync that it relies on."""
+"""No vote, vote request or acknowledgement leaves a node before the sync that it relies on."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fuzz decoders for a given time each. `scripts/fuzz.sh` says how, and keeps what is found."""
+"""Fuzz each decoder for a given time. `scripts/fuzz.sh` documents the usage and keeps the findings."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ with contextlib.redirect_stderr(io.StringIO()), atheris.instrument_imports(inclu
     from tests.fuzz.decoders import DECODERS, Decoder
 
 LONGEST = 4096
-"""Longer inputs find nothing more, and slowly."""
+"""Longer inputs are slower and find nothing more."""
 RESEED_EVERY = 4
-"""One of so many inputs is made from a file of the corpus, whatever libFuzzer has chosen."""
+"""One in this many inputs is derived from a corpus file, regardless of libFuzzer's choice."""
 
 
 def main() -> int:
-    """Fuzz what is asked for, one after the other, each in a process of its own. Status 1 if something was found."""
+    """Fuzz the selected decoders in order, each in its own process. Return 1 if any fails."""
     parser = argparse.ArgumentParser(prog="scripts/fuzz.sh", description="Fuzz the decoders of fastkv.")
     parser.add_argument("decoder", nargs="*", help="which (default: all); --list names them")
     parser.add_argument("--seconds", type=int, default=3600, help="of processor time for each (default: %(default)s)")
@@ -50,7 +50,7 @@ def main() -> int:
 
 
 def fuzz(name: str, decoder: Decoder, seconds: int, again: Path | None, into: Path) -> None:
-    """Fuzz one decoder in this process, which ends with it."""
+    """Fuzz one decoder in this process, and exit."""
     corpus = into / "corpus" / name
     for directory in (corpus, into / "found"):
         directory.mkdir(parents=True, exist_ok=True)
@@ -60,8 +60,8 @@ def fuzz(name: str, decoder: Decoder, seconds: int, again: Path | None, into: Pa
     known = [file.read_bytes() for file in sorted(corpus.iterdir())]
 
     def mutate(data: bytes, most_bytes: int, chance: int) -> bytes:
-        # libFuzzer drops a file that reaches nothing new as far as it sees. It sees no compiled code, and beside gcc's
-        # sanitizer nothing at all: then it begins with a single byte, and never comes past a decoder's first check.
+        # libFuzzer drops a file that adds no coverage. It cannot see compiled code, and with gcc's sanitizer it sees
+        # nothing at all: it would then start from a single byte and never pass a decoder's first check.
         if len(data) <= 1 or chance % RESEED_EVERY == 0:
             data = known[chance // RESEED_EVERY % len(known)][:most_bytes]
         return bytes(atheris.Mutate(data, most_bytes))
@@ -73,7 +73,7 @@ def fuzz(name: str, decoder: Decoder, seconds: int, again: Path | None, into: Pa
     what = [str(again)] if again else [str(corpus), f"-max_len={LONGEST}"]
     found = f"-artifact_prefix={into}/found/{name.replace(' ', '-')}-"
     atheris.Setup([sys.argv[0], *what, found, "-print_final_stats=1", "-verbosity=0"], decode, custom_mutator=mutate)
-    # libFuzzer's own limit goes by the wall clock, which says little on a busy machine. At SIGUSR1 it ends in order.
+    # libFuzzer's own limit uses wall time, which means little on a busy machine. SIGUSR1 makes it exit cleanly.
     signal.signal(signal.SIGPROF, lambda *_: signal.raise_signal(signal.SIGUSR1))
     signal.setitimer(signal.ITIMER_PROF, seconds, 1)
     atheris.Fuzz()

@@ -1,7 +1,7 @@
-"""Every decoder of bytes that come from elsewhere, with good bytes by our own encoders, and how it refuses others.
+"""Every decoder of external input, with valid seeds from the project's encoders and the exceptions that it may raise.
 
-`test_decoders.py` gives each some damaged bytes in every run of the tests. `python -m tests.fuzz` goes on for an hour,
-and lets the coverage choose the bytes.
+`test_decoders.py` feeds each decoder some corrupt input in every test run. `python -m tests.fuzz` runs coverage-guided
+fuzzing for an hour per decoder.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ RECORD = client.encode_record(Record(7, 3, 2, 0, b"blue"))
 
 
 class Decoder(NamedTuple):
-    """One way in. `refusals` is how it says that bytes are none; anything else that it raises is a bug."""
+    """One fuzz target. `refusals` are its exceptions for invalid input; any other exception is a bug."""
 
     decode: Callable[[bytes], object]
     seeds: Sequence[bytes]
@@ -93,7 +93,7 @@ NO_KEY = ("lease", "txn")
 
 
 def commands() -> list[tuple[int, bytes]]:
-    """An entry of each kind that clients may ask for, plain and with all that a command may have."""
+    """Return an entry of each kind that clients may propose, both plain and with all options."""
     made = [(int(Kind.ENTRY_SESSION), encode_session(9)), (int(Kind.ENTRY_SESSION), encode_session(9, 2**62))]
     for operation in OPERATIONS:
         argument = ARGUMENTS.get(operation.name, b"v" if operation.name in ("put", "get_and_set") else b"")
@@ -112,7 +112,7 @@ def batch_of(entries: Sequence[tuple[int, bytes]]) -> EntryBatch:
 
 
 def apply(data: bytes) -> None:
-    """Entries as the log stores them. What the door lets through has to be carried out, whatever it says."""
+    """Apply encoded log entries. Anything that passes admission must apply without an error."""
     count, at = 0, 0
     while at + 8 <= len(data):
         at += 8 + int.from_bytes(data[at : at + 4], "little")
@@ -140,12 +140,12 @@ def as_file(data: bytes) -> Path:
 
 
 def with_checksum(data: bytes) -> bytes:
-    """What the last 8 bytes say of those before is made true: else nothing would come any further."""
+    """Fix the checksum in the last 8 bytes; otherwise no input would get past it."""
     return data[:-8] + xxh3_64_intdigest(data[:-8]).to_bytes(8, "little")
 
 
 def read_record(data: bytes) -> object:
-    """A record of the log, with a true checksum; and what a record of a state has in it."""
+    """Parse a log record after fixing its checksum, and also the payload of a state record."""
     header, payload = data[:72], data[72:]
     if len(header) == 72:
         header = header[:-8] + xxh3_64_intdigest(header[:-8], 5).to_bytes(8, "little")
@@ -167,7 +167,7 @@ def wal_records() -> list[bytes]:
 
 @functools.cache
 def small_store() -> bytes:
-    """A store's file with branches, leaves, a value of several pages, and free pages."""
+    """Return a store file with branches, leaves, a value of several pages, and free pages."""
     with (
         tempfile.TemporaryDirectory() as directory,
         lmdb.open(f"{directory}/store", subdir=False, max_dbs=len(NAMES), sync=False) as store,
@@ -182,7 +182,7 @@ def small_store() -> bytes:
 
 
 def survey_store(data: bytes) -> object:
-    """Damage to that file, which is too long to be made up: `u16 where | u8 the byte there`, again."""
+    """Corrupt and check that file, which is too long to generate. The input is repeated `u16 offset | u8 byte`."""
     file = bytearray(small_store())
     for where, byte in struct.iter_unpack("<HB", data[: len(data) - len(data) % 3]):
         file[where % len(file)] = byte
@@ -190,7 +190,7 @@ def survey_store(data: bytes) -> object:
 
 
 def stored_sessions(data: bytes) -> object:
-    """What the store has beside the keys: `u8 length of the key | u16 length of the record | key | record`, again."""
+    """Load system records from repeated `u8 key length | u16 record length | key | record`."""
     pairs, at = [], 0
     while at + 3 <= len(data):
         key_end = at + 3 + data[at]
@@ -236,7 +236,7 @@ else  get stock:7
 
 
 def read_http(data: bytes) -> None:
-    """The first byte says into parts of which length the others come."""
+    """Parse HTTP requests in chunks whose length is given by the first byte."""
     reader = RequestParser(body_limit_bytes=1000, budget=BodyBudget(10_000))
     step = max(1, data[0]) if data else 1
     for at in range(1, len(data), step):
@@ -244,7 +244,7 @@ def read_http(data: bytes) -> None:
 
 
 def read_redis(data: bytes) -> None:
-    """In parts, as `read_http`."""
+    """Parse RESP requests in chunks, like `read_http`."""
     reader = RedisReader(1000)
     step = max(1, data[0]) if data else 1
     for at in range(1, len(data), step):
@@ -252,7 +252,7 @@ def read_redis(data: bytes) -> None:
 
 
 def change_rules(data: bytes) -> None:
-    """Changes of users and roles, one on each line. What is taken has to be stored, and read again."""
+    """Apply one change of users and roles per line. An accepted change must survive encoding and decoding."""
     access = AuthDocument()
     for line in data.splitlines():
         if isinstance(asked := parse_json(line), dict):
@@ -286,12 +286,12 @@ FACTORY = ItemFactory(Item)
 
 
 def page(data: bytes) -> None:
-    """The Python reader and the compiled one take the same."""
+    """Check that the Python and the compiled page decoder accept the same input."""
     assert client.decode_scan_head(data)[0] == FACTORY.from_page(data)[0] == client.decode_scan_page(data).revision
 
 
 def batch_answers(data: bytes) -> None:
-    """The answers to two puts and two gets that a client has sent as batches."""
+    """Dispatch responses to two puts and two gets that a client has sent as batches."""
     puts, gets = encode_writes(Opcode.PUT, [(b"a", b"1"), (b"b", b"2")]), encode_reads([b"a", b"b"], 0, FACTORY)
     puts.assign_ids(1)
     gets.assign_ids(3)
@@ -310,7 +310,7 @@ ANSWERS = b"".join(
 )
 
 DECODERS: dict[str, Decoder] = {
-    # what everybody may send
+    # unauthenticated input
     "frames": Decoder(
         lambda data: FrameReader(4096).feed(data), [encode_frame(Opcode.PING, 0, 0, 1, b"hi") * 2], (FrameTooLarge,)
     ),
@@ -318,7 +318,7 @@ DECODERS: dict[str, Decoder] = {
     "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
     "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
     "credentials": Decoder(lambda data: decode_basic_credentials(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
-    # what clients may ask
+    # client requests
     "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_float, [b"-1.5e3", b"inf"], (CommandError,)),
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
@@ -339,7 +339,7 @@ DECODERS: dict[str, Decoder] = {
         [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
         (HttpError,),
     ),
-    # what nodes say to each other
+    # peer messages
     "append": Decoder(
         lambda data: peer.decode_append("node-1", "node-2", data, Message), [body_of(peer.encode_message(APPEND))]
     ),
@@ -357,7 +357,7 @@ DECODERS: dict[str, Decoder] = {
         [body_of(peer.encode_snapshot_chunk(peer.SnapshotChunk(9, 5, 8192, 5, "lmdb-0.9", 4096, b"blue")))],
     ),
     "members": Decoder(Membership.decode, [Membership.of([Member("node-1", "a:1", "a:2", 7)]).encode()]),
-    # what a node answers
+    # responses
     "hello answer": Decoder(
         client.decode_hello_reply, [client.encode_hello_reply(HelloReply(3, 9, 9, "a", "b", "c", "d"))]
     ),
@@ -388,7 +388,7 @@ DECODERS: dict[str, Decoder] = {
         lambda data: load_file(as_file(data)), [b"cluster: {name: demo}\nlimits:\n  value_bytes: 2MiB\n"],
         (ConfigError,),
     ),
-    # what people write
+    # user input
     "transaction in lines": Decoder(text(read_lines), [LINES], (RequestError,)),
     "transaction in JSON": Decoder(text(read_document), [TRANSACTION], (RequestError,)),
     "import": Decoder(read_import, [b'{"key": "a", "value": "1"}\n', b"key,value\na,1\n"], (BadImportError,)),

@@ -1,4 +1,4 @@
-"""No decoder takes damaged bytes for good ones, or breaks on them in another way than the one that it promises."""
+"""Every decoder accepts its valid seeds, and raises only its declared exceptions on corrupt input."""
 
 from __future__ import annotations
 

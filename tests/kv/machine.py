@@ -1,4 +1,4 @@
-"""A state machine over a store in memory, and short ways to ask it for something."""
+"""A state machine on an in-memory store, with helpers to drive it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def segment(first_index: int, *entries: tuple[int, bytes], term: int = 1) -> Seg
 
 
 class Harness:
-    """The machine, its store, and the disk below, which outlives both."""
+    """The state machine, its store, and the disk, which outlives both."""
 
     def __init__(
         self,
@@ -79,7 +79,7 @@ class Harness:
         )
 
     def apply(self, *entries: tuple[int, bytes], term: int = 1) -> bytes:
-        """Apply entries as the next ones of the log; their results."""
+        """Apply entries at the next indexes, and return their encoded results."""
         results = WriteBuffer()
         run = segment(self.machine.applied_index + 1, *entries, term=term)
         self.machine.apply(run, run.first_index, run.last_index, results)
@@ -105,7 +105,7 @@ class Harness:
 
 
 def keys_of(page: Page) -> list[bytes]:
-    """The keys on a page."""
+    """Return the keys on a page."""
     found: list[bytes] = []
     at = 0
     while at < len(page.items):

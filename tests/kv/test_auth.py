@@ -1,4 +1,4 @@
-"""Who may do what: the document, its changes, and how the state keeps it."""
+"""Users, roles and permissions: the auth document, its changes, and its storage in the state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A checkpoint hurries only while the next memtable fills faster than it writes."""
+"""A checkpoint speeds up only while the next memtable fills faster than the checkpoint is written."""
 
 from itertools import islice
 

@@ -1,4 +1,4 @@
-"""Records that are on the disk are fetched first, and that changes no result."""
+"""Records on disk are fetched before an entry is applied, which changes no result."""
 
 from __future__ import annotations
 

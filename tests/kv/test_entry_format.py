@@ -1,4 +1,4 @@
-"""Entries of the log, for a person to read."""
+"""Human-readable descriptions of log entries."""
 
 from __future__ import annotations
 

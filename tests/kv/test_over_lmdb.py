@@ -1,4 +1,4 @@
-"""The state machine over the durable stores themselves: restarts, and a map that has to grow under it."""
+"""The state machine on the durable stores: restarts, and growth of the LMDB map."""
 
 from __future__ import annotations
 

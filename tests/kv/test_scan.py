@@ -1,4 +1,4 @@
-"""Listings: pages, and the views that hold them together."""
+"""Scans: pages, and the views that keep them consistent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state machine: the order of applying, and when checkpoints are written, fail, and are tried again."""
+"""The state machine: apply order, and when checkpoints are written, fail and are retried."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One node by itself, with a transport, a disk and a store that the test drives by hand."""
+"""A single node whose transport, disk and store the test drives manually."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Frame = tuple[int, int, int, bytes]
 
 
 class Wire:
-    """A transport that keeps what is sent; `down` holds the peers without a link."""
+    """A transport that records sent frames. `down` holds the peers without a link."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[str, bytes]] = []
@@ -45,7 +45,7 @@ class Wire:
         self.flushes += 1
 
     def take(self, opcode: int) -> list[tuple[str, Frame]]:
-        """Frames of one opcode that were sent since the last look, as (to, (opcode, code, request id, body))."""
+        """Remove and return the sent frames of one opcode, as (to, (opcode, code, request id, body))."""
         found, rest = [], []
         for to, frame in self.sent:
             (cut,) = FrameReader(1 << 26).feed(frame)
@@ -57,7 +57,7 @@ class Wire:
         return found
 
     def messages(self) -> list[Message]:
-        """The Raft messages sent since the last look."""
+        """Remove and return the sent Raft messages."""
         found = []
         for to, (_, _, _, body) in self.take(Opcode.RAFT):
             found.append(decode_raft("node-1", to, body, Message))
@@ -67,7 +67,7 @@ class Wire:
 
 
 class Bench:
-    """The node `node-1` of a cluster, on a bench."""
+    """A test bench for `node-1` of a cluster."""
 
     def __init__(
         self,
@@ -158,10 +158,10 @@ class Bench:
     def _failed(self, error: BaseException) -> None:
         raise error
 
-    # -- driving it --------------------------------------------------------------------------------------------------
+    # -- driving the node ----------------------------------------------------------------------------------------------
 
     def sync(self) -> None:
-        """The disk has everything."""
+        """Make all writes durable."""
         self.log.complete(self.log.submitted_ticket)
         if self.log.take_signal():
             self.node.durable()
@@ -173,13 +173,13 @@ class Bench:
             self.node.pump()
 
     def receive(self, message: Message) -> None:
-        """A Raft message arrives, through its encoding."""
+        """Deliver a Raft message through its wire encoding."""
         for opcode, _, code, request_id, body in FrameReader(1 << 26).feed(encode_message(message)):
             self.node.peer_frame(message.frm, opcode, code, request_id, body)
         self.node.pump()
 
     def ask(self, opcode: int, body: bytes) -> list[Answer]:
-        """Submit a request; the list gets its answer when there is one."""
+        """Submit a request. Return a list to which the response will be appended."""
         answers: list[Answer] = []
         deliver: Callable[[int, int, int, bytes], None] = lambda *answer: answers.append(answer)  # noqa: E731
         self.node.ingress.submit_frame(self.sink, self.sink.expect(deliver), opcode, body)
@@ -192,7 +192,7 @@ class Bench:
         return self.ask(Opcode.GET, encode_get(key, consistency))
 
     def lead(self, *, acknowledged: bool = True) -> None:
-        """Become leader of term 1 with node-2's vote, and have everybody acknowledge the no-op."""
+        """Become leader of term 1 with node-2's vote, and by default have all followers acknowledge the no-op."""
         self.node.raft.campaign()
         self.node.pump()
         if self.node.raft.peers:
@@ -208,7 +208,7 @@ class Bench:
         self.wire.sent.clear()
 
     def follow(self, leader: str = "node-2", term: int = 1) -> None:
-        """Hear a heartbeat of a leader."""
+        """Deliver a leader's heartbeat."""
         self.receive(Message(HEARTBEAT, leader, "node-1", term))
         self.wire.sent.clear()
 

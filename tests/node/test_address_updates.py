@@ -1,4 +1,4 @@
-"""When the log learns by itself where a member is: where the member says so, and everybody has found it there."""
+"""A member's address is updated automatically if the member reports it and all peers reach the member there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes of members and of leadership, asked for on any node."""
+"""Membership changes and leadership transfers, requested on any node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was allowed at the door is not done once the rules have changed."""
+"""A request admitted under old permissions is not executed after they change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leader that is short of processors lets writes gather, and forgets none of them."""
+"""A leader under CPU pressure delays writes to batch them, and loses none."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cluster's time: no deadline begins anew, none is forgiven, and none comes early, whatever clocks do."""
+"""The cluster's time: whatever the clocks do, no deadline is restarted, dropped or reached early."""
 
 from __future__ import annotations
 

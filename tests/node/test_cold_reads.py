@@ -1,4 +1,4 @@
-"""No kind of read waits for the disk on the event loop: it is answered once its records have been fetched."""
+"""No read blocks the event loop on the disk: it is answered once its records have been fetched."""
 
 from __future__ import annotations
 

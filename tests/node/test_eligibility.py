@@ -1,4 +1,4 @@
-"""A leader that is not fit to lead hands over: a stalled disk, a clean stop."""
+"""A leader transfers leadership if it is unfit to lead: a stalled or full disk, or a clean stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that count from now, through a whole node: when they wait, what the log gets, and what ends by itself."""
+"""Commands with a TTL, through a whole node: when they wait, what the log contains, and what expires."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What nodes tell each other for people to look at arrives as it was said, and may be missing."""
+"""The diagnostic reports that nodes exchange arrive unchanged, and are optional."""
 
 from __future__ import annotations
 

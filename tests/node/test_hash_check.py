@@ -1,4 +1,4 @@
-"""Nodes whose states differ: the majority is right, and where there is none nobody serves."""
+"""Nodes with diverged states: the majority wins, and without a majority no node serves."""
 
 from __future__ import annotations
 

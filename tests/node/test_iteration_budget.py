@@ -1,4 +1,4 @@
-"""One turn does a part of what there is much of: heartbeats that come meanwhile are answered in the next one."""
+"""One iteration does a bounded amount of work, so that heartbeats are answered in between."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads by lease: without a round while it holds, and never when it may not."""
+"""Lease reads skip the read round only while the lease is valid."""
 
 from __future__ import annotations
 

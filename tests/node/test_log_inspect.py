@@ -1,4 +1,4 @@
-"""A page of the log, as a person reads it."""
+"""Human-readable pages of the log."""
 
 from __future__ import annotations
 

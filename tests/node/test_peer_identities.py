@@ -1,4 +1,4 @@
-"""Who may link to a node: a member is its disk."""
+"""Which peers may link to a node: a member is identified by its disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes through a node: when they are acknowledged, and what is said when they are not."""
+"""Writes through a node: when they are acknowledged, and which errors they get otherwise."""
 
 from __future__ import annotations
 

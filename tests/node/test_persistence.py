@@ -1,4 +1,4 @@
-"""When a node asks its log to be told of the disk: where something follows from it, and only there."""
+"""A node requests a durability notification from its log only if something depends on it."""
 
 from __future__ import annotations
 

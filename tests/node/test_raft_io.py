@@ -1,4 +1,4 @@
-"""Heartbeats and their answers leave without a turn."""
+"""Heartbeats and their replies are sent without an iteration of the node."""
 
 from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY, Message
 from fastkv.wire.peer import encode_message

@@ -1,4 +1,4 @@
-"""Reads through a node, checkpoints, and what nodes tell each other."""
+"""Reads through a node, checkpoints, and the statuses that nodes exchange."""
 
 from __future__ import annotations
 

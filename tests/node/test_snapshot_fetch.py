@@ -1,4 +1,4 @@
-"""A snapshot on its way between nodes: in pieces, resumed, from somebody else, and never one that was altered."""
+"""Snapshot transfer: chunks, resumption, fallback to another source, and rejection of altered data."""
 
 from __future__ import annotations
 

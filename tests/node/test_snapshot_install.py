@@ -1,4 +1,4 @@
-"""When old entries are dropped, when a fetched snapshot takes the place of the log, and when it is of no use."""
+"""When old entries are dropped, when a fetched snapshot replaces the log, and when it is unnecessary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is shown of a node: the status that it makes of itself."""
+"""The status that a node reports about itself."""
 
 from __future__ import annotations
 

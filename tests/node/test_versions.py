@@ -1,4 +1,4 @@
-"""When a cluster goes on to a newer version of the protocol: once every member says that it speaks it."""
+"""A cluster upgrades to a newer protocol version once every member reports that it supports it."""
 
 from __future__ import annotations
 

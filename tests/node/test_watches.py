@@ -1,4 +1,4 @@
-"""Watches: every change once and in order, whole revisions, or a clear end with the revision to go on behind."""
+"""Watches deliver every change once, in order and in whole revisions, or end with the revision to resume after."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How many writes are under way, and how many were given up: what the metrics show, counted in writes."""
+"""The metrics for pending and failed writes, which count individual writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which of the backups in a directory are the newest."""
+"""Selecting the newest backups in a directory."""
 
 from __future__ import annotations
 

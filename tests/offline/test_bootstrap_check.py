@@ -1,4 +1,4 @@
-"""A first start says that it is one, and there is none where the data lies nearby."""
+"""A first start is announced, and is refused if existing data lies nearby."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restores of one node: what its directory has then, and how far the archived log brings it."""
+"""Restoring one node: the resulting directory, and replay of the archived log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node's store is on: LMDB alone, or PostgreSQL before it. Suites that hold for both run on both."""
+"""The storage engines, for suites that run on both: LMDB alone, or LMDB with a PostgreSQL mirror."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ Contents = tuple[StoreMeta, dict[bytes, bytes | None]]
 
 @dataclass(frozen=True, slots=True)
 class Engine:
-    """Either of them. It can be sent to another process."""
+    """One of the engines. It can be pickled for another process."""
 
     postgres: PostgresSettings | None = None
 
     def copy(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> PostgresMirror | None:
-        """What has the checkpoints of a node before its file; None with LMDB alone."""
+        """Return the mirror, which receives a node's checkpoints before its file does; None with LMDB alone."""
         return self.postgres and PostgresMirror(self.postgres, cluster=cluster, node_id=node_id, disk=disk)
 
     def contents(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> Contents:
-        """What PostgreSQL has of a node that does not run, once it has noticed that."""
+        """Return a stopped node's data from PostgreSQL, once the server has noticed the disconnect."""
         copy = self.copy(cluster=cluster, node_id=node_id, disk=disk)
         assert copy is not None
         found: list[Contents] = []

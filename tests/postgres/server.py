@@ -1,4 +1,4 @@
-"""A PostgreSQL server of the tests' own, on 127.0.0.1, which they can stop, start and freeze."""
+"""A private PostgreSQL server on 127.0.0.1, which tests can stop, start and freeze."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ import psycopg
 from fastkv.chaos.ports import free_ports
 
 USER = "postgres"
-"""No server runs as root. Debian's package has made this user."""
+"""PostgreSQL refuses to run as root. Debian's package creates this user."""
 PASSWORD = "not a secret"
 
 
 def programs() -> Path:
-    """Where Debian puts the newest release's programs."""
+    """Return Debian's directory for the newest release's programs."""
     found = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
     assert found, "PostgreSQL is not installed: scripts/test.sh does that"
     return found[-1]
@@ -46,41 +46,41 @@ class Server:
             connection.execute("CREATE DATABASE fastkv")
 
     def start(self) -> None:
-        """Start it, and wait until it serves."""
+        """Start the server and wait until it accepts connections."""
         options = f"-c port={self.port} -c listen_addresses=127.0.0.1 -c unix_socket_directories="
         self._run("pg_ctl", "start", "--wait", "--silent", f"--log={self._directory}/log", f"--options={options}")
 
     def stop(self) -> None:
-        """Stop it at once, as a crash does."""
+        """Stop the server immediately, as a crash would."""
         self._run("pg_ctl", "stop", "--wait", "--silent", "--mode=immediate")
 
     @property
     def running(self) -> bool:
-        """Whether it was started, and not stopped since."""
+        """Whether the server was started and not stopped since."""
         return (self._directory / "data" / "postmaster.pid").exists()
 
     def begin_replica(self) -> None:
-        """Copy it while it runs. The copy knows nothing of what comes after that."""
+        """Copy the running server. The replica receives no later changes."""
         self._run("pg_basebackup", "--checkpoint=fast", "--no-sync", f"--dbname={self.dsn}", data="replica")
         (self._directory / "replica" / "standby.signal").touch()
 
     def fail_over(self) -> None:
-        """End it, and let the replica take its address. That only reads until `promote`."""
+        """Stop the server and start the replica at its address. The replica is read-only until `promote`."""
         self.stop()
         shutil.rmtree(self._directory / "data")
         (self._directory / "replica").rename(self._directory / "data")
         self.start()
 
     def promote(self) -> None:
-        """Let a replica write."""
+        """Make a replica writable."""
         self._run("pg_ctl", "promote", "--wait", "--silent")
 
     def freeze(self) -> None:
-        """Let no process of it run. What is sent to them is acknowledged all the same."""
+        """Suspend all server processes. The kernel still acknowledges data sent to them."""
         self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """Let them go on."""
+        """Resume the server processes."""
         self._signal(signal.SIGCONT)
 
     def _signal(self, number: int) -> None:
@@ -91,12 +91,12 @@ class Server:
 
     @property
     def dsn(self) -> str:
-        """How the nodes' role reaches the nodes' database."""
+        """The connection string for the nodes' role and database."""
         return f"postgresql://fastkv:{quote(PASSWORD)}@127.0.0.1:{self.port}/fastkv"
 
     @contextmanager
     def database_on(self, directory: Path, name: str) -> Iterator[None]:
-        """Another database, whose files are in that directory, which there is not yet."""
+        """Create a temporary database whose files are in `directory`, which must not exist yet."""
         directory.mkdir()
         os.chown(directory, self._owner.pw_uid, self._owner.pw_gid)
         with self.connect(autocommit=True) as connection:
@@ -109,12 +109,12 @@ class Server:
                 connection.execute(f"DROP TABLESPACE {name}")  # type: ignore[call-overload]
 
     def connect(self, **more: Any) -> psycopg.Connection:
-        """A connection as the role of the nodes."""
+        """Connect with the nodes' role."""
         usual = {"host": "127.0.0.1", "port": self.port, "user": "fastkv", "password": PASSWORD, "dbname": "fastkv"}
         return psycopg.connect(**{**usual, **more})
 
     def ask(self, query: str, *values: object) -> list[tuple[Any, ...]]:
-        """The rows that a query gives."""
+        """Run a query and return its rows."""
         with self.connect() as connection:
             return connection.execute(query, values or None).fetchall()  # type: ignore[call-overload, no-any-return]
 
@@ -128,7 +128,7 @@ class Server:
         subprocess.run([programs() / program, f"--dbname={self.dsn}", *arguments], check=True)
 
     def remove(self) -> None:
-        """Stop it, and delete what it had."""
+        """Stop the server and delete its data."""
         if self.running:
             self.stop()
         shutil.rmtree(self._directory)

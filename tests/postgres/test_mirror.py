@@ -1,4 +1,4 @@
-"""What a store writes into PostgreSQL: data and progress together, all of it where something is missing."""
+"""The PostgreSQL mirror writes data and progress atomically, and rewrites everything if data is missing."""
 
 from __future__ import annotations
 

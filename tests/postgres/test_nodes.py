@@ -1,4 +1,4 @@
-"""Nodes with their store in PostgreSQL: people see the data there, and nothing that happens to the server loses any."""
+"""Nodes with a PostgreSQL store: users can query the data there, and no server failure loses any."""
 
 from __future__ import annotations
 

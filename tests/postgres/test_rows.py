@@ -1,4 +1,4 @@
-"""Rows are readable, and say the same as records."""
+"""Rows are readable and equivalent to records."""
 
 from __future__ import annotations
 

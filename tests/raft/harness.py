@@ -1,6 +1,6 @@
-"""A few `Raft` objects, their disks and the messages between them, all in the hands of the test.
+"""A few `Raft` objects with their disks and the messages between them, under the control of a test.
 
-Nothing happens by itself: a message is delivered, a disk is synced, a tick passes when the test says so.
+Nothing happens by itself: the test delivers each message, syncs each disk and triggers each tick.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from fastkv.raft_log_types import HardState, Segment
 
 
 def batch(*keys: str) -> EntryBatch:
-    """One PUT for each key."""
+    """Return a batch with one PUT for each key."""
     builder = BatchBuilder()
     for key in keys:
         builder.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key.encode(), b""))
@@ -24,7 +24,7 @@ def batch(*keys: str) -> EntryBatch:
 
 
 def run_of(first_index: int, term: int, count: int = 1) -> Segment:
-    """A segment of `count` no-ops."""
+    """Return a segment of `count` no-ops."""
     builder = BatchBuilder()
     for _ in range(count):
         builder.append(Kind.NOOP, b"")
@@ -32,23 +32,23 @@ def run_of(first_index: int, term: int, count: int = 1) -> Segment:
 
 
 def log_of(*terms: int) -> list[Segment]:
-    """A log whose entry `i` is of term `terms[i - 1]`, one entry a segment."""
+    """Return a log whose entry `i` has term `terms[i - 1]`, with one entry per segment."""
     return [run_of(index, term) for index, term in enumerate(terms, 1)]
 
 
 def members(*names: str) -> Membership:
-    """Everybody votes."""
+    """Return a membership in which all members vote."""
     return Membership.of(Member(name) for name in names)
 
 
 def membership_at(raft: Raft, index: int) -> Membership:
-    """What is in force once the entries up to `index` are applied, and none after; `index` is no old one."""
+    """Return the membership as of entry `index`, which must be recent enough to be in the history."""
     known = raft.history._entries
     return next((membership for at, membership in reversed(known) if at <= index), known[0][1])
 
 
 class NothingEvicted:
-    """A reader for logs that are all in memory."""
+    """A reader for logs that are entirely in memory."""
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
         raise AssertionError(f"entries {first} to {last} are in memory")
@@ -58,20 +58,20 @@ class NothingEvicted:
 
 
 class Disk:
-    """What a member has persisted, and what is under way to it. It is the reader of what the member evicts."""
+    """A member's durable state and in-flight writes. It also serves as the reader for evicted entries."""
 
     def __init__(self, hard_state: HardState | None = None, segments: Iterable[Segment] = ()) -> None:
         self.hard_state = hard_state or HardState()
         self.segments = list(segments)
         self.base_index = 0
-        """Up to here the member has cut its log: its state machine has a checkpoint there."""
+        """The log is compacted up to this index, at which the state machine has a checkpoint."""
         self.base_term = 0
         self.membership = Membership()
-        """At the base."""
+        """The membership at the base index."""
         self.in_flight: list[Ready] = []
 
     def write(self, ready: Ready) -> None:
-        """One write has arrived."""
+        """Make one Ready's records durable."""
         for record in records(ready):
             self.write_record(record)
 
@@ -85,7 +85,7 @@ class Disk:
         self.segments = [*kept, record]
 
     def crash(self, survivors: int) -> None:
-        """The power goes. Of what was under way, the first `survivors` records happen to be on the disk."""
+        """Simulate a power loss that the first `survivors` in-flight records survive."""
         for record in [record for ready in self.in_flight for record in records(ready)][:survivors]:
             self.write_record(record)
         self.in_flight.clear()
@@ -97,13 +97,13 @@ class Disk:
         self.base_index, self.base_term = index, term
 
     def install(self, index: int, term: int, membership: Membership, *, log_kept: bool) -> None:
-        """A snapshot takes the place of the entries up to `index`, and of those behind where the log is another one."""
+        """Replace the entries up to `index` with a snapshot, and discard the later ones unless `log_kept` is set."""
         if not log_kept:
             self.segments = []
         self.base_index, self.base_term, self.membership = index, term, membership
 
     def configurations(self) -> list[tuple[int, bytes]]:
-        """What the entries behind the base say of the membership."""
+        """Return the configuration entries after the base."""
         found = [(s.first_index, s.batch.config) for s in self.segments if s.first_index > self.base_index]
         return [(index, body) for index, body in found if body is not None]
 
@@ -111,7 +111,7 @@ class Disk:
         return [segment.term for segment in self.segments for _ in range(segment.batch.count)]
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
-        """At most three runs at a time, so that readers meet answers that are not all they asked for."""
+        """Return at most three segments, so that callers must cope with partial results."""
         assert first > self.base_index, f"entry {first} is cut"
         runs = [s for s in self.segments if s.last_index >= first and s.first_index <= last][:3]
         assert runs, f"entry {first} is not on the disk"
@@ -122,12 +122,12 @@ class Disk:
 
 
 def records(ready: Ready) -> list[HardState | Segment]:
-    """What a log store writes of a Ready, in its order. A crash may come between any two."""
+    """Return the records that a log store writes for a Ready, in order. A crash may come between any two."""
     return [*([] if ready.hard_state is None else [ready.hard_state]), *ready.segments]
 
 
 class Cluster:
-    """Members by name. `wire` holds what was sent and not yet delivered, in order."""
+    """Members by name. `wire` holds the messages that are sent but not yet delivered, in order."""
 
     def __init__(self, *names: str, seed: int = 1, **parameters: int | bool) -> None:
         self.names = names
@@ -143,14 +143,14 @@ class Cluster:
             self.start(name)
 
     def join(self, name: str) -> None:
-        """A new machine, that knows nobody and waits to be added."""
+        """Start a new node that has no membership and waits to be added."""
         self.names = (*self.names, name)
         self.disks[name] = Disk()
         self.readies[name] = []
         self.start(name)
 
     def start(self, name: str, *, in_memory: int | None = None) -> None:
-        """Start, or start again, from what is on the disk; with only the newest `in_memory` runs in memory."""
+        """Start or restart from the disk, keeping only the newest `in_memory` segments in memory."""
         disk = self.disks[name]
         disk.in_flight.clear()
         parameters = RaftParameters(name, **self.parameters)  # type: ignore[arg-type]
@@ -170,7 +170,7 @@ class Cluster:
         self.applied[name] = disk.base_index
 
     def restore(self, name: str, source: str) -> int:
-        """The member installs a snapshot of what `source` has applied; its index."""
+        """Install a snapshot of the applied state of `source`, and return its index."""
         raft, other = self.rafts[name], self.rafts[source]
         index = other.applied_index
         term, membership = other.log.term(index), membership_at(other, index)
@@ -185,11 +185,11 @@ class Cluster:
         return index
 
     def keeps_log(self, raft: Raft, index: int, term: int) -> bool:
-        """Whether a snapshot of that entry leaves the log behind it in place (thesis figure 5.3)."""
+        """Return whether a snapshot at that entry keeps the log after it (thesis figure 5.3)."""
         return raft.log.matches(index, term)
 
     def process_ready(self, name: str) -> None:
-        """Carry out what a member has ready; its writes stay under way until `sync`."""
+        """Process everything that a member has ready. Its writes stay in flight until `sync`."""
         raft = self.rafts[name]
         while raft.has_ready():
             ready = raft.take_ready()
@@ -202,7 +202,7 @@ class Cluster:
                 raft.applied(segment.last_index)
 
     def sync(self, name: str, writes: int | None = None) -> None:
-        """The disk has the first `writes` writes (all of them by default): tell Raft, and send what waited."""
+        """Complete the first `writes` writes (by default all), notify Raft, and send the messages that waited."""
         disk, raft = self.disks[name], self.rafts[name]
         for _ in range(len(disk.in_flight) if writes is None else writes):
             ready = disk.in_flight.pop(0)
@@ -213,7 +213,7 @@ class Cluster:
         self.process_ready(name)
 
     def deliver(self, chosen: Callable[[Message], bool] = lambda message: True) -> list[Message]:
-        """Deliver the messages on the wire that are `chosen`; answers to them stay on the wire."""
+        """Deliver the `chosen` messages on the wire. Replies to them stay on the wire."""
         now = [message for message in self.wire if chosen(message)]
         self.wire = [message for message in self.wire if not chosen(message)]
         for message in now:
@@ -222,7 +222,7 @@ class Cluster:
         return now
 
     def stabilize(self, *, without: Iterable[str] = ()) -> None:
-        """Deliver and sync until nothing moves and no spare waits; messages from and to `without` are lost."""
+        """Deliver and sync until nothing is pending or deferred. Messages from and to `without` are dropped."""
         lost = set(without)
         for _ in range(1000):
             for name in self.names:
@@ -238,14 +238,14 @@ class Cluster:
         raise AssertionError("the messages never end")
 
     def resume_deferred(self, name: str) -> None:
-        """What a leader's next tick does for its spares, without letting time pass."""
+        """Replicate to deferred followers as the leader's next tick would, without advancing the time."""
         raft = self.rafts[name]
         if raft.leader_state is not None:
             leader.resume_deferred(raft, raft.leader_state)
             self.process_ready(name)
 
     def elect(self, name: str, *, without: Iterable[str] = ()) -> Raft:
-        """Make a member leader, by its campaign."""
+        """Let a member campaign, and run the election to its end."""
         self.rafts[name].campaign()
         self.stabilize(without=without)
         return self.rafts[name]

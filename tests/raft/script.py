@@ -1,26 +1,26 @@
-"""Golden scripts: a scenario of the consensus core as text, with everything that came of it.
+"""Golden scripts: scenarios for the consensus core as text, with their expected output.
 
-A line that begins with `>` is a command, the lines below it are what happened. `python -m tests.raft.script` writes
-the outcome of every script anew, to be read before it is committed.
+A line that begins with `>` is a command, and the lines below it are its output. `python -m tests.raft.script`
+regenerates the output of every script; review it before committing.
 
 | command | |
 |---|---|
 | `cluster a b c [parameter=value …]` | begin, with parameters of `RaftParameters` (`no` and `yes` for flags) |
 | `log a 1 1 4 [term=n] [commit=n]` | member a starts with entries of these terms on its disk |
-| `restart a` | start again from the disk, long ago; what was under way to it is lost |
-| `crash a n` | start again; of what was under way, the first n records are on the disk |
+| `restart a` | restart from the disk, losing in-flight writes; an election timeout has then passed |
+| `crash a n` | restart; the first n in-flight records survive |
 | `campaign a`, `tick a n`, `propose a key …`, `read a context`, `unreachable a b` | inputs of `Raft` |
-| `join d` | a new machine, which knows nobody |
-| `add a d [vote] [replaces=b]`, `promote a d`, `remove a d` | ask a for a change of members |
-| `transfer a [b]`, `step_down a` | leadership moves |
-| `cut a n` | a has a checkpoint at what it has applied, and cuts its log up to n |
+| `join d` | start a new node without a membership |
+| `add a d [vote] [replaces=b]`, `promote a d`, `remove a d` | request a membership change from a |
+| `transfer a [b]`, `step_down a` | transfer or give up leadership |
+| `cut a n` | a checkpoints its applied state and compacts its log up to n |
 | `restore a b` | a installs a snapshot of b's state |
-| `sync a [n]` | the disk of a has its first n writes (or all) |
-| `deliver [from=a] [to=b] [kind=Append]` | deliver what is on the wire; answers stay there |
-| `drop …`, `duplicate …` | lose messages, or put a copy behind the others |
-| `keep …`, `replay` | take messages aside, and put them on the wire again |
-| `calm [without=c]` | deliver and sync until nothing moves; says only who ended where |
-| `state` | every member's role, term, vote, commit index and log |
+| `sync a [n]` | complete the first n writes of a, by default all |
+| `deliver [from=a] [to=b] [kind=Append]` | deliver the messages on the wire; replies stay there |
+| `drop …`, `duplicate …` | drop messages, or queue a copy after the others |
+| `keep …`, `replay` | hold messages back, and put them on the wire again |
+| `calm [without=c]` | deliver and sync until nothing is pending; prints only the final state |
+| `state` | print every member's role, term, vote, commit index and log |
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def show(segments: list[Segment]) -> str:
 
 
 def show_members(membership: Membership) -> str:
-    """Voters, those on their way out, and learners."""
+    """Format the voters, outgoing voters and learners."""
     parts = [f"voters {' '.join(membership.voters)}"]
     if membership.outgoing:
         parts.append(f"outgoing {' '.join(membership.outgoing)}")
@@ -67,7 +67,7 @@ def show_members(membership: Membership) -> str:
 
 
 def events_of(name: str, ready: Ready) -> list[str]:
-    """What one Ready says, a line a decision."""
+    """Format a Ready, with one line per action."""
     lines = []
     if ready.leadership is not None:
         role, leader, term = ready.leadership
@@ -92,14 +92,14 @@ def events_of(name: str, ready: Ready) -> list[str]:
 
 
 class Script:
-    """Runs commands, and tells what came of each."""
+    """Runs commands and reports their effects."""
 
     def __init__(self) -> None:
         self.cluster = Cluster("a")
         self.kept: list[Message] = []
 
     def run(self, line: str) -> list[str]:
-        """The events that one command caused, in order."""
+        """Run one command and return its events in order."""
         verb, *words = line.split()
         command: Callable[..., list[str] | None] = getattr(self, f"do_{verb}")
         said = command(*words) or []
@@ -145,7 +145,7 @@ class Script:
         self.cluster.process_ready(name)
 
     def wait_out(self, name: str) -> None:
-        """An election timeout passes in which nobody says anything: it votes again."""
+        """Pretend that an election timeout has passed without a leader, so that the member can vote."""
         raft = self.cluster.rafts[name]
         raft.since_leader = raft.parameters.election_ticks
 
@@ -267,7 +267,7 @@ class Script:
 
 
 def replay(text: str) -> str:
-    """The script with every command's outcome as it is now. Comments and blank lines stay."""
+    """Return the script with regenerated output. Comments and blank lines are kept."""
     script = Script()
     lines: list[str] = []
     for line in text.splitlines():
@@ -280,7 +280,7 @@ def replay(text: str) -> str:
 
 
 def main() -> None:
-    """Write every script's outcome anew."""
+    """Regenerate the output of every script."""
     for path in sorted(SCRIPTS.glob("*.txt")):
         before = path.read_text()
         after = replay(before)

@@ -1,4 +1,4 @@
-"""One member, with the test in the place of everybody else: what it hears, and what it says and stores in answer."""
+"""One Raft member, for which the test plays all peers: it delivers messages and inspects what is sent and stored."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ FIELDS = ("index", "log_term", "commit", "reject", "hint_index", "hint_term", "c
 
 
 class SingleNode:
-    """Member `name` with a durable log of these terms. Its disk is done before anybody hears of it again.
+    """Member `name` with a durable log of these terms. By default its writes complete before each call returns.
 
-    An election timeout has passed since it started, so that it votes. `vote=None` keeps its `term` free.
+    An election timeout has passed since it started, so that it can vote.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class SingleNode:
         self.start()
 
     def start(self) -> None:
-        """Start, or start again, from what is on the disk."""
+        """Start or restart from the contents of the disk."""
         parameters = RaftParameters(self.name, **self.parameters)  # type: ignore[arg-type]
         disk = self.disk
         disk.in_flight.clear()
@@ -67,7 +67,7 @@ class SingleNode:
         return [log.term(index) or 0 for index in range(log.base_index + 1, log.last_index + 1)]
 
     def decide(self) -> tuple[list[Message], list[Message]]:
-        """Take what is ready, and leave its disk at work: what it sends at once, and what only after that."""
+        """Process every Ready without syncing. Return the messages to send now, and those to send after the sync."""
         now: list[Message] = []
         later: list[Message] = []
         raft = self.raft
@@ -84,7 +84,7 @@ class SingleNode:
         return now, later
 
     def sync(self) -> None:
-        """Its disk has everything."""
+        """Complete all in-flight writes."""
         for ready in self.disk.in_flight:
             self.disk.write(ready)
             if ready.segments:
@@ -92,7 +92,7 @@ class SingleNode:
         self.disk.in_flight.clear()
 
     def act(self) -> list[Message]:
-        """Carry out everything that is ready; what it has said."""
+        """Process and sync everything that is ready, and return the sent messages."""
         sent: list[Message] = []
         while self.raft.has_ready() or self.disk.in_flight:
             now, later = self.decide()
@@ -101,27 +101,27 @@ class SingleNode:
         return sent
 
     def receive(self, kind: int, frm: str, term: int, **fields: object) -> list[Message]:
-        """A message comes; what it says to that."""
+        """Deliver a message, and return the sent messages."""
         self.raft.step(Message(kind, frm, self.name, term, **fields))  # type: ignore[arg-type]
         return self.act()
 
     def receive_append(
         self, frm: str, term: int, index: int, log_term: int, *new: int, commit: int = 0
     ) -> list[Message]:
-        """An APPEND of entries of the terms `new` behind entry `index`; what it says to that."""
+        """Deliver an APPEND of entries with the terms `new` after entry `index`, and return the sent messages."""
         segments = [entry(at, entry_term) for at, entry_term in enumerate(new, index + 1)]
         return self.receive(APPEND, frm, term, index=index, log_term=log_term, commit=commit, segments=segments)
 
     def receive_heartbeat(self, frm: str, term: int) -> list[Message]:
-        """A heartbeat that says nothing but who leads."""
+        """Deliver a heartbeat that only announces the leader."""
         return self.receive(HEARTBEAT, frm, term)
 
     def acknowledge(self, frm: str, index: int) -> list[Message]:
-        """A follower has everything up to `index` on its disk; what this leader says to that."""
+        """Deliver a follower's acknowledgement up to `index`, and return the sent messages."""
         return self.receive(APPEND_REPLY, frm, self.raft.term, index=index)
 
     def tick(self, count: int = 1) -> list[Message]:
-        """Time passes; what it says meanwhile."""
+        """Advance the time, and return the sent messages."""
         sent: list[Message] = []
         for _ in range(count):
             self.raft.tick()
@@ -129,7 +129,7 @@ class SingleNode:
         return sent
 
     def campaign(self) -> list[Message]:
-        """It campaigns, and asks for votes; if need be it is told before that it would get them."""
+        """Campaign, granting the pre-votes if they are enabled, and return the vote requests."""
         self.raft.campaign()
         sent = self.act()
         if self.raft.parameters.pre_vote and self.raft.role != LEADER:
@@ -138,7 +138,7 @@ class SingleNode:
         return sent
 
     def lead(self) -> list[Message]:
-        """It is elected by all; what it says in its first breath."""
+        """Win an election with all votes, and return the sent messages."""
         sent = self.campaign()
         for other in self.others:
             sent += self.receive(VOTE_REPLY, other, self.raft.term)
@@ -146,30 +146,30 @@ class SingleNode:
         return sent
 
     def lead_safely(self) -> None:
-        """It is elected by all, and its first entry is committed."""
+        """Win an election and commit the first entry of the term."""
         self.lead()
         for other in self.others:
             self.acknowledge(other, self.raft.log.last_index)
         assert self.raft.commit_index == self.raft.log.last_index
 
     def propose(self, *keys: str) -> list[Message]:
-        """A client's batch; what it says to that."""
+        """Propose a batch, and return the sent messages."""
         self.raft.propose(batch(*keys))
         return self.act()
 
 
 def entry(index: int, term: int) -> Segment:
-    """One entry. Equal index and term make equal entries, as in any cluster."""
+    """Return one entry. As in any cluster, equal index and term give equal entries."""
     return Segment(index, term, batch(f"{index}@{term}"))
 
 
 def of_kind(messages: list[Message], kind: int) -> list[Message]:
-    """Those of that kind."""
+    """Return the messages of one kind."""
     return [message for message in messages if message.kind == kind]
 
 
 def same(message: Message, **expected: object) -> bool:
-    """Whether these fields are as expected, and all others that a test may ask for are empty."""
+    """Return whether these fields have the expected values and all others in `FIELDS` are empty."""
     return all(bool(getattr(message, name)) is False for name in FIELDS if name not in expected) and all(
         getattr(message, name) == value for name, value in expected.items()
     )

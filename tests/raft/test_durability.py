@@ -1,4 +1,4 @@
-"""What counts as this node's copy, while writes are under way that replace one another."""
+"""Which entries count as durable while in-flight writes replace one another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only a leader has ends with its term of office, however that ends."""
+"""Leader state is discarded whenever leadership ends."""
 
 from __future__ import annotations
 

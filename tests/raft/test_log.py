@@ -1,4 +1,4 @@
-"""The log in memory against a list, with its older part evicted to a reader."""
+"""The in-memory log, with older entries evicted to a reader, compared with a list."""
 
 from __future__ import annotations
 

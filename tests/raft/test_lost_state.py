@@ -1,4 +1,4 @@
-"""A member whose state was set aside, with its log whole: what it promised stands, and it waits for a snapshot."""
+"""A member with a quarantined state and an intact log keeps its promises and waits for a snapshot."""
 
 from __future__ import annotations
 

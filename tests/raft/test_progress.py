@@ -1,4 +1,4 @@
-"""What a leader knows of a follower: probing, pipelining, and what stale answers must not do."""
+"""A leader's progress tracking for a follower: probing, pipelining, and stale replies."""
 
 from __future__ import annotations
 

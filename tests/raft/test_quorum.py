@@ -1,4 +1,4 @@
-"""Majorities against brute force."""
+"""Quorum calculations, compared with brute force."""
 
 from __future__ import annotations
 

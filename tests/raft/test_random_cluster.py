@@ -1,10 +1,10 @@
-"""Random lives of small clusters: drops, duplicates, reordering, crashes between any two records, evicted and cut logs.
+"""Random runs of small clusters: drops, duplicates, reordering, crashes between records, eviction and compaction.
 
-After each step the properties of the thesis' figure 3.2 hold: Election Safety, Log Matching, Leader Completeness, State
-Machine Safety (leaders never append but at the end: Leader Append-Only is an assertion of `RaftLog`). No read is below
-what was committed when it was asked for, and nobody who waits for an entry is given another. Bugs brought back on
-purpose show that these checks bite. (A commit of an old term needs the schedule of the paper's figure 8, which chance
-does not find in seconds; the script `figure_8` has it, and `test_scripts` the bug.)
+After each step, the properties of figure 3.2 of the thesis hold: Election Safety, Log Matching, Leader Completeness and
+State Machine Safety (`RaftLog` asserts Leader Append-Only). No read index is below the commit index at the time of the
+request, and no proposer is given another entry's result. Planted bugs show that these checks can fail. Committing an
+entry of an old term needs the schedule of the paper's figure 8, which a few seconds of random search do not find; the
+script `figure_8` has that schedule, and `test_scripts` the bug.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""Random lives in which the members change: machines join, are promoted, removed, replaced; logs are cut and snapshots
-restored; leadership is handed over. Every property that `test_random_cluster` checks holds throughout, and besides:
+"""Random runs with membership changes, compaction, snapshots and leadership transfers.
 
-* no more than one change of members is under way: of two memberships that follow each other in a log, the second is
-  appended only when the first is committed (thesis 4.1);
-* whoever leads was elected by members: a vote that a membership does not know does not count.
+Nodes join and are promoted, removed and replaced. Every property of `test_random_cluster` holds throughout, and also:
 
-At the end the faults stop, and everybody who belongs to the cluster has one log.
+* at most one membership change is in progress: a configuration is appended only after the previous one is committed
+  (thesis 4.1);
+* every leader was elected by members: a vote from outside the membership does not count.
+
+At the end the faults stop, and all members must have the same log.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Every golden script comes out as it is written; see `tests.raft.script`."""
+"""Every golden script produces its recorded output; see `tests.raft.script`."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Ongaro's thesis, chapter 6: 6.2 (a leader that is cut off steps down), 6.4 (reads that are confirmed by a round of
-heartbeats), 6.4.1 (leases). Each test is named for what the thesis says.
+"""Ongaro's thesis, chapter 6: 6.2 (a partitioned leader steps down), 6.4 (ReadIndex) and 6.4.1 (leases).
+
+Each test is named for what the thesis says.
 """
 
 from __future__ import annotations

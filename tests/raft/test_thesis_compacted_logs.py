@@ -1,4 +1,4 @@
-"""Ongaro's thesis, 5.3, from the leader's side: a follower needs entries that the leader has cut.
+"""Ongaro's thesis, 5.3, from the leader's side: a follower needs entries that the leader has compacted.
 
 Each test is named for what the thesis says.
 """

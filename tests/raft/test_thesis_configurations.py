@@ -1,6 +1,6 @@
-"""Ongaro's thesis, 4.1: a configuration is an entry of the log, and counts from when it is appended.
+"""Ongaro's thesis, 4.1: a configuration is a log entry, and takes effect when it is appended.
 
-Each test is named for what the thesis says. What is refused is in `test_thesis_refused_changes`.
+Each test is named for what the thesis says. Rejected changes are in `test_thesis_refused_changes`.
 """
 
 from __future__ import annotations

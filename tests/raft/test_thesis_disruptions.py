@@ -1,5 +1,5 @@
-"""Ongaro's thesis, 4.2.3 (servers that disturb: who hears a leader does not hear candidates) and 9.6 (pre-vote: who
-cannot win does not raise the term). Each test is named for what the thesis says.
+"""Ongaro's thesis, 4.2.3 (a server with a current leader ignores candidates) and 9.6 (pre-vote: a server that cannot
+win does not raise the term). Each test is named for what the thesis says.
 """
 
 from __future__ import annotations

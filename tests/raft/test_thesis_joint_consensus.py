@@ -1,7 +1,7 @@
-"""Ongaro's thesis, 4.3: while the voters change, every decision needs a majority of the old ones and one of the new.
+"""Ongaro's thesis, 4.3: while the voters change, every decision needs majorities of both the old and the new voters.
 
-Who decides is held against that definition, for every set of members that agree, and with them 4.2.1: learners decide
-nothing; 4.2.2: a leader that is no voter does not count itself. Each test is named for what the thesis says.
+Decisions are compared with that definition for every subset of members. This also covers 4.2.1 (learners do not count)
+and 4.2.2 (a leader that is not a voter does not count itself). Each test is named for what the thesis says.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Ongaro's thesis, 4.2.1 (new servers catch up first) and 4.2.2 (leaders that are removed). Each test is named for what
-the thesis says. Who decides while the members change is in `test_thesis_joint_consensus`, servers that disturb are in
-`test_thesis_disruptions`.
+"""Ongaro's thesis, 4.2.1 (new servers catch up first) and 4.2.2 (removing the leader).
+
+Each test is named for what the thesis says. Quorums during a change are in `test_thesis_joint_consensus`, and
+disruptive servers are in `test_thesis_disruptions`.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""Ongaro's thesis, 10.2.1: the leader writes its own disk in parallel to its followers', and sends them one batch after
-another without waiting for answers; and 3.8: what a disk has promised. Each test is named for what the thesis says.
+"""Ongaro's thesis, 10.2.1 (the leader writes in parallel with its followers, and pipelines batches) and 3.8 (persisted
+state). Each test is named for what the thesis says.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Ongaro's thesis, chapter 4: changes of members that are refused, each with its reason, and with nothing left of them.
+"""Ongaro's thesis, chapter 4: rejected membership changes give a reason and leave no trace.
 
-A change must not cost the cluster its majority, must not meet another one (4.1), must not count on members that lag
-(4.2.1); and a configuration names each member, and each address, once.
+A change must not cost the cluster its majority, overlap another change (4.1), or rely on lagging members (4.2.1). A
+configuration contains each member and each address only once.
 """
 
 from __future__ import annotations

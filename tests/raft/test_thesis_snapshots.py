@@ -1,8 +1,8 @@
-"""Ongaro's thesis, chapter 5: a follower's log begins with a snapshot, that says who the members are (5.1), and a later
-one takes the place of the log (5.3, figure 5.3). Each test is named for what the thesis says.
+"""Ongaro's thesis, chapter 5: a follower's log begins with a snapshot that includes the membership (5.1), and a later
+snapshot replaces the log (5.3, figure 5.3). Each test is named for what the thesis says.
 
-Here consensus moves no snapshot: it says who needs one, and is told when it is on the disk. The leader's side is in
-`test_thesis_compacted_logs`.
+The Raft core does not transfer snapshots: it reports that one is needed, and is notified when it is durable. The
+leader's side is in `test_thesis_compacted_logs`.
 """
 
 from __future__ import annotations

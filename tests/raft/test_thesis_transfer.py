@@ -1,4 +1,4 @@
-"""Ongaro's thesis, 3.10: leadership is handed over to a server that has the whole log, and that need not wait.
+"""Ongaro's thesis, 3.10: leadership is transferred to a server that has the whole log, and campaigns immediately.
 
 Each test is named for what the thesis says.
 """

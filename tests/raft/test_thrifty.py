@@ -1,4 +1,4 @@
-"""Spare followers wait for a tick and no longer, and a follower's question for a read index counts as its answer."""
+"""Deferred followers wait at most one tick, and a follower's read index request counts as its confirmation."""
 
 from __future__ import annotations
 

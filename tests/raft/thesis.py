@@ -1,4 +1,4 @@
-"""What the tests by section of Ongaro's thesis share: leaders, configurations, and all that a member remembers."""
+"""Helpers for the tests that follow the sections of Ongaro's thesis: leaders, configurations and state comparison."""
 
 from __future__ import annotations
 
@@ -14,32 +14,32 @@ from tests.raft.single_node import SingleNode
 
 
 def leader(others: str = "bc", **parameters: int | bool) -> SingleNode:
-    """Member a, that leads term 1, with entry 1 committed."""
+    """Return member a as the leader of term 1, with entry 1 committed."""
     member = SingleNode(others=others, pre_vote=False, **parameters)
     member.lead_safely()
     return member
 
 
 def voters(names: str, outgoing: str = "", learners: str = "") -> Membership:
-    """These vote, each named by a letter."""
+    """Return a membership. Each member is named by one letter."""
     everybody = sorted({*names, *outgoing, *learners})
     return Membership(tuple(Member(name) for name in everybody), tuple(names), tuple(outgoing))
 
 
 def config_batch(membership: Membership) -> EntryBatch:
-    """The batch whose one entry says who the members are."""
+    """Return a batch with one configuration entry."""
     builder = BatchBuilder()
     builder.append(Kind.ENTRY_CONFIG, membership.encode())
     return builder.take()
 
 
 def config_entry(index: int, term: int, membership: Membership) -> Segment:
-    """That entry in a log."""
+    """Return a segment with one configuration entry."""
     return Segment(index, term, config_batch(membership))
 
 
 def all_acknowledge(member: SingleNode) -> list[Message]:
-    """Whoever the leader knows has everything, until there is nothing new; what the leader says meanwhile."""
+    """Let all peers acknowledge the log until it stops growing, and return the messages that the leader sends."""
     sent: list[Message] = []
     raft = member.raft
     while raft.role == LEADER and any(p.match < raft.log.last_index for p in raft.progress.values()):
@@ -49,7 +49,7 @@ def all_acknowledge(member: SingleNode) -> list[Message]:
 
 
 def state_of(raft: Raft) -> object:
-    """Equal before and after whatever leaves no trace: not in the log, the outbox, the timers, nor in the dice."""
+    """Return a comparable copy of all state, including the log, outbox, timers and random generator."""
     return _value(raft)
 
 
@@ -70,6 +70,6 @@ def _value(thing: object) -> object:
 
 
 def _attributes(thing: object) -> Iterable[str]:
-    """The names of all that an object holds, whether its class is compiled or not."""
+    """Return the names of an object's attributes, whether its class is compiled or not."""
     names = getattr(thing, "__mypyc_attrs__", None) or getattr(thing, "__slots__", None) or vars(thing)
-    return [name for name in names if name not in ("__dict__", "_raft")]     # not back to the member itself
+    return [name for name in names if name not in ("__dict__", "_raft")]     # skip references back to the Raft object

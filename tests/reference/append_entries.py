@@ -1,4 +1,4 @@
-"""The APPEND body, read and written slowly: the twin of `fastkv._core.log.append_entries`."""
+"""Reference implementation of `fastkv._core.log.append_entries`: encodes and parses an APPEND body."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def encode_append(append: Append) -> bytes:
 
 
 def parse_append(body: bytes) -> Append:
-    """ValueError for every body that a leader would not send."""
+    """Parse a body. Raise ValueError for any body that a leader would not send."""
     if len(body) < HEADER.size:
         raise ValueError("half a header")
     term, prev_index, prev_term, commit, low_water, context, count, reserved = HEADER.unpack_from(body)

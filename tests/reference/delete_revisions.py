@@ -21,7 +21,7 @@ def digest_of(group: int, revision: int) -> int:
 
 
 class DeleteRevisions:
-    """For each group of keys, the revision of its last deletion. None are known until an entry has asked."""
+    """The revision of the last deletion in each group of keys. Tracking starts with the first lookup."""
 
     def __init__(self) -> None:
         self.revisions: list[int] = []

@@ -1,7 +1,4 @@
-"""The digest that the state hash is a sum of, as one would write it down to explain it.
-
-The twin of `fastkv/_core/state/digest.pxd`.
-"""
+"""Reference implementation of `fastkv/_core/state/digest.pxd`. The state hash is a sum of these digests."""
 
 from __future__ import annotations
 
@@ -19,13 +16,13 @@ def number(data: bytes) -> int:
 
 
 def fold(a: int, b: int) -> int:
-    """The upper half of a product, folded into the lower."""
+    """Multiply, and XOR the upper half of the product into the lower."""
     product = a * b
     return product % MODULUS ^ product // MODULUS
 
 
 def chain(state: int, data: bytes) -> int:
-    """Sixteen bytes into a chain."""
+    """Mix sixteen bytes into the state."""
     return fold(number(data[:8]) ^ S0, number(data[8:]) ^ state)
 
 
@@ -35,7 +32,7 @@ def digest_bytes(data: bytes, seed: int) -> int:
         whole = len(data) - len(data) % 64
         for at in range(0, whole, 16):
             lanes[at // 16 % 4] = chain(lanes[at // 16 % 4], data[at : at + 16])
-        # What is left over, in pieces counted from the end; the last of them may reach back into what was taken.
+        # Process the remainder in pieces counted from the end; the last piece may overlap bytes already mixed.
         for lane, begin in enumerate(range(len(data) - 16, whole - 16, -16)):
             lanes[lane] = chain(lanes[lane], data[begin : begin + 16])
         mixed = fold(lanes[0] ^ lanes[1], lanes[2] ^ lanes[3])
@@ -62,5 +59,5 @@ def digest_record(key: bytes, record: bytes) -> int:
 
 
 def hash_of(items: Iterable[tuple[bytes, bytes]]) -> int:
-    """The state hash of a whole state."""
+    """Return the state hash of these records."""
     return sum(digest_record(key, record) for key, record in items) % MODULUS

@@ -1,4 +1,4 @@
-"""The log's encoding as one would write it down to explain it: the twin of `fastkv._core.log.entry`."""
+"""Reference implementation of `fastkv._core.log.entry` and `command`: the encoding of log entries."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ ARGUMENT: dict[int, Callable[[int], bool]] = {
     Kind.ENTRY_TXN: lambda nbytes: True,
     Kind.ENTRY_LEASE: lambda nbytes: nbytes == 24,
 }
-"""How long what follows the key may be."""
+"""For each kind, whether an argument of a given length is valid."""
 KEYLESS = {Kind.ENTRY_TXN, Kind.ENTRY_LEASE}
 
 
 class Command(NamedTuple):
-    """What is to be done to a key, and how."""
+    """A decoded command."""
 
     kind: int
     key: bytes
@@ -53,7 +53,7 @@ def encode_batch(entries: list[tuple[int, bytes]]) -> bytes:
 
 
 def decode_batch(data: bytes, count: int) -> list[tuple[int, bytes]]:
-    """The entries, where `data` is exactly `count` of them and at least one; ValueError otherwise."""
+    """Return the entries. Raise ValueError unless `data` holds exactly `count` entries, and at least one."""
     entries: list[tuple[int, bytes]] = []
     while data:
         if len(data) < ENTRY_HEADER.size:
@@ -90,7 +90,7 @@ def encode_command(
 
 
 def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Status, Command | None]:
-    """What is wrong with the body first, in the order that clients may rely on."""
+    """Return the status and the command. Errors are checked in an order that clients may rely on."""
     if kind not in ARGUMENT or len(body) < COMMAND_HEADER.size:
         return Status.INVALID_REQUEST, None
     key_len, flags, reserved = COMMAND_HEADER.unpack_from(body)
@@ -148,7 +148,7 @@ def decode_as_user(body: bytes) -> tuple[User, int, bytes]:
 
 
 def is_valid_client_entry(kind: int, body: bytes, value_limit_bytes: int) -> bool:
-    """Whether a client may have this entry written."""
+    """Return whether a client may propose this entry."""
     if kind == Kind.ENTRY_AS_USER:
         try:
             _, kind, body = decode_as_user(body)
@@ -163,14 +163,14 @@ def is_valid_client_entry(kind: int, body: bytes, value_limit_bytes: int) -> boo
 
 
 def can_succeed(command: Command) -> bool:
-    """Whether what a well-formed command on keys says of revisions and leases makes sense."""
+    """Return whether the revision and lease options of a well-formed command are valid."""
     kind, _, _, compare, lease, _ = command
     if kind == Kind.ENTRY_DELETE_RANGE and compare is not None:
         return False
     if lease is None:
         return True
     if kind in (Kind.ENTRY_DELETE, Kind.ENTRY_GET_AND_DELETE, Kind.ENTRY_DELETE_RANGE):
-        return False                    # what is deleted does not end later
+        return False                    # a deleted key cannot expire
     if lease < TTL_FLAG:
         return lease > 0
     return 0 < lease % ABSOLUTE_FLAG <= (LAST_DEADLINE_MS if lease & ABSOLUTE_FLAG else LONGEST_TTL_MS)

@@ -1,4 +1,4 @@
-"""Frames, with all of the stream at hand at once: the twin of `fastkv._core.frontend.frames`."""
+"""Reference implementation of `fastkv._core.frontend.frames`, which parses a complete stream in one call."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def encode_frame(frame: Frame) -> bytes:
 
 
 def parse(stream: bytes, limit_bytes: int) -> tuple[list[Frame], bytes, bool]:
-    """The complete frames, what follows them, and whether that begins with a frame over the limit."""
+    """Return the complete frames, the remaining bytes, and whether those begin with a frame over the limit."""
     frames: list[Frame] = []
     while len(stream) >= HEADER.size:
         nbytes, opcode, flags, code, request_id = HEADER.unpack_from(stream)

@@ -1,7 +1,7 @@
-"""Is one key's history linearizable? Wing and Gong's search with Lowe's memo, as published: the twin of the guided one.
+"""Reference linearizability checker for one key: Wing and Gong's search with Lowe's memoization, as published.
 
-It knows nothing of what revisions say about the order of writes, and tries every operation that may be next. So it is
-slow where many outcomes are open, and there is little in it to be wrong.
+Unlike the guided search in `fastkv.chaos`, it does not use revisions to order writes, and tries every operation that
+may be next. It is slow if many outcomes are unknown, but simple enough to trust.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class State(NamedTuple):
 
 
 def step(state: State, op: Operation) -> State | None:
-    """The state after `op`, or None where `op` cannot have had its outcome in this state."""
+    """Return the state after `op`, or None if `op` cannot have had its outcome in this state."""
     done = op.returned != FOREVER
     if op.f == "get":
         if op.outcome != state.value or (state.revision != UNSEEN and op.revision != state.revision):
@@ -68,7 +68,7 @@ def _written(state: State, op: Operation, done: bool, value: str | None = None) 
 
 
 class _Event:
-    """A call or a return in a doubly linked list, so that an operation is lifted out and put back in O(1)."""
+    """A call or a return in a doubly linked list, so that an operation can be removed and restored in O(1)."""
 
     __slots__ = ("after", "before", "match", "op")
 
@@ -116,8 +116,8 @@ def _link(ops: list[Operation]) -> _Event:
 
 
 def check_key(ops: list[Operation], *, max_steps: int) -> Verdict:
-    """Search for an order of one key's operations that respects time and the model."""
-    # An unanswered read says nothing.
+    """Search for an order of one key's operations that respects real time and the model."""
+    # A read without a response constrains nothing.
     ops = [op for op in ops if not op.failed and not (op.f == "get" and op.returned == FOREVER)]
     must = sum(1 for op in ops if op.returned != FOREVER)
     head = _link(ops)
@@ -142,7 +142,7 @@ def check_key(ops: list[Operation], *, max_steps: int) -> Verdict:
             else:
                 entry = entry.after
             continue
-        # A return is reached and its operation has not taken effect: go back on the last choice.
+        # This is the return of an operation that has not taken effect: backtrack.
         if not stack:
             return Verdict.VIOLATION
         last, state = stack.pop()

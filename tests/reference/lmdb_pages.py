@@ -1,6 +1,6 @@
-"""A B+tree of an LMDB 0.9 file, read slowly and plainly: the twin of `_core.state.lmdb_walk`.
+"""Reference implementation of `fastkv._core.state.lmdb_verify`: reads a B+tree of an LMDB 0.9 file.
 
-Takes whole trees only. What a page says is asserted, so that whatever is wrong raises `CorruptTree`.
+It accepts only intact trees, and raises `CorruptTree` at the first inconsistency.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ BRANCH, LEAF, OVERFLOW, BIG = 1, 2, 4, 1
 
 
 class CorruptTree(Exception):
-    """The tree is not whole."""
+    """The tree is inconsistent."""
 
 
 def expect(condition: bool, what: str) -> None:
@@ -28,7 +28,7 @@ def expect(condition: bool, what: str) -> None:
 
 @dataclass
 class Tree:
-    """What a walk counts, and every entry."""
+    """The page counts and entries that a walk finds."""
 
     data: bytes
     page_bytes: int
@@ -60,7 +60,7 @@ class Tree:
         return int.from_bytes(key, "little") if self.numbers else key
 
     def nodes(self, page: bytes, is_leaf: bool) -> Iterator[tuple[int, int, int, bytes, bytes]]:
-        """(low, high, flags, key, value) of each node."""
+        """Yield (low, high, flags, key, value) for each node."""
         lower, upper = struct.unpack_from("<HH", page, 12)
         expect(HEADER + 2 <= lower <= upper <= self.page_bytes and lower % 2 == 0, "bounds")
         taken = 0
@@ -106,7 +106,7 @@ class Tree:
 
 
 def walk(data: bytes, page_bytes: int, root: int, depth: int, *, numbers: bool = False) -> Tree:
-    """A whole tree. Broken where it is not."""
+    """Read a tree. Raise CorruptTree if it is not intact."""
     tree = Tree(data, page_bytes, depth, numbers)
     tree.walk(root)
     return tree

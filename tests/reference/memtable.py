@@ -1,7 +1,7 @@
-"""A memtable as one would write it down to explain it: the twin of `fastkv._core.state.memtable`.
+"""Reference implementation of `fastkv._core.state.memtable`.
 
-It forgets nothing: every write of a key is kept, newest last. What the compiled one overwrites is its own affair; what
-can be asked of it is the newest record, and what a view that was declared at the time of a write still sees.
+It keeps every write of a key, newest last. The compiled memtable may overwrite old records, but must return the newest
+record and the records that declared views can still see.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ RECORD_HEADER_BYTES = 32
 
 
 class Memtable:
-    """Keys, each with all its records; None where the key was deleted."""
+    """Maps each key to all its records; None marks a deletion."""
 
     def __init__(self) -> None:
         self.writes: dict[bytes, list[tuple[int, bytes | None]]] = {}

@@ -1,4 +1,4 @@
-"""What operations do to a key, as one would write it down to explain it: the twin of `fastkv._core.operations`."""
+"""Reference implementation of `fastkv._core.operations`: the effect of each operation on a key."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from fastkv.wire.counter import HIGH, LOW, parse_counter
 
 
 class Change(NamedTuple):
-    """What becomes of the key, and what is answered."""
+    """The new state of the key, and the response."""
 
     status: int = Status.OK
     changes: bool = True
     value: bytes | None = None
-    """The key's value from now on; None where there is no key any more."""
+    """The key's new value; None if the key is deleted."""
     payload: bytes = b""
     returns_prev: bool = False
-    """Whether the payload is the record that there was."""
+    """Whether the payload is the previous record."""
 
     def payload_for(self, prev: bytes) -> bytes:
-        """The payload, where the key's record was `prev`; empty if there was none."""
+        """Return the payload, given the key's previous record `prev`, which is empty if there was none."""
         return prev if self.returns_prev else self.payload
 
 
@@ -49,7 +49,7 @@ def append(value: bytes | None, argument: bytes) -> Change:
 
 
 def completed(kind: int, argument: bytes, value_limit_bytes: int) -> bytes:
-    """The argument as it stands in the log: the node that takes a request fills in what is its own to say."""
+    """Return the argument as stored in the log: the receiving node fills in its value limit."""
     if kind != Kind.ENTRY_APPEND:
         return argument
     return value_limit_bytes.to_bytes(4, "little") + argument[4:]
@@ -72,4 +72,4 @@ DECIDE: dict[int, Callable[[bytes | None, bytes], Change]] = {
     Kind.ENTRY_GET_AND_DELETE: get_and_delete,
 }
 KEEPS_LEASE = {Kind.ENTRY_INCR, Kind.ENTRY_APPEND}
-"""Of a key that is there, these change the value and nothing else."""
+"""These operations keep the lease or TTL of an existing key."""

@@ -1,4 +1,4 @@
-"""Requests of Redis clients, with all of the stream at hand at once: the twin of `fastkv._core.frontend.resp`."""
+"""Reference implementation of `fastkv._core.frontend.resp`, which parses a complete stream in one call."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ LONGEST_LINE = 1 << 16
 
 
 class ProtocolError(Exception):
-    """What Redis says about bytes that are no request."""
+    """An invalid request, with Redis's error message."""
 
 
 def encode(arguments: list[bytes]) -> bytes:
-    """A request as clients send it."""
+    """Encode a request as clients send it."""
     return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(one), one) for one in arguments)
 
 
 def parse(stream: bytes, limit_bytes: int, *, unauthenticated: bool = False) -> tuple[list[list[bytes]], str]:
-    """The whole requests, and what is wrong behind them; empty if nothing is."""
+    """Return the complete requests, and the error that follows them or an empty string."""
     requests: list[list[bytes]] = []
     try:
         while stream:
@@ -41,7 +41,7 @@ def parse(stream: bytes, limit_bytes: int, *, unauthenticated: bool = False) -> 
 
 
 def number(stream: bytes, what: str) -> tuple[int | None, int] | None:
-    """The number behind the first byte, None for what is none, and how long its line is."""
+    """Return the number after the first byte (None if invalid) and the line's length, or None if incomplete."""
     end = stream.find(b"\r", 1)
     if end < 0 and len(stream) > LONGEST_LINE:
         raise ProtocolError(f"too big {what} count string")
@@ -52,7 +52,7 @@ def number(stream: bytes, what: str) -> tuple[int | None, int] | None:
 
 
 def array(stream: bytes, limit_bytes: int, unauthenticated: bool) -> tuple[list[bytes], bytes] | None:
-    """The first request and what follows it; None while it is not whole."""
+    """Return the first request and the remaining bytes, or None if the request is incomplete."""
     head = number(stream, "mbulk")
     if head is None:
         return None
@@ -84,7 +84,7 @@ def array(stream: bytes, limit_bytes: int, unauthenticated: bool) -> tuple[list[
 
 
 def inline(stream: bytes) -> tuple[list[bytes], bytes] | None:
-    """The words of the first line and what follows it; None while it has no end."""
+    """Return the words of the first line and the remaining bytes, or None if the line is incomplete."""
     line, end, rest = stream.partition(b"\n")
     if not end:
         if len(stream) > LONGEST_LINE:
@@ -109,5 +109,5 @@ def inline(stream: bytes) -> tuple[list[bytes], bytes] | None:
 
 
 def unescape(escape: re.Match[bytes]) -> bytes:
-    """What stands for an escape sequence."""
+    """Return the byte that an escape sequence represents."""
     return bytes.fromhex(escape[1].decode()) if escape[1] else LETTERS.get(escape[2], escape[2])

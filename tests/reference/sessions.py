@@ -1,7 +1,4 @@
-"""Sessions and idempotency keys as one would write them down to explain them.
-
-The twin of `_core.state.sessions` and `_core.state.idempotency`: dictionaries that are searched from end to end.
-"""
+"""Reference implementation of `fastkv._core.state.sessions` and `idempotency`, using linear searches."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ OF_SESSION, OF_SESSION_RESULT, OF_IDEMPOTENCY_KEY, OF_COMMAND = 2, 3, 4, 5
 
 
 class Result(NamedTuple):
-    """What a command is answered."""
+    """The result of a command."""
 
     status: int
     flags: int
@@ -31,12 +28,12 @@ class Result(NamedTuple):
         return RESULT.pack(self.status, self.flags, 0, len(self.payload), self.revision) + self.payload
 
     def remembered(self) -> Result:
-        """What is told to whoever sends the same command again."""
+        """Return the result that a retry of the command receives."""
         long = len(self.payload) > MAX_SAVED_PAYLOAD_BYTES
         return self._replace(flags=self.flags | FrameFlag.RESULT_DROPPED, payload=b"") if long else self
 
     def add_to(self, digest: int) -> int:
-        """A digest that has the numbers of this result already, with its payload."""
+        """Mix the payload into a digest that already covers the result's numbers."""
         return digest_bytes(self.payload, digest) if self.payload else digest
 
     @property
@@ -46,7 +43,7 @@ class Result(NamedTuple):
 
 @dataclass
 class Session:
-    """One client's."""
+    """One client's session."""
 
     session_id: int
     last_used: int
@@ -74,7 +71,7 @@ class Session:
 
 
 class IdempotencyEntry(NamedTuple):
-    """An idempotency key that entry `at` brought."""
+    """An idempotency key that the entry at index `at` introduced."""
 
     high: int
     low: int
@@ -91,7 +88,7 @@ class IdempotencyEntry(NamedTuple):
 
 
 class Sessions:
-    """All that are open, and the newest idempotency keys."""
+    """All open sessions, and the newest idempotency keys."""
 
     def __init__(self) -> None:
         self.open_ones: dict[int, Session] = {}
@@ -105,7 +102,7 @@ class Sessions:
         self.open_ones[session_id] = Session(session_id, index)
 
     def lookup(self, session_id: int, sequence: int, index: int) -> Result | str:
-        """The result of a command that was seen before, "new", or "expired"."""
+        """Return the saved result of a duplicate command, "new", or "expired"."""
         session = self.open_ones.get(session_id)
         if session is None:
             return "expired"
@@ -122,7 +119,7 @@ class Sessions:
             del results[forgotten]
 
     def lookup_key(self, high: int, low: int, fingerprint: int) -> Result | str:
-        """Likewise: "new", or "reused" for another command."""
+        """Return the saved result, "new", or "reused" if the key belongs to another command."""
         for key in self.keys:
             if (key.high, key.low) == (high, low):
                 return key.result if key.fingerprint == fingerprint else "reused"
@@ -132,7 +129,7 @@ class Sessions:
         self.keys = [*self.keys[-MAX_IDEMPOTENCY_KEYS + 1 :], key._replace(result=key.result.remembered())]
 
     def records(self) -> dict[bytes, bytes]:
-        """What a store has to keep of all this."""
+        """Return the records that a store must persist."""
         sessions = {key.to_bytes(8, "big"): session.encode() for key, session in self.open_ones.items()}
         return sessions | {(TOP_BIT | key.at).to_bytes(8, "big"): key.encode() for key in self.keys}
 
@@ -142,7 +139,7 @@ class Sessions:
 
 
 def fingerprint_of(kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None) -> int:
-    """Of all that a command says, but for its idempotency key."""
+    """Return a digest of everything in a command except its idempotency key."""
     flags = (compare is not None) | (lease is not None) << 1 | 1 << 2
     seed = digest_numbers(kind | flags << 8 | len(key) << 16, compare or 0, lease or 0, 0, OF_COMMAND)
     return digest_bytes(value, digest_bytes(key, seed))

@@ -1,6 +1,6 @@
-"""What commands mean, as one would write it down to explain it: the twin of `fastkv._core.state.apply`.
+"""Reference implementation of `fastkv._core.state.apply`: the semantics of all commands.
 
-A dictionary, and copies of it where a view is asked for. There are no generations and no store below.
+The state is a dictionary, and a view is a copy of it. There are no memtable generations and no store.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ ITEM_HEADER = struct.Struct("<HHI")
 
 
 class Record(NamedTuple):
-    """What is kept of a key."""
+    """The stored record of a key."""
 
     mod_revision: int
     create_revision: int
@@ -42,7 +42,7 @@ class Record(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """What keys end with."""
+    """A lease; its keys expire with it."""
 
     ttl_ms: int
     deadline: int
@@ -50,7 +50,7 @@ class Lease(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A change of a key: its records before and behind."""
+    """A change of a key, with its records before and after."""
 
     cause: int
     revision: int
@@ -60,11 +60,11 @@ class Event(NamedTuple):
 
 
 class Failed(Exception):
-    """A transaction cannot be done: the status says why."""
+    """A transaction failed with the given status."""
 
 
 class State:
-    """Keys and their records, the count of changes, what is known of clients' writes, and what ends when."""
+    """The replicated state: records, revision, sessions, leases, time and the auth document."""
 
     def __init__(self) -> None:
         self.records: dict[bytes, Record] = {}
@@ -82,7 +82,7 @@ class State:
         return None if found is None else found.encode()
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> bytes:
-        """The results of all the entries."""
+        """Apply the entries and return their encoded results."""
         return b"".join(self.apply_one(kind, body) for kind, body in entries)
 
     def apply_one(self, kind: int, body: bytes) -> bytes:
@@ -108,7 +108,7 @@ class State:
         return self.apply_once(command, user).encode()
 
     def apply_once(self, command: Command, user: User | None) -> Result:
-        """A command, if it has not been applied before."""
+        """Apply a command unless it is a duplicate."""
         if command.session is None:
             return self.dispatch_command(command, user)
         client, sequence = command.session
@@ -129,7 +129,7 @@ class State:
         return known if isinstance(known, Result) else Result(Status.INVALID_REQUEST, 0, 0)
 
     def dispatch_command(self, command: Command, user: User | None = None) -> Result:
-        """A command at a revision of its own, if it changes anything."""
+        """Apply a command. It gets a new revision if it changes anything."""
         if user is not None and not self.allows(user, command):
             return Result(Status.PERMISSION_DENIED, 0, self.revision)
         before = len(self.events)
@@ -145,7 +145,7 @@ class State:
         return result
 
     def finish_entry(self, events: list[Event]) -> None:
-        """End an entry that has made these changes."""
+        """Advance the revision if the entry made any changes."""
         self.revision += bool(events)
         self.deletions.commit([event.key for event in events if event.record is None], self.revision)
 
@@ -199,7 +199,7 @@ class State:
         return Result(Status.OK, 0, self.revision + (len(self.events) > events), payload)
 
     def run(self, transaction: Transaction) -> bytes:
-        """The payload; Failed where something cannot be done."""
+        """Run a transaction and return its payload. Raise Failed if a step fails."""
         held = all(self.holds(compare) for compare in transaction.compares)
         steps = transaction.then if held else transaction.otherwise
         return held.to_bytes(8, "little") + b"".join(self.step(step).encode() for step in steps)
@@ -234,7 +234,7 @@ class State:
             raise Failed(result.status)
         return result
 
-    # -- what ends ---------------------------------------------------------------------------------------------------
+    # -- leases and expiry ---------------------------------------------------------------------------------------------
 
     def allows(self, user: User, command: Command) -> bool:
         """Return whether a user may use all the leases that a command names."""
@@ -271,7 +271,7 @@ class State:
         return Result(Status.OK, 0, self.revision + self.end(lease_id, Cause.DELETED))
 
     def end(self, lease_id: int, cause: int) -> bool:
-        """End a lease, and its keys. Whether there were any."""
+        """Remove a lease and delete its keys. Return whether it had any."""
         del self.leases[lease_id]
         keys = sorted(key for key, record in self.records.items() if record.lease == lease_id)
         for key in keys:
@@ -292,7 +292,7 @@ class State:
                 self.change(Cause.EXPIRED, key)
         self.finish_entry(self.events[before:])
 
-    # -- the whole ---------------------------------------------------------------------------------------------------
+    # -- the whole state -----------------------------------------------------------------------------------------------
 
     @property
     def state_hash(self) -> int:
@@ -307,7 +307,7 @@ class State:
         return {b"A": version.to_bytes(8, "little") + document} if version else {}
 
     def stored_system_records(self) -> dict[bytes, bytes]:
-        """What a store has to keep of all but the keys."""
+        """Return the records other than keys that a store must persist."""
         leases = {
             b"L" + key.to_bytes(8, "big"): struct.pack("<QQQ", *lease)[: 24 if lease.owner else 16]
             for key, lease in self.leases.items()
@@ -320,7 +320,7 @@ class State:
 
 
 class StateCopy:
-    """A copy."""
+    """A view of the state at one revision."""
 
     def __init__(self, records: dict[bytes, Record], revision: int) -> None:
         self.records = records
@@ -333,7 +333,7 @@ class StateCopy:
     def scan(
         self, start: bytes, end: bytes, limit: int, limit_bytes: int, reverse: bool = False, keys_only: bool = False
     ) -> tuple[bytes, int, bytes, bool]:
-        """Encoded items, their count, the last key, and whether there are more."""
+        """Return the encoded items, their count, the last key, and whether there are more."""
         page, count, last = b"", 0, b""
         for key, record in self.items(start, end, reverse):
             if count == limit or len(page) >= limit_bytes > 0:

@@ -1,4 +1,4 @@
-"""Transactions as one would write them down to explain them: the twin of `log.steps` and `state.transaction`."""
+"""Reference implementation of `fastkv._core.log.txn_codec`, and of the comparisons in `state.transaction`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ RELATIONS: dict[int, Callable[[object, object], bool]] = {
 
 
 class Compare(NamedTuple):
-    """A key, or with `end` every key from there to the end (empty: no bound), that has to be as it says."""
+    """A condition on one key or, with `end`, on every key up to `end` (empty: unbounded)."""
 
     what: int
     relation: int
@@ -47,7 +47,7 @@ class Compare(NamedTuple):
 
 
 class Step(NamedTuple):
-    """A request within a transaction. `body` is what its frame would have."""
+    """A request within a transaction. `body` is the same as in the request's frame."""
 
     opcode: int
     body: bytes
@@ -57,7 +57,7 @@ class Step(NamedTuple):
 
 
 class Transaction(NamedTuple):
-    """Comparisons, and what is done if they all hold, or not."""
+    """Comparisons, the steps to run if they all hold, and the steps to run otherwise."""
 
     compares: Sequence[Compare]
     then: Sequence[Step]
@@ -78,7 +78,7 @@ def scan(start: bytes, end: bytes = b"", limit: int = 0, limit_bytes: int = 0, f
 
 
 def decode(data: bytes) -> Transaction:
-    """A transaction that was checked."""
+    """Decode a transaction that has already been validated."""
     counts, at = OUTLINE.unpack_from(data), OUTLINE.size
     compares, steps = [], []
     for _ in range(counts[0]):

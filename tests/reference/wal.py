@@ -1,7 +1,7 @@
-"""The write-ahead log, read slowly and plainly by docs/architecture/wal.md alone.
+"""A reference reader of the write-ahead log, based only on docs/architecture/wal.md.
 
-Shares no code with the production reader. Takes whole logs only: what is torn or damaged raises `Unreadable`, so a test
-that has both read the same directory knows that what production wrote is what the document says.
+It shares no code with the production reader, and raises `Unreadable` for a torn or corrupt log. A test that reads the
+same directory with both therefore shows that the production writer follows the document.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from xxhash import xxh3_64_intdigest
 
 
 class Unreadable(Exception):
-    """The directory does not hold a whole log."""
+    """The directory does not hold an intact log."""
 
 
 def expect(condition: bool, what: str) -> None:
@@ -24,7 +24,7 @@ def expect(condition: bool, what: str) -> None:
 
 @dataclass
 class Log:
-    """What a log says. `entries` maps each index to (term, kind, body)."""
+    """The contents of a log. `entries` maps each index to (term, kind, body)."""
 
     term: int = 0
     vote: str = ""
@@ -39,14 +39,14 @@ class Log:
     durable_position: int = 0
 
     def last(self) -> tuple[int, int]:
-        """Index and term of the last entry."""
+        """Return the index and term of the last entry."""
         if not self.entries:
             return self.base_index, self.base_term
         index = max(self.entries)
         return index, self.entries[index][0]
 
     def cut(self, last_index: int) -> None:
-        """Forget all entries above an index."""
+        """Discard all entries above an index."""
         for index in [index for index in self.entries if index > last_index]:
             del self.entries[index]
 
@@ -105,18 +105,18 @@ def read_segment(log: Log, path: Path, data: bytes, segment_id: int, salt: int) 
         log.records.append((path.name, offset, kind))
         offset += 80 + length + -length % 8
         log.position = segment_id * 2**32 + offset
-    # Zeros, or what a recycled segment held before.
+    # The rest is zeros, or the previous contents of a recycled segment.
     expect(not any_record(data, segment_id, offset, salt), f"{path}: a record lies behind the last, at byte {offset}")
 
 
 def any_record(data: bytes, segment_id: int, start: int, salt: int) -> bool:
-    """Whether a self-valid record of this segment stands at `start` or behind."""
+    """Return whether a valid record of this segment is stored at or after `start`."""
     places = range(start + -start % 8, len(data), 8)
     return any(record_at(data, offset, segment_id * 2**32 + offset, salt) is not None for offset in places)
 
 
 def record_at(data: bytes, offset: int, position: int, salt: int) -> tuple[int, ...] | None:
-    """The fields of a self-valid record, or None: what `_core.log.wal_record.parse_record` answers."""
+    """Return the fields of a valid record or None, like `_core.log.wal_record.parse_record`."""
     if offset < 0 or len(data) < offset + 80:
         return None
     fields = struct.unpack_from("<IBBHQQIIQQQQQQ", data, offset)
@@ -137,7 +137,7 @@ def record_at(data: bytes, offset: int, position: int, salt: int) -> tuple[int, 
 
 
 def read_state(log: Log, payload: bytes, where: str, first_index: int, term: int, *, begins: bool) -> None:
-    """A STATE record."""
+    """Apply a STATE record."""
     log.term, _, end_index, end_term, vote_bytes = struct.unpack_from("<QQQQH", payload)
     log.vote = payload[34:].decode()
     expect(len(payload) == 34 + vote_bytes, f"{where}: length of the vote")
@@ -151,7 +151,7 @@ def read_state(log: Log, payload: bytes, where: str, first_index: int, term: int
 
 
 def read_entries(log: Log, payload: bytes, where: str, first_index: int, count: int, term: int) -> None:
-    """An ENTRIES record."""
+    """Apply an ENTRIES record."""
     expect(log.base_index < first_index <= log.last()[0] + 1, f"{where}: entries from {first_index}")
     log.cut(first_index - 1)
     expect(term >= log.last()[1], f"{where}: term {term} after {log.last()[1]}")

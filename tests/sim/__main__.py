@@ -1,4 +1,4 @@
-"""`python -m tests.sim`: run seeds, or see how many it takes to catch a bug."""
+"""`python -m tests.sim`: run seeds, or measure how many seeds it takes to catch a planted bug."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.sim.shrink import run, shrink
 
 
 def arguments() -> argparse.Namespace:
-    """What was typed."""
+    """Parse the command line."""
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--count", type=int, default=1, help="how many seeds, from --seed on")
@@ -31,9 +31,9 @@ def arguments() -> argparse.Namespace:
 
 
 def main() -> int:
-    """0 when no seed breaks a promise, and where bugs are asked for: when they are all caught."""
+    """Return 0 if no seed violates an invariant or, with --bug and --bugs, if every bug is caught."""
     args = arguments()
-    if (args.bug or args.bugs) and compiled.IN_USE:       # a bug replaces a function, which needs the interpreter
+    if (args.bug or args.bugs) and compiled.IN_USE:       # bugs patch functions, which needs the interpreter
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "FASTKV_INTERPRETED": "1"})
     if args.bugs:
         medians = {name: seeds_of_all_starts(name) for name in BUGS}
@@ -47,8 +47,8 @@ def main() -> int:
 
 
 def run_seeds(args: argparse.Namespace) -> int:
-    """Run them one after another; 1 where one fails."""
-    gc.set_threshold(100_000)       # a run keeps nearly all that it makes
+    """Run the seeds in order. Return 1 if any fails."""
+    gc.set_threshold(100_000)       # a run keeps nearly everything that it allocates
     broken, began = 0, time.monotonic()
     skipped = frozenset(int(number) for number in args.skip.split(",") if number)
     for number, seed in enumerate(range(args.seed, args.seed + args.count), 1):

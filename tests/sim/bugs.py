@@ -1,7 +1,7 @@
-"""Known bugs, brought back on purpose: a simulator that has never caught anything proves nothing.
+"""Planted bugs, which show that the simulator's checks can fail.
 
-Each is a switch that changes production code while it is on, here and nowhere else. They are bugs that real systems
-have had. `test_bugs` runs seeds until one breaks a promise, and `python -m tests.sim --bugs` says how many it takes.
+Each bug is a context manager that patches production code while it is active. Real systems have had these bugs.
+`test_bugs` runs seeds until one violates an invariant, and `python -m tests.sim --bugs` reports how many that takes.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ Switch = Callable[[], AbstractContextManager[Any]]
 
 
 class Bug(NamedTuple):
-    """What it is, a context in which it is there, and what a plan has to be like for it to show soon."""
+    """A description, a context manager that plants the bug, and plan overrides that expose it quickly."""
 
     what: str
     switch: Switch
@@ -53,7 +53,7 @@ NETWORK_FAULTS = (("weather", 2), ("crash leader", 2), ("scatter", 1), ("split",
 
 
 def bug(name: str, what: str, **hunt: Any) -> Callable[[Switch], Switch]:
-    """Register a switch."""
+    """Return a decorator that registers a bug."""
 
     def register(switch: Switch) -> Switch:
         BUGS[name] = Bug(what, switch, hunt)
@@ -152,7 +152,7 @@ def _() -> AbstractContextManager[Any]:
 @bug("sync-tried-again", "a sync that failed is tried again, and succeeds; what it was for is gone")
 def _() -> AbstractContextManager[Any]:
     def fail_disk(self: Process) -> None:
-        """What the kernel does: the pages are marked clean, and the next sync has nothing to write."""
+        """Behave like the kernel: mark the pages clean, so that the next sync has nothing to write."""
         self.machine.disk.in_flight.clear()
 
     return mock.patch.object(Process, "fail_disk", fail_disk)
@@ -217,7 +217,7 @@ def _() -> AbstractContextManager[Any]:
         tick(self, passed)
 
     def expire(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
-        if self.__dict__.get("ticks", 0) % 64 >= 48:        # by now all that are open are too old
+        if self.__dict__.get("ticks", 0) % 64 >= 48:        # all open sessions count as too old now
             builder = BatchBuilder()
             for entry in segment.batch.entries():
                 for_one = encode_session(1) + entry.body[len(encode_session(1)) :]
@@ -319,9 +319,9 @@ LIMIT = 200
 def seeds_until_caught(
     name: str, *, first: int = 0, limit: int = LIMIT, operations: int = 2000, nodes: int = 5, hunted: bool = False
 ) -> tuple[int, str] | None:
-    """How many seeds it takes from `first` on, and what caught it; None where `limit` seeds do not.
+    """Return the number of seeds from `first` that catch the bug, and the violation; None if `limit` seeds do not.
 
-    `hunted`: in plans that are like those of any seed but for what this bug needs to show.
+    With `hunted`, apply the bug's plan overrides to each seed's plan.
     """
     with BUGS[name].switch():
         for seed in range(first, first + limit):
@@ -334,13 +334,13 @@ def seeds_until_caught(
 
 
 def seeds_of_all_starts(name: str) -> list[int | None]:
-    """How many seeds it takes from each of several first seeds on."""
+    """Return the number of seeds needed from each of several first seeds."""
     found = [seeds_until_caught(name, first=1000 * start) for start in range(1, STARTS + 1)]
     return [None if caught is None else caught[0] for caught in found]
 
 
 def table(taken: dict[str, list[int | None]]) -> str:
-    """The table of `docs/testing.md`."""
+    """Format the results as the table of `docs/testing.md`."""
     lines = ["| switch | the bug | seeds until caught: median (each start) |", "|---|---|---|"]
     for name, seeds in taken.items():
         median = statistics.median(LIMIT + 1 if count is None else count for count in seeds)

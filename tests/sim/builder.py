@@ -1,4 +1,4 @@
-"""A node as it is put together for a simulation: production parts over simulated disks, observed where it matters."""
+"""Builds a simulated node: production components on simulated disks, instrumented for the oracle."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ObservedMachine(StateMachine):
-    """The production state machine; what it applies is told to the truth."""
+    """The production state machine, which also reports every applied entry to the oracle."""
 
     def observe(self, node: str, oracle: Oracle) -> None:
         self._node, self._oracle = node, oracle
@@ -35,7 +35,7 @@ class ObservedMachine(StateMachine):
 
 
 class ObservedLog(MemoryLogStore):
-    """The log store; what is appended to it is told to the truth."""
+    """The in-memory log store, which also reports every append to the oracle."""
 
     def __init__(self, disk: MemoryDisk, node: str, oracle: Oracle, *, keep_above: int) -> None:
         super().__init__(disk, keep_above=keep_above)
@@ -54,7 +54,7 @@ class ObservedLog(MemoryLogStore):
 
 @dataclass(slots=True)
 class NodeParts:
-    """What one life of a node consists of."""
+    """The components of one process of a node."""
 
     store: MemoryStore | RealStore
     state: ObservedMachine
@@ -64,25 +64,25 @@ class NodeParts:
 
 
 def cold_key_predicate(disk: int) -> Callable[[bytes], bool]:
-    """Which keys have to be fetched from the disk: with one disk none, with another all, else some by chance."""
-    rng = random.Random(disk)       # of its own: what the rest of a run draws stays the same
+    """Return a predicate for keys that need a disk fetch: none, all or a random share, depending on the disk."""
+    rng = random.Random(disk)       # a separate generator leaves the run's other random choices unchanged
     share = rng.choice((0.0, 0.0, 0.1, 1.0))
     return lambda key: rng.random() < share
 
 
 def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodeParts:
-    """A node on what its machine's disk has."""
+    """Build a node from the contents of its machine's disk."""
     machine, world = process.machine, process.world
     plan, rng = world.plan, world.events.rng
     real, disk = world.real_stores, machine.disk_number
     pending = real.pending_install(disk) if real else machine.stored.pending_install()
-    if pending is not None:             # as the server does: what a crash interrupted is completed, the log first
+    if pending is not None:             # like the server, complete an interrupted installation, the log first
         MemoryLogStore(machine.disk, keep_above=pending[0], restart_at=pending)
     is_cold = cold_key_predicate(disk)
     store = real.open(machine.node_id, disk, is_cold) if real else MemoryStore(machine.stored, is_cold=is_cold)
     state = ObservedMachine(
         store,
-        memtable_bytes=1 << 19,         # two chunks of an arena; it is the log's length that asks for checkpoints
+        memtable_bytes=1 << 19,         # two arena chunks; the log's length triggers the checkpoints
         checkpoint_log_bytes=plan.checkpoint_log_bytes,
         checkpoint_age_ticks=plan.checkpoint_age_ticks,
         retry_ticks=plan.ticks(1),
@@ -90,7 +90,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         view_ttl_ticks=1000,
         first_view_id=rng.getrandbits(64),
         history_bytes=plan.history_bytes,
-        cache_bytes=machine.disk_number % 2 << 15,      # nothing, or some slabs that are soon full
+        cache_bytes=machine.disk_number % 2 << 15,      # no cache, or a few slabs that soon fill up
     )
     state.observe(machine.node_id, world.oracle)
     log = ObservedLog(machine.disk, machine.node_id, world.oracle, keep_above=state.applied_index)
@@ -157,5 +157,5 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         value_limit_bytes=1 << 20,
         open_limit_bytes=1 << 16,
     )
-    node.batcher.enabled = disk % 3 > 0        # as on a machine that is short of processors
+    node.batcher.enabled = disk % 3 > 0        # as under CPU pressure
     return NodeParts(store, state, log, raft, node)

@@ -1,7 +1,7 @@
-"""Simulated clients: each has one operation under way, at a node of its choice, and writes down what it saw.
+"""Simulated clients. Each has one operation in flight, at a random node, and records the result.
 
-Where the seed says so they have sessions: a write whose outcome is unknown is sent again, somewhere else, until one of
-the answers comes; it has to be the only one that there is.
+Depending on the seed, clients use sessions: a write with an unknown outcome is retried at other nodes until a response
+arrives, and must be applied only once.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ Deliver = Callable[[int, int, int, bytes], None]
 
 
 class Endpoint(Protocol):
-    """A node's front door, as a client sees it."""
+    """A node as a client sees it."""
 
     node_id: str
 
     def submit(self, opcode: int, body: bytes, deliver: Deliver) -> bool:
-        """Hand over a request; False when nobody is there (it was certainly not taken)."""
+        """Submit a request. Return False if the node is down, so that the request was certainly not done."""
 
 
 class StaleRead(NamedTuple):
-    """What a read that asked for no more than a local state has seen, and of which state it says that it is."""
+    """The result of a stale read, with the applied index that the node reported for it."""
 
     node: str
     applied_index: int
@@ -47,19 +47,19 @@ class StaleRead(NamedTuple):
 
 
 class Observations:
-    """What all clients have seen. `enough` is called once there are as many operations as were wanted."""
+    """The results of all clients. Calls `enough` once there are `wanted` operations."""
 
     def __init__(self, wanted: int, enough: Callable[[], None]) -> None:
         self.history: list[Operation] = []
         self.stale: list[StaleRead] = []
         self.refused = 0
-        """Attempts that were certainly not done; they are no part of the history."""
+        """Attempts that were certainly not done; they are not part of the history."""
         self._wanted = wanted
         self._enough = enough
 
     @property
     def operations(self) -> int:
-        """How many there have been, with and without a place in the history."""
+        """The number of operations, including stale reads."""
         return len(self.history) + len(self.stale)
 
     def add(self, operation: Operation) -> None:
@@ -87,15 +87,15 @@ class _Open(NamedTuple):
     argument: str
     expected: int
     sequence: int = 0
-    """Its number in the session; 0 where there is none."""
+    """The sequence number in the session, or 0 without a session."""
     again: bool = False
-    """It was sent before, and may have been done."""
+    """Whether an earlier attempt may have been applied."""
     lease: bool = False
-    """A get that a lease may answer."""
+    """Whether a get may be served from the leader lease."""
 
 
 class Client:
-    """Issues operations until the world says stop. A client that loses an answer goes on under a new name."""
+    """Issues operations until it is stopped. After an unknown outcome, the client continues under a new name."""
 
     def __init__(
         self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint], seen: Observations
@@ -119,16 +119,16 @@ class Client:
 
     @property
     def name(self) -> str:
-        """Of its present life."""
+        """The name of the current incarnation."""
         return f"c{self._number}.{self._incarnation}"
 
     @property
     def idle(self) -> bool:
-        """Nothing is under way."""
+        """Whether no operation is in flight."""
         return self._open is None
 
     def start(self) -> None:
-        """Begin, at a moment of its own."""
+        """Schedule the first operation after a random delay."""
         self._events.after(self._events.between(0, self._plan.think_us), self._next)
         self._events.after(self._timeout_us, self._check_timeout)
 
@@ -177,7 +177,7 @@ class Client:
             self._on_response(self._attempt, Status.NO_LEADER, 0, 0, b"")
 
     def _check_timeout(self) -> None:
-        """One timer for all operations: nothing is scheduled for each of them."""
+        """Time out the open operation. One timer serves all operations, so that none needs an event of its own."""
         operation, now = self._open, self._events.now
         waited = 0 if operation is None else now - self._issued
         if waited >= self._timeout_us:
@@ -189,7 +189,7 @@ class Client:
     def _on_response(self, attempt: int, status: int, flags: int, revision: int, payload: bytes) -> None:
         operation = self._open
         if attempt != self._attempt or operation is None:
-            return                  # it came after the client had given up
+            return                  # the client has already given up on this attempt
         pause_us = self._plan.think_us
         if operation.sequence and (status == Status.OUTCOME_UNKNOWN or (status in NOT_DONE and operation.again)):
             again = operation._replace(

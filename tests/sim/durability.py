@@ -1,9 +1,9 @@
-"""Durable before said: what a node's disk really has when a message leaves that promises something about it.
+"""Checks that a node's disk holds what a message promises before the message is sent.
 
-Three messages promise: a request for votes (its sender has voted for itself), a vote, and an acknowledgement of
-entries. The simulator looks at the disk itself, not at what the node believes of it. And when a leader moves its commit
-index, the entry is on the disks of a majority, or was on a disk that has been lost since; what clients are told rests
-on that.
+Three messages make a promise: a vote request (the sender has voted for itself), a vote, and an acknowledgement of
+entries. The check inspects the disk itself, not the node's view of it. Likewise, when a leader advances its commit
+index, the entry must be on the disks of a majority, counting disks that have since been lost. Every acknowledgement to
+a client depends on that.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NEEDS_DURABILITY = frozenset({VOTE, VOTE_REPLY, APPEND_REPLY})
 
 
 def check_frame(process: Process, to: str, frame: bytes) -> None:
-    """Raise Violation where a RAFT frame of a `NEEDS_DURABILITY` kind says what the sender's disk does not have."""
+    """Raise Violation if a RAFT frame of a `NEEDS_DURABILITY` kind promises what the sender's disk lacks."""
     kind, flags, _, _, term, index, *_ = RAFT_BODY.unpack_from(frame, FRAME_HEADER_BYTES)
     if flags & REJECT:
         return
@@ -62,17 +62,17 @@ def _check_acknowledged(process: Process, leader: str, term: int, index: int, he
 
 
 def term_at(held: LogContent, index: int) -> int:
-    """The term of an entry that a disk has; most often it is the last one."""
+    """Return the term of an entry on a disk; usually it is the last entry."""
     return held.last_term if index == held.last_index else held.term_at(index)
 
 
 def has(held: LogContent, index: int, term: int) -> bool:
-    """Whether a disk has that entry."""
+    """Return whether a disk has that entry."""
     return held.base_index >= index or (held.last_index >= index and term_at(held, index) == term)
 
 
 def check_commit(process: Process, index: int) -> None:
-    """A leader's commit index is at `index` now: of its own term, and on the disks of a majority."""
+    """Check that the leader's new commit index is an entry of its own term, on the disks of a majority."""
     raft = process.raft
     term = raft.log.term(index)
     if term != raft.term:
@@ -84,7 +84,7 @@ def check_commit(process: Process, index: int) -> None:
         for node_id, machine in process.world.machines.items()
         if any(has(disk.durable, index, term) for disk in machine.disks)
     }
-    # In the same turn another membership may have come into force, or an older one have been forgotten.
+    # In the same iteration, a new membership may have taken effect or an old one may have been dropped.
     in_force = [membership for _, membership in raft.history._entries]
     if all(quorum.tally(members.voters, holders, members.outgoing) != quorum.WON for members in in_force):
         membership = raft.membership

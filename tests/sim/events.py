@@ -1,4 +1,4 @@
-"""Virtual time: a queue of events, one seed, no clock. The same seed gives the same run, everywhere."""
+"""Virtual time: an event queue with one seed and no real clock. The same seed gives the same run on every machine."""
 
 from __future__ import annotations
 
@@ -12,32 +12,32 @@ MS = 1000
 
 
 class Events:
-    """What is to happen, in order of time; ties go to what was scheduled first."""
+    """Scheduled events, ordered by time and then by when they were scheduled."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
         self.now = 0
         self.count = 0
-        """How many events have happened."""
+        """The number of events that have run."""
         self._stopped = False
         self._scheduled = 0
         self._queue: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
 
     def after(self, delay: int, action: Callable[..., None], *arguments: Any) -> None:
-        """Have `action` run `delay` microseconds from now."""
+        """Schedule `action` to run `delay` microseconds from now."""
         self._scheduled += 1
         heapq.heappush(self._queue, (self.now + delay, self._scheduled, action, arguments))
 
     def between(self, low: int, high: int) -> int:
-        """A whole number from `low` to `high`. Several times cheaper than `randint`, and as good here."""
+        """Return a random integer from `low` to `high`. Several times cheaper than `randint`, and good enough here."""
         return low + int(self.rng.random() * (high - low + 1))
 
     def chance(self, probability: float) -> bool:
-        """True that often."""
+        """Return True with the given probability."""
         return self.rng.random() < probability
 
     def run(self, until: int) -> bool:
-        """Let things happen until somebody calls `stop`, or until time `until`. Whether it was stopped."""
+        """Run events until `stop` is called or the time is `until`. Return whether `stop` was called."""
         queue, pop = self._queue, heapq.heappop
         self._stopped = False
         while not self._stopped:
@@ -50,5 +50,5 @@ class Events:
         return self._stopped
 
     def stop(self) -> None:
-        """Have `run` return after this event."""
+        """Make `run` return after the current event."""
         self._stopped = True

@@ -1,7 +1,7 @@
-"""What goes wrong in a run: drawn by the seed, one after another, each undone after a while. Several overlap.
+"""Fault injection. The seed draws a sequence of faults; each is undone after a while, and several may overlap.
 
-Every fault has a number and random numbers of its own. So a run can be repeated with some of them left out, and the
-others strike as before: that is how a failing seed is made shorter (`shrink`).
+Every fault has a number and its own random generator. A run can therefore be repeated with some faults skipped while
+the others stay the same, which is how `shrink` minimizes a failing seed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ HOUR_MS = 3_600_000
 
 
 class Faults:
-    """Strikes until the world says stop. `skip` holds the numbers of faults that are left out."""
+    """Injects faults until it is stopped. `skip` holds the numbers of the faults to leave out."""
 
     def __init__(self, world: World, skip: frozenset[int]) -> None:
         self.world = world
@@ -37,7 +37,7 @@ class Faults:
         self._weights = [weight for _, weight in world.plan.faults]
 
     def start(self) -> None:
-        """Let the first one come."""
+        """Schedule the first fault."""
         self._next(self._rng)
 
     def _next(self, rng: random.Random) -> None:
@@ -55,7 +55,7 @@ class Faults:
             getattr(self, "_" + name.replace(" ", "_").replace("-", "_"))()
 
     def stop(self) -> None:
-        """All is well from now on, and stays so."""
+        """Undo all faults and inject no more."""
         world = self.world
         self.stopped = True
         world.note("all heals")
@@ -72,7 +72,7 @@ class Faults:
             elif machine.process.paused:
                 self._resume(machine)
 
-    # -- whom, and for how long ----------------------------------------------------------------------------------------
+    # -- targets and durations -----------------------------------------------------------------------------------------
 
     def _note(self, text: str) -> None:
         self.world.note(f"#{self._number} {text}")
@@ -151,7 +151,7 @@ class Faults:
         self._note("clocks run at other rates")
 
     def _wrong_wall_clock(self) -> None:
-        """One at a time: no majority is wrong."""
+        """Skew one wall clock and reset the others, so that a majority is never wrong."""
         machine = self._rng.choice(list(self.world.machines.values()))
         for other in self.world.machines.values():
             other.set_wall_clock()
@@ -186,7 +186,7 @@ class Faults:
         self._break(between_sides(left, right, one_way=True), f"{_list(left)} -x-> {_list(right)}")
 
     def _bridge(self) -> None:
-        """Nodes in a row: each hears its neighbours only, and nobody sees the whole."""
+        """Connect the nodes in a chain, in which each reaches only its neighbours."""
         nodes = list(self.world.machines)
         self._rng.shuffle(nodes)
         if self._rng.random() < 0.5 and len(nodes) > 3:
@@ -199,24 +199,24 @@ class Faults:
         self._break(links, f"only {' - '.join(nodes)}")
 
     def _scatter(self) -> None:
-        """Everybody is alone: when they meet again they all want to lead."""
+        """Isolate every node, so that all campaign when the network heals."""
         nodes = list(self.world.machines)
         links = [link for link in between_sides(nodes, nodes, one_way=True) if link[0] != link[1]]
         self._break(links, "nobody hears anybody")
 
     def _cut_off_leader(self) -> None:
-        """A leader that does not know yet that it leads nobody is the one that serves stale reads."""
+        """Isolate the leader: a leader that does not know that it is deposed could serve stale reads."""
         leader = self.world.leader()
         if leader is not None:
             self.cut_off(leader)
 
     def cut_off(self, machine: Machine) -> None:
-        """Nobody hears it, and it hears nobody."""
+        """Partition a machine from all others, in both directions."""
         if not self.stopped:
             self._break(between_sides([machine.node_id], self._others(machine)), f"{machine.node_id} is cut off")
 
     def _deaf_leader(self) -> None:
-        """Its heartbeats arrive, and nothing comes back; or nobody hears it, and it hears all."""
+        """Drop either all messages to the leader or all messages from it."""
         leader = self.world.leader()
         if leader is not None:
             others = self._others(leader)
@@ -243,7 +243,7 @@ class Faults:
         self._note(f"a sync takes {slow_ms} ms more, and disks are busy for {burst_ms} ms at a time")
 
     def _stalled_disk(self) -> None:
-        """One sync takes longer than an election."""
+        """Make one sync take longer than an election timeout."""
         machine = (self.world.leader() if self._rng.random() < 0.5 else None) or self._one()
         if machine is not None:
             stall_us = int(self.world.plan.election_us * (1 + 3 * self._rng.random()))
@@ -270,7 +270,7 @@ class Faults:
             machine.disk.full = False
 
     def _failing_disk(self) -> None:
-        """A sync fails: the process has to end, and says nothing of what it does not know to be there."""
+        """Fail a sync. The process must exit without acknowledging anything that may not be durable."""
         machine = self._one()
         if machine is not None and machine.process is not None:
             self._note(f"{machine.node_id}'s disk fails")

@@ -1,4 +1,4 @@
-"""What is looked at once the faults have stopped: convergence, states, what clients have seen."""
+"""Checks that run after the faults have stopped: convergence, node states and client results."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
 
 
 def members(world: World) -> list[Process]:
-    """The processes of all members; those that are down are left out."""
+    """Return the processes of all members that are running."""
     machines = [world.machines[member.node_id] for member in world.oracle.membership.members]
     return [machine.process for machine in machines if machine.process is not None]
 
 
 def converged(world: World) -> bool:
-    """One leader, and every member has applied the whole of its log."""
+    """Return whether there is one leader and every member has applied its whole log."""
     rafts = [process.raft for process in members(world)]
     leaders = [raft for raft in rafts if raft.role == LEADER]
     return (
@@ -32,7 +32,7 @@ def converged(world: World) -> bool:
 
 
 def replayed(world: World) -> State:
-    """What a plain model makes of the log."""
+    """Apply the log to the reference model and return the state."""
     model = State()
     for _, entry in world.oracle.applied:
         model.apply_one(entry.kind, bytes(entry.body))
@@ -40,7 +40,7 @@ def replayed(world: World) -> State:
 
 
 def check_states(world: World, model: State) -> None:
-    """Every node's content is what a plain model has made of the log."""
+    """Check that every node's state equals the reference model's."""
     wanted = [(key, record.encode()) for key, record in sorted(model.records.items())]
     for process in members(world):
         state = process.state
@@ -51,7 +51,7 @@ def check_states(world: World, model: State) -> None:
 
 
 def check_stale_reads(world: World) -> None:
-    """A stale read says of which state it is; it has to be that state's."""
+    """Check that each stale read matches the state at the applied index that it reported."""
     reads = sorted(world.seen.stale, key=lambda read: read.applied_index)
     model, applied = State(), 0
     for read in reads:
@@ -66,7 +66,7 @@ def check_stale_reads(world: World) -> None:
 
 
 def check_history(world: World) -> None:
-    """The clients' history is linearizable."""
+    """Check that the clients' history is linearizable."""
     result = check(world.history)
     if result.verdict is Verdict.LINEARIZABLE:
         return

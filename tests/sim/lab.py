@@ -1,12 +1,12 @@
-"""A cluster in the hands of a test: what the labs of MIT 6.5840 (formerly 6.824) do to a Raft, done to this one.
+"""A test-controlled cluster, for running the scenarios of the MIT 6.5840 (formerly 6.824) labs against this Raft.
 
-A `Lab` is a `World` in which nothing goes wrong but what the test does: it cuts nodes off and joins them again, crashes
-and starts them, makes the network lose and delay, and says how long virtual time goes on in between. Durations are
-counted in *elections*, the smallest election timeout of the plan, as the labs count theirs in seconds. The invariants
-of `oracle` and `promises` are checked at every step, whatever a test looks at besides; `finish` checks the rest.
+A `Lab` is a `World` whose only faults are those that the test injects: it partitions and reconnects nodes, crashes and
+starts them, makes the network drop and delay frames, and advances virtual time. Durations are counted in *elections*,
+the plan's smallest election timeout, where the labs count in seconds. The invariants of `oracle` and `durability` are
+checked at every step, and `finish` checks the rest.
 
-Commands go in by the front door of some node, as a client's do, and are sent again where they were not done or nobody
-knows. Which node, and all else that a test leaves to chance, is drawn by the seed.
+Commands are submitted to a node like those of a client, and retried if they were not done or their outcome is unknown.
+The seed chooses the node and everything else that a test leaves to chance.
 """
 
 from __future__ import annotations
@@ -34,11 +34,12 @@ from tests.sim.process import Process
 from tests.sim.world import World
 
 MAX_WAIT_ELECTIONS = 100
-"""Elections within which whatever a test waits for has to come. The labs give some thirty; but then, their snapshots
-come whole, in one message: here a lost question for the first chunk is asked again after ten."""
+"""The default timeout of `Lab.wait`. The labs allow about thirty, but their snapshots arrive in one message; here a
+lost request for the first chunk is retried only after ten.
+"""
 
 UNRELIABLE = Conditions(loss=0.1, slow=0.3, slow_us=26 * MS)
-"""The labs' unreliable network: one in ten is lost on its way there, one on its way back, others are late."""
+"""The labs' unreliable network: one frame in ten is lost in each direction, and others are delayed."""
 
 ORDERLY: dict[str, Any] = {
     "detours": 0,
@@ -48,7 +49,7 @@ ORDERLY: dict[str, Any] = {
     "max_uncommitted_bytes": 1 << 16,
     "waiting_limit_bytes": 1 << 16,
 }
-"""For tests that count what is sent, or submit much at once: no limit is reached, and no frame overtakes another."""
+"""For tests that count frames or submit many commands together: no limit is reached and no frame is reordered."""
 
 SNAPSHOT_BYTES = 1000
 SNAPSHOTS: dict[str, Any] = {
@@ -57,27 +58,28 @@ SNAPSHOTS: dict[str, Any] = {
     "snapshot_chunk_bytes": SNAPSHOT_BYTES // 2,
     "log_memory_bytes": SNAPSHOT_BYTES // 2,
 }
-"""For tests in which followers get snapshots: little of the log is kept, for them or in memory."""
+"""For tests in which followers need snapshots: little of the log is retained, on disk or in memory."""
 
 LOG_LIMIT_BYTES = 10 * SNAPSHOT_BYTES
-"""No log is longer then, as in the labs: for a follower that lags, four times as much is kept, or twice the size of the
-store, and a checkpoint takes a while."""
+"""The maximum log size with `SNAPSHOTS`, as in the labs. It allows for a lagging follower, for which four times the
+threshold or twice the store's size is retained, and for the duration of a checkpoint.
+"""
 
 KEYS = 5
 
 
 class CountingNetwork(Network):
-    """The network, and how much it was given to carry."""
+    """A network that counts the frames sent through it."""
 
     frames: Counter[str]
-    """By what they are: "Vote", "Heartbeat", "APPEND", "PEER_STATUS"…"""
+    """Frames by type: "Vote", "Heartbeat", "APPEND", "PEER_STATUS"…"""
     nbytes: Counter[str]
-    """Of those frames, headers included."""
+    """Bytes by frame type, including headers."""
     refusals: Counter[str]
-    """APPENDs that a node has refused because its log does not match, by node."""
+    """APPENDs rejected because of a log mismatch, by rejecting node."""
 
     def reset_counts(self) -> None:
-        """All counts begin at 0."""
+        """Set all counts to 0."""
         self.frames, self.nbytes, self.refusals = Counter(), Counter(), Counter()
 
     def send(self, sender: str, receiver: str, host: Any, frame: bytes) -> None:
@@ -93,24 +95,24 @@ class CountingNetwork(Network):
 
 @dataclass(slots=True, eq=False)
 class Put:
-    """A command that was submitted, perhaps several times."""
+    """A command that was submitted, possibly several times."""
 
     body: bytes
     process: Process | None = None
-    """Whom it was submitted to last."""
+    """The process that received the last attempt."""
     status: int | None = None
-    """The answer to the last try; None while there is none."""
+    """The status of the last attempt; None until there is a response."""
     tries: int = 0
 
     @property
     def failed(self) -> bool:
-        """Whether nothing is to be expected of the last try."""
+        """Whether the last attempt can no longer succeed."""
         answered = self.status not in (None, Status.OK)
         return answered or (self.status is None and (self.process is None or not self.process.alive))
 
 
 class Lab(World):
-    """All nodes run from the beginning. `tuning` takes the place of what the seed's plan says."""
+    """Starts all nodes immediately. `tuning` overrides fields of the seed's plan."""
 
     def __init__(self, seed: int, *, nodes: int = 3, **tuning: Any) -> None:
         super().__init__(seed, nodes=nodes, plan=replace(draw(seed), **tuning))
@@ -121,7 +123,7 @@ class Lab(World):
         self.rng = random.Random(f"lab {seed}")
         self.all = list(self.machines.values())
         self._side = dict.fromkeys(self.machines, 0)
-        """Nodes of different sides do not hear each other. A test's commands go to side 0; below are those alone."""
+        """Each node's partition. Commands go to side 0; isolated nodes have negative numbers."""
         self._puts = 0
         self._installed = 0
         self._indexes: dict[bytes, int] = {}
@@ -132,13 +134,13 @@ class Lab(World):
     # -- time ----------------------------------------------------------------------------------------------------------
 
     def pass_time(self, elections: float) -> None:
-        """Let so many election timeouts pass."""
+        """Advance the time by this many election timeouts."""
         self.events.run(self.events.now + round(elections * self.plan.election_us))
 
     def wait(
         self, happened: Callable[[], bool], what: str, *, elections: float = MAX_WAIT_ELECTIONS, step_us: int = MS
     ) -> None:
-        """Let time pass until something has happened, looked at every `step_us`. AssertionError where it does not."""
+        """Advance the time in steps of `step_us` until `happened()`. Raise AssertionError on timeout."""
         deadline = self.events.now + round(elections * self.plan.election_us)
         while not happened():
             if self.events.now >= deadline:
@@ -146,18 +148,18 @@ class Lab(World):
                 raise AssertionError(f"seed {self.seed} at {self.events.now} us, waiting for {what}:\n{told}")
             self.events.run(self.events.now + step_us)
 
-    # -- what happens to nodes -----------------------------------------------------------------------------------------
+    # -- faults --------------------------------------------------------------------------------------------------------
 
     def cut(self, *machines: Machine) -> None:
-        """Each of these is alone from now on."""
+        """Isolate each of these machines."""
         self._part({machine.node_id: -number for number, machine in enumerate(self.all, 1) if machine in machines})
 
     def join(self, *machines: Machine) -> None:
-        """These are back among those who were not cut off."""
+        """Reconnect these machines to side 0."""
         self._part(dict.fromkeys((machine.node_id for machine in machines), 0))
 
     def split(self, *groups: Sequence[Machine]) -> None:
-        """Everybody hears his own group. The first is where commands go; who is in none of them is alone."""
+        """Partition the cluster into groups. Commands go to the first; machines in no group are isolated."""
         alone = {machine.node_id: -number for number, machine in enumerate(self.all, 1)}
         self._part(alone | {machine.node_id: side for side, group in enumerate(groups) for machine in group})
 
@@ -168,7 +170,7 @@ class Lab(World):
         self.network.break_links([(a, b) for a in side for b in side if side[a] != side[b]])
 
     def crash(self, *machines: Machine) -> None:
-        """The power of these goes, where they run."""
+        """Cut the power of those machines that are running."""
         for machine in machines:
             if machine.process is not None:
                 self.note(f"{machine.node_id} crashes")
@@ -176,29 +178,29 @@ class Lab(World):
                 machine.crash()
 
     def start(self, *machines: Machine) -> None:
-        """These run again, on what their disks have."""
+        """Start these machines from the contents of their disks."""
         for machine in machines:
             self.start_machine(machine)
 
     def heal(self) -> None:
-        """Everybody runs and hears everybody, at once and for certain."""
+        """Start and reconnect all machines, and make the network reliable."""
         self.network.conditions = RELIABLE
         self.join(*self.all)
         self.start(*self.all)
 
-    # -- looking -------------------------------------------------------------------------------------------------------
+    # -- inspection ----------------------------------------------------------------------------------------------------
 
     @property
     def reachable(self) -> list[Machine]:
-        """Those on the side where commands go that run."""
+        """The running machines on side 0."""
         return [machine for machine in self.all if machine.process is not None and not self._side[machine.node_id]]
 
     def others(self, *machines: Machine) -> list[Machine]:
-        """All but these."""
+        """Return all machines except these."""
         return [machine for machine in self.all if machine not in machines]
 
     def one_leader(self) -> Machine:
-        """Whom all who are reachable follow, in one term, once there is such a leader."""
+        """Wait for a leader that all reachable nodes follow in the same term, and return it."""
         self.wait(lambda: self._followed() is not None, "a leader that all follow")
         leader = self._followed()
         assert leader is not None
@@ -212,7 +214,7 @@ class Lab(World):
         return leaders[0]
 
     def ready(self) -> Machine:
-        """The leader, once the cluster is up: all have the same log, and nothing about the members is left to note."""
+        """Wait until all nodes have the same log and no membership update is pending, and return the leader."""
 
         def up() -> bool:
             membership = self.oracle.membership
@@ -224,17 +226,17 @@ class Lab(World):
 
     @property
     def log_bytes(self) -> int:
-        """Of the largest log that is on a disk now."""
+        """The size of the largest log on any disk."""
         return max(sum(segment.nbytes for segment in machine.disk.durable.segments) for machine in self.all)
 
     @property
     def snapshots_installed(self) -> int:
-        """How many nodes have taken in, in all their lives."""
+        """The number of snapshots that all nodes have installed, including before crashes."""
         living = (one.process.node.status().snapshots_installed for one in self.all if one.process is not None)
         return self._installed + sum(living)
 
     def commands(self) -> list[DecodedCommand]:
-        """The puts and deletes that were decided, in order."""
+        """Return the committed puts and deletes, in order."""
         entries = [entry for _, entry in self.oracle.applied]
         wanted = (Kind.ENTRY_PUT, Kind.ENTRY_DELETE)
         return [decode_command(entry.kind, entry.body) for entry in entries if entry.kind in wanted]
@@ -242,9 +244,9 @@ class Lab(World):
     # -- commands ------------------------------------------------------------------------------------------------------
 
     def put(self, at: Machine | None = None, *, nbytes: int = 0, key: bytes = b"") -> Put:
-        """Submit a command of its own, padded to `nbytes`, to some node; it is not sent again.
+        """Submit a unique command, padded to `nbytes`, to `at` or a random node. It is not retried.
 
-        Without a key, it takes one of a few.
+        Without `key`, use one of a few fixed keys.
         """
         self._puts += 1
         value = f"value-{self._puts}".encode().ljust(nbytes, b".")
@@ -266,7 +268,7 @@ class Lab(World):
         machine.submit(Opcode.PUT, put.body, answered)
 
     def index(self, put: Put) -> int:
-        """Where a command was decided first; 0 where it was not."""
+        """Return the index at which a command was first committed, or 0."""
         applied = self.oracle.applied
         while self._indexed < len(applied):
             self._indexed += 1
@@ -274,13 +276,13 @@ class Lab(World):
         return self._indexes.get(put.body, 0)
 
     def appliers(self, index: int) -> list[Machine]:
-        """Who runs and has applied that entry. That it is the same entry everywhere, the truth has checked."""
+        """Return the running machines that have applied this index. The oracle checks that the entry is the same."""
         return [m for m in self.all if m.process is not None and index and m.process.raft.applied_index >= index]
 
     def agree(self, count: int = 1, *, on: int = 0, nbytes: int = 0) -> list[int]:
-        """Have so many new commands decided, and applied by `on` nodes (0: all who are reachable); their indexes.
+        """Commit `count` new commands, wait until `on` nodes (0: all reachable) apply them, and return their indexes.
 
-        They are submitted at once, and each until it is decided.
+        The commands are submitted together, and each is retried until it is committed.
         """
         puts, wanted = [self.put(nbytes=nbytes) for _ in range(count)], on or len(self.reachable)
 
@@ -296,7 +298,7 @@ class Lab(World):
     # -- clients -------------------------------------------------------------------------------------------------------
 
     def serve(self, clients: int, endpoints: Sequence[Machine] | None = None) -> list[Client]:
-        """So many clients begin to do what the plan says, at any node or at `endpoints`."""
+        """Start this many clients that run the plan's workload against `endpoints`, by default all nodes."""
         numbers = range(len(self.clients), len(self.clients) + clients)
         new = [Client(number, self.events, self.plan, endpoints or self.endpoints, self.seen) for number in numbers]
         for client in new:
@@ -306,15 +308,15 @@ class Lab(World):
 
     @property
     def answered(self) -> int:
-        """Operations of clients whose outcome they know."""
+        """The number of client operations with a known outcome."""
         return sum(operation.returned != FOREVER for operation in self.history)
 
     def acknowledged(self) -> set[str]:
-        """The values that clients were told are written."""
+        """Return the values of the acknowledged writes."""
         return {op.argument or "" for op in self.history if op.f in ("put", "cas") and op.outcome is True}
 
     def finish(self) -> None:
-        """All heals, and clients stop. Then nodes converge to what the log says, and so did all that clients saw."""
+        """Heal everything and stop the clients, then check convergence, node states and client results."""
         self.heal()
         for client in self.clients:
             client.stopped = True

@@ -1,8 +1,8 @@
-"""The links that a process keeps to the others: it dials whom it is to reach, says who it is, and keeps trying.
+"""A process's links to its peers: it dials each peer, identifies itself, and retries after a failure.
 
-A link carries frames one way, from the one who dialled. The other side hears an id, a disk's number and an address, and
-lets it in or says why not; what is sent without a link is not sent. A link breaks where either process ends, where
-somebody notices that the network is cut, and where the other side hangs up; then it is dialled again.
+A link carries frames one way, from the dialer. The peer receives an id, a disk number and an address, and accepts the
+link or rejects it with a reason. Frames sent without a link are dropped. A link breaks if either process exits, if the
+sender notices a partition, or if the peer closes it; it is then dialed again.
 """
 
 from __future__ import annotations
@@ -18,30 +18,30 @@ if TYPE_CHECKING:
 
 
 class LinkEnd:
-    """The far end of a link. Whoever was removed is hung up on there: of what is under way nothing arrives any more."""
+    """The receiving end of a link. It drops frames from a removed member, including those already in flight."""
 
     def __init__(self, process: Process, disk: int) -> None:
         self.process = process
         self._disk = disk
-        """The dialler's."""
+        """The dialer's disk number."""
 
     @property
     def alive(self) -> bool:
-        """Whether anybody hears."""
+        """Whether the receiving process is running."""
         return self.process.alive
 
     def receive(self, sender: str, frame: bytes) -> None:
-        """A frame arrives."""
+        """Deliver a frame."""
         if self._disk not in self.process.node.removed_disks():
             self.process.receive(sender, frame)
 
     def lost(self, peer: str) -> None:
-        """Somebody notices that the link to a peer broke."""
+        """Report that the link to a peer broke."""
         self.process.lost(peer)
 
 
 class Links:
-    """The outgoing links of one process: what its node takes for the transport."""
+    """The outgoing links of one process; implements the node's `Transport`."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -52,7 +52,7 @@ class Links:
         self._dialling: set[str] = set()
 
     def reach(self, addresses: Addresses) -> None:
-        """From now on these nodes are to be reached, at these addresses, and nobody else."""
+        """Keep links to exactly these nodes, at these addresses."""
         for node_id, line in list(self._up.items()):
             if line.process.machine.address not in addresses.get(node_id, ()):
                 del self._up[node_id]
@@ -62,7 +62,7 @@ class Links:
             self._dial_later(node_id, self._world.plan.wire_us)
 
     def _drop_removed(self) -> None:
-        """Whoever was removed is hung up on; it finds out why when it dials again."""
+        """Disconnect removed members. They learn the reason when they dial again."""
         own, removed = self._process, self._process.node.removed_disks()
         for machine in self._world.machines.values():
             other = machine.process
@@ -70,17 +70,17 @@ class Links:
                 self._world.events.after(self._world.plan.wire_us, other.lost, own.node_id)
 
     def reaches(self, process: Process) -> bool:
-        """Whether there is a link to that very process."""
+        """Return whether there is a link to this particular process."""
         line = self._up.get(process.node_id)
         return line is not None and line.process is process
 
     def broke(self, node_id: str) -> None:
-        """The link to a node is gone."""
+        """Drop the link to a node and schedule a new attempt."""
         if self._up.pop(node_id, None) is not None:
             self._process.node.peer_lost(node_id)
             self._dial_later(node_id, self._world.plan.election_us // 4)
 
-    # -- dialling ----------------------------------------------------------------------------------------------------
+    # -- dialing -------------------------------------------------------------------------------------------------------
 
     def _dial_later(self, node_id: str, delay: int) -> None:
         if node_id not in self._dialling and node_id not in self._up and node_id in self._addresses:
@@ -112,7 +112,7 @@ class Links:
     # -- the transport -----------------------------------------------------------------------------------------------
 
     def send(self, node_id: str, frame: bytes) -> bool:
-        """Send a frame; False without a link."""
+        """Send a frame. Return False if there is no link."""
         line = self._up.get(node_id)
         if line is None:
             return False
@@ -125,8 +125,8 @@ class Links:
 
     @property
     def reached(self) -> dict[str, str]:
-        """Where those are that there is a link to."""
+        """The addresses of the peers that have a link."""
         return {node_id: line.process.machine.address for node_id, line in self._up.items() if line.alive}
 
     def flush(self) -> None:
-        """Every frame has left in `send`."""
+        """Do nothing: `send` does not buffer."""

@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 
 
 BEGIN_MS = 1_800_000_000_000
-"""When a run begins, in milliseconds since 1970."""
+"""The wall clock time at the start of a run, in milliseconds since 1970."""
 WALL_ERROR_MS = 5
 
 
 class Machine:
-    """Where one node lives. `process` is None while it is down."""
+    """The host of one node. `process` is None while it is down."""
 
     def __init__(self, world: World, node_id: str, *, bootstrap: bool = False) -> None:
         self.world = world
@@ -31,20 +31,20 @@ class Machine:
         self.address = world.new_address(node_id)
         self.bootstrap = bootstrap
         self.retired = False
-        """It is not to be started again."""
+        """Whether it must not be started again."""
         self.expelled = False
-        """Its node was removed from the cluster: nobody will talk to one with its disk."""
+        """Whether its node was removed from the cluster, so that all peers reject its disk."""
         self.lost = False
-        """Its disk is gone, and with it all that its node had acknowledged: it is no member any more."""
+        """Whether its disk is lost with everything that its node acknowledged, so that it is no longer a member."""
         self.disk = MemoryDisk()
         self.disks = [self.disk]
-        """All that this node has ever had; the last one is in use."""
+        """Every disk that this node has had; the last one is in use."""
         self.disk_number = world.events.rng.getrandbits(63) | 1
         self.stored = StoredState()
         self.lag_record = MemoryLagRecord()
         self.process: Process | None = None
         self.stall_until = 0
-        """No sync ends before this time."""
+        """No sync completes before this time."""
         self._clock_ns = 0
         self._clock_set_at = 0
         self.clock_rate = 1.0
@@ -54,49 +54,49 @@ class Machine:
 
     @property
     def leads(self) -> bool:
-        """Whether its node takes itself for the leader."""
+        """Whether its node considers itself the leader."""
         return self.process is not None and self.process.raft.role == LEADER
 
     @property
     def term(self) -> int:
-        """The term that its node is in; 0 while it is down."""
+        """The node's current term; 0 while it is down."""
         return 0 if self.process is None else self.process.raft.term
 
     @property
     def version(self) -> int:
-        """The version of the protocol that its node knows the cluster to speak; 0 while it is down."""
+        """The cluster's protocol version as this node knows it; 0 while it is down."""
         return 0 if self.process is None else self.process.node.versions.cluster
 
     # -- the clock -----------------------------------------------------------------------------------------------------
 
     def now_ns(self) -> int:
-        """What this machine's monotonic clock says."""
+        """Read this machine's monotonic clock."""
         return self._clock_ns + int((self.world.events.now - self._clock_set_at) * self.clock_rate * 1000)
 
     def wall_ms(self) -> int:
-        """What its wall clock says."""
+        """Read this machine's wall clock."""
         return BEGIN_MS + self.world.events.now // MS + self.wall_ahead_ms
 
     def set_wall_clock(self) -> None:
-        """Have it right again, as nearly as time servers do."""
+        """Correct the wall clock, with an error like that of NTP."""
         self.wall_ahead_ms = self.world.events.between(-WALL_ERROR_MS, WALL_ERROR_MS)
 
     def drift(self) -> None:
-        """From now on the clock runs at another rate, within what the plan allows."""
+        """Change the clock's rate to a random one within the plan's bounds."""
         self._clock_ns, self._clock_set_at = self.now_ns(), self.world.events.now
         slowest, fastest = self.world.plan.clock_rates
         self.clock_rate = slowest + self.world.events.rng.random() * (fastest - slowest)
 
-    # -- life ----------------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """A process begins on what the disk has."""
+        """Start a process from the contents of the disk."""
         assert self.process is None
         self.process = Process(self)
         self.process.start()
 
     def crash(self) -> None:
-        """Power off: the disk keeps what was synced, and a random part of what was not."""
+        """Cut the power: the disk keeps what was synced and a random part of the rest."""
         assert self.process is not None
         self.process.alive = False
         self.process = None
@@ -108,7 +108,7 @@ class Machine:
             real_log.crash(self.disk, self.world.events.rng, self.world.real_logs)
 
     def stop(self) -> None:
-        """A clean end: what was written is made durable."""
+        """Stop cleanly, making all writes durable."""
         process = self.process
         assert process is not None
         process.node.stop()
@@ -118,7 +118,7 @@ class Machine:
         self.world.network.unplug(self.node_id)
 
     def wipe(self) -> None:
-        """The disk is lost; the machine gets a new one. It is down."""
+        """Replace the disk with an empty one. The machine must be down."""
         assert self.process is None
         self.lost = True
         self.disk = MemoryDisk()
@@ -128,29 +128,29 @@ class Machine:
         self.lag_record = MemoryLagRecord()
 
     def reject_bootstrap(self) -> None:
-        """Its node has heard that it is none of the founders; that is put down on the disk."""
+        """Record durably that the cluster has rejected this node as an initial member."""
         self.bootstrap = False
 
     @property
     def first_membership(self) -> Membership:
-        """What its configuration says while its disk says nothing."""
+        """The configured membership, which applies while the disk holds none."""
         return self.world.initial_members if self.bootstrap else Membership()
 
     def fsync_us(self) -> int:
-        """How long a sync takes that begins now."""
+        """Return the duration of a sync that starts now."""
         world = self.world
         usual = world.events.between(world.plan.fsync_us // 5, world.plan.fsync_us) + world.slow_disk_us
         return max(usual, self.stall_until - world.events.now, self._busy_for_us())
 
     def _busy_for_us(self) -> int:
-        """What is left of a burst in which the disk is somebody else's; each machine has its own beat."""
+        """Return the rest of the period in which other users keep the disk busy. Each machine has its own phase."""
         burst_us = self.world.burst_us
         if not burst_us:
             return 0
         return burst_us - (self.world.events.now + self.disk_number) % (3 * burst_us)
 
     def submit(self, opcode: int, body: bytes, deliver: Deliver) -> bool:
-        """The front door; False while the machine is off."""
+        """Submit a client request. Return False if the machine is down."""
         if self.process is None:
             return False
         self.process.ask(opcode, body, deliver)

@@ -1,9 +1,9 @@
-"""The log store in memory, for simulations: the disk outlives the process, and forgets what was not synced.
+"""An in-memory log store for simulations. The disk outlives the process, and loses what was not synced.
 
-A `MemoryDisk` is the machine's disk, a `MemoryLogStore` one life of a process on it. The simulator decides when an
-append is durable (`complete`), when the disk is full or fails, and when the power goes: then what was under way
-survives up to some record and is gone from there on, as after `wal.recovery` has cut off a torn end. The order of
-records, what replaces what, and what is refused are those of `Wal`; a test holds the two together.
+A `MemoryDisk` is the machine's disk, and a `MemoryLogStore` is one process's handle on it. The simulator decides when
+an append is durable (`complete`), when the disk is full or fails, and when the power is lost. A prefix of the in-flight
+records survives a power loss, as after `wal.recovery` has truncated a torn end. Record order, overwrites and rejections
+are the same as in `Wal`; a test compares the two.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from fastkv.storage.wal.read import limit_size
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """A snapshot takes the place of every entry."""
+    """A record that replaces all entries with a snapshot."""
 
     index: int
     term: int
@@ -34,7 +34,7 @@ FIRST_INDEX = attrgetter("first_index")
 
 
 class LogContent:
-    """What a log holds at one moment: hard state, and entries from `base_index + 1` on."""
+    """The contents of a log at one moment: the hard state, and the entries from `base_index + 1` on."""
 
     def __init__(self) -> None:
         self.hard_state = HardState()
@@ -43,11 +43,11 @@ class LogContent:
         self.segments: list[Segment] = []
 
     def has(self, index: int, term: int) -> bool:
-        """Whether that entry, or base, is of that term."""
+        """Return whether the entry or base at `index` has this term."""
         return self.base_index <= index <= self.last_index and self.term_at(index) == term
 
     def copy(self) -> LogContent:
-        """A copy of its own."""
+        """Return an independent copy."""
         held = LogContent()
         held.hard_state = self.hard_state
         held.base_index, held.base_term = self.base_index, self.base_term
@@ -56,7 +56,7 @@ class LogContent:
 
     @property
     def last_index(self) -> int:
-        """The last entry; `base_index` when there is none."""
+        """The index of the last entry; `base_index` if there is none."""
         return self.segments[-1].last_index if self.segments else self.base_index
 
     @property
@@ -65,7 +65,7 @@ class LogContent:
         return self.segments[-1].term if self.segments else self.base_term
 
     def write(self, record: Record) -> None:
-        """Apply one record. ValueError for entries that leave a gap, go below the base, or go back in term."""
+        """Apply one record. Raise ValueError if entries leave a gap, start below the base, or go back in term."""
         if isinstance(record, HardState):
             self.hard_state = record
             return
@@ -85,13 +85,13 @@ class LogContent:
         segments.append(record)
 
     def at(self, index: int) -> int:
-        """Which segment has the entry. IndexError where there is none."""
+        """Return the position of the segment that holds the entry. Raise IndexError if there is none."""
         if not self.base_index < index <= self.last_index:
             raise IndexError(f"no entry {index} in a log of {self.base_index + 1} to {self.last_index}")
         return bisect_right(self.segments, index, key=FIRST_INDEX) - 1
 
     def term_at(self, index: int) -> int:
-        """The term of an entry or of the base. IndexError for any other index."""
+        """Return the term of an entry or of the base. Raise IndexError for any other index."""
         return self.base_term if index == self.base_index else self.segments[self.at(index)].term
 
     def compact(self, index: int) -> None:
@@ -104,19 +104,19 @@ class LogContent:
 
 
 class MemoryDisk:
-    """A simulated machine's disk, as far as the log goes."""
+    """The part of a simulated machine's disk that holds the log."""
 
     def __init__(self) -> None:
         self.durable = LogContent()
         self.in_flight: deque[tuple[int, Record]] = deque()
-        """Ticket and record of what has been written and not synced."""
+        """The tickets and records that are written but not synced."""
         self.full = False
-        """No room for new entries: what `MemoryLogStore.has_space` says."""
+        """Whether `MemoryLogStore.has_space` reports a full disk."""
         self.incarnation = 0
-        """How many times it has been opened or has crashed: an older store is dead."""
+        """Counts opens and crashes; a store of an earlier incarnation is unusable."""
 
     def crash(self, rng: random.Random) -> None:
-        """The power goes: of what was under way, the first few records happen to be on the disk."""
+        """Simulate a power loss, which a random prefix of the in-flight records survives."""
         for _ in range(rng.randint(0, len(self.in_flight))):
             self.durable.write(self.in_flight.popleft()[1])
         self.in_flight.clear()
@@ -129,23 +129,23 @@ class MemoryLogStore:
     def __init__(
         self, disk: MemoryDisk, *, keep_above: int = 0, restart_at: tuple[int, int] | None = None
     ) -> None:
-        """Open the disk. `recovered.segments` has the entries above `keep_above`, and at least the last run.
+        """Open the disk. `recovered.segments` has the entries above `keep_above`, and at least the last segment.
 
-        With `restart_at`, the log restarts there first, durably: see `restart`.
+        With `restart_at`, first restart the log there durably; see `restart`.
         """
-        disk.in_flight.clear()      # a process that ended without a crash has left nothing either
+        disk.in_flight.clear()      # unsynced records are also lost if the process exited without a crash
         disk.incarnation += 1
         self._disk = disk
         self._incarnation = disk.incarnation
         self._held = disk.durable.copy()
         self._nbytes_at_most = sum(segment.nbytes for segment in self._held.segments)
-        """Of all entries there are; what was replaced or has gone since counts as well."""
+        """An upper bound on the size of all entries: it includes replaced and compacted ones."""
         self._error: OSError | None = None
         self.submitted_ticket = 0
-        """Of the last append."""
+        """The ticket of the last append."""
         self._durable_ticket = self._notify_at = 0
         self.stall_ns = 0
-        """What `stalled_ns` answers; set by the simulator."""
+        """The result of `stalled_ns`; set by the simulator."""
         if restart_at is not None:
             self.complete(self.restart(*restart_at))
         self.recovered = self._recover(keep_above)
@@ -167,10 +167,10 @@ class MemoryLogStore:
             ],
         )
 
-    # -- what the simulator does ---------------------------------------------------------------------------------------
+    # -- simulator controls --------------------------------------------------------------------------------------------
 
     def complete(self, ticket: int) -> None:
-        """The disk has synced everything up to `ticket`. Raises what `fail` was given."""
+        """Make everything up to `ticket` durable. Raise the error that was passed to `fail`, if any."""
         self._check()
         in_flight = self._disk.in_flight
         while in_flight and in_flight[0][0] <= ticket:
@@ -178,14 +178,14 @@ class MemoryLogStore:
         self._durable_ticket = max(self._durable_ticket, min(ticket, self.submitted_ticket))
 
     def take_signal(self) -> bool:
-        """Whether what `notify_at` was asked for has come about; it is forgotten then."""
+        """Return whether the ticket passed to `notify_at` is durable, and if so clear the request."""
         is_due = 0 < self._notify_at <= self._durable_ticket
         if is_due:
             self._notify_at = 0
         return is_due
 
     def fail(self, error: OSError) -> None:
-        """The write or sync under way has failed: nothing more becomes durable, every later call raises `error`."""
+        """Fail the in-flight write or sync: nothing more becomes durable, and every later call raises `error`."""
         self._error = error
 
     def _check(self) -> None:
@@ -203,7 +203,7 @@ class MemoryLogStore:
         return self._durable_ticket
 
     def notify_at(self, ticket: int) -> bool:
-        """Have `take_signal` say, once, that this ticket is durable. False where it is already."""
+        """Request one signal from `take_signal` when this ticket is durable. Return False if it already is."""
         waits = ticket > self._durable_ticket
         if waits:
             self._notify_at = min(self._notify_at or ticket, ticket)
@@ -221,11 +221,11 @@ class MemoryLogStore:
 
     @property
     def bytes_on_disk(self) -> int:
-        """Bytes of all entries."""
+        """The size of all entries."""
         return sum(segment.nbytes for segment in self._held.segments)
 
     def append(self, hard_state: HardState | None, segments: Sequence[Segment]) -> int:
-        """Write the hard state, where term or vote have changed, and then the entries; the ticket of it all."""
+        """Write the hard state if term or vote changed, then the entries. Return the ticket of the last record."""
         self._check()
         before = self._held.hard_state
         records: list[Record] = list(segments)
@@ -236,7 +236,7 @@ class MemoryLogStore:
         return self.submitted_ticket
 
     def restart(self, index: int, term: int) -> int:
-        """A snapshot that ends with entry `index` of `term` takes the place of the log; see `LogStore.restart`."""
+        """Replace the log with a snapshot that ends at entry `index` of `term`; see `LogStore.restart`."""
         self._check()
         if not self._held.has(index, term):
             before = self._held.hard_state
@@ -251,11 +251,11 @@ class MemoryLogStore:
         self._disk.in_flight.append((self.submitted_ticket, record))
 
     def has_space(self, nbytes: int) -> bool:
-        """Whether entries may be appended: False while the simulator says that the disk is full."""
+        """Return whether entries may be appended: False while the simulated disk is full."""
         return not self._disk.full
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
-        """Entries from `first` on, at most up to `last` and about `max_bytes`, at least one."""
+        """Return at least one entry from `first` on, up to `last` and about `max_bytes`."""
         held = self._held
         last = min(last, held.last_index)
         wanted = (segment for segment in held.segments[held.at(first) :] if segment.first_index <= last)
@@ -263,13 +263,13 @@ class MemoryLogStore:
         return limit_size(runs, max_bytes)
 
     def term_at(self, index: int) -> int:
-        """The term of an entry, or of the one before the first. IndexError for any other index."""
+        """Return the term of an entry or of the base. Raise IndexError for any other index."""
         return self._held.term_at(index)
 
     def retention_index(self, nbytes: int) -> int:
-        """The largest index with at least `nbytes` of entries behind; that of the base for a shorter log."""
+        """Return the largest index that is followed by at least `nbytes` of entries, or the base for a shorter log."""
         behind = 0
-        if nbytes > self._nbytes_at_most:       # a simulation asks this at every tick
+        if nbytes > self._nbytes_at_most:       # fast path: a simulation calls this at every tick
             return self._held.base_index
         for segment in reversed(self._held.segments):
             behind += segment.nbytes
@@ -278,23 +278,23 @@ class MemoryLogStore:
         return self._held.base_index
 
     def shrink(self) -> None:
-        """Nothing is kept."""
+        """Do nothing: no space is kept for reuse."""
 
     def compact(self, index: int) -> None:
-        """Entries up to `index`, which are durable, may go."""
+        """Drop entries up to `index`, which must be durable."""
         self._held.compact(index)
         if not self._disk.in_flight:
-            # As on a real disk, nothing goes before what follows it is durable. The next call comes with the next tick.
+            # As on a real disk, nothing is deleted before what follows it is durable. The next tick calls this again.
             self._disk.durable.compact(index)
 
     def poll(self, ticks: int = 1) -> None:
-        """There is nothing aside that could fail."""
+        """Do nothing: there is no background work that could fail."""
 
     def stalled_ns(self) -> int:
-        """How long the write under way has taken so far, as the simulator says."""
+        """Return the duration of the in-flight write so far, as set by the simulator."""
         return self.stall_ns
 
     def close(self) -> None:
-        """Make everything durable. Raises what `fail` was given."""
+        """Make everything durable. Raise the error that was passed to `fail`, if any."""
         self.complete(self.submitted_ticket)
         self._disk.incarnation += 1

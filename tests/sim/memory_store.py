@@ -1,8 +1,8 @@
-"""The state machine's store in memory, for simulations: a checkpoint is durable when the simulator says so.
+"""An in-memory state machine store for simulations. The simulator decides when a checkpoint is durable.
 
-What is on the "disk" is a `StoredState`, which outlives the store as a disk outlives a process. A crash before
-`complete` loses a checkpoint whole; data and applied index always move together. Snapshots take as long as the
-simulator says, too: what `snapshot` and `finish` are to answer waits for `step`.
+The "disk" is a `StoredState`, which outlives the store as a disk outlives a process. A crash before `complete` loses
+the whole checkpoint; data and applied index always move together. The simulator also paces snapshots: the callbacks of
+`snapshot` and `finish` wait for `step`.
 """
 
 from __future__ import annotations
@@ -20,36 +20,36 @@ from fastkv.kv.store import Changes, SnapshotInfo, SnapshotRefused, StoreMeta
 
 KIND = "memory"
 LEASE_FIELD = slice(24, 32)
-"""Of a record."""
+"""The position of the lease in a record."""
 
 
 @dataclass
 class StoredState:
-    """What is on the disk."""
+    """The contents of the disk."""
 
     records: dict[bytes, bytes] = field(default_factory=dict)
     meta: StoreMeta = field(default_factory=StoreMeta)
     sessions: dict[bytes, bytes] = field(default_factory=dict)
     part: tuple[SnapshotInfo, bytes] | None = None
-    """A snapshot that is being taken in, as far as it is here."""
+    """The received part of an incoming snapshot."""
     ready: StoredState | None = None
-    """A snapshot that was finished and not installed yet: what the next start completes."""
+    """A snapshot that is verified but not yet installed. The next start completes the installation."""
 
     def pending_install(self) -> tuple[int, int] | None:
-        """(index, term) of a snapshot whose installation is to be completed; see `lmdb.snapshot.pending_install`."""
+        """Return (index, term) of an interrupted snapshot installation; see `lmdb.snapshot.pending_install`."""
         if self.ready is not None and self.ready.meta.applied_index <= self.meta.applied_index:
             self.ready = None
         return None if self.ready is None else (self.ready.meta.applied_index, self.ready.meta.applied_term)
 
     def exchange(self) -> None:
-        """Put what is ready in the place of what was."""
+        """Replace the state with the ready snapshot, if there is one."""
         if self.pending_install() is not None:
             assert self.ready is not None
             ready, self.ready = self.ready, None
             self.records, self.meta, self.sessions = ready.records, ready.meta, ready.sessions
 
     def crash(self) -> None:
-        """The power goes: of a snapshot that is being taken in nothing was synced."""
+        """Simulate a power loss. A partly received snapshot is lost, because it was not synced."""
         self.part = None
 
 
@@ -64,7 +64,7 @@ class MemorySnapshot:
         return self._content[offset : offset + nbytes]
 
     def close(self) -> None:
-        """Nothing is held but memory."""
+        """Do nothing: there is no resource to release."""
 
 
 class MemoryIncoming:
@@ -94,14 +94,14 @@ class MemoryIncoming:
         content, self._disk.part = self._disk.part[1], None
         if len(content) != self._info.nbytes or xxh3_64_intdigest(content) != self._info.checksum:
             return SnapshotRefused("the snapshot is not what was announced")
-        records, meta, sessions = pickle.loads(content)     # of our own making, and never from outside a simulation
+        records, meta, sessions = pickle.loads(content)     # only ever created within a simulation
         if (meta.applied_index, meta.applied_term) != (self._info.applied_index, self._info.applied_term):
             return SnapshotRefused("the snapshot ends with another entry than was announced")
         self._disk.ready = StoredState(records, meta, sessions)
         return None
 
     def close(self) -> None:
-        """What is here stays."""
+        """Keep the received part."""
 
     def abort(self) -> None:
         self._disk.part = None
@@ -118,11 +118,11 @@ class MemoryView:
         return iter(reversed(chosen) if reverse else chosen)
 
     def close(self) -> None:
-        """Nothing is held but memory."""
+        """Do nothing: there is no resource to release."""
 
 
 class _Checkpoint(NamedTuple):
-    """One under way."""
+    """A checkpoint in progress."""
 
     data: dict[bytes, bytes | None]
     sessions: dict[bytes, bytes | None]
@@ -134,13 +134,13 @@ class MemoryStore:
     """A `kv.store.Store`."""
 
     def __init__(self, disk: StoredState, *, is_cold: Callable[[bytes], bool] = lambda key: False) -> None:
-        """`is_cold` says of a key that it has to be fetched before `peek` can find it."""
+        """`is_cold` returns whether a key must be fetched before `peek` can find it."""
         disk.exchange()
         self._disk = disk
         self._is_cold = is_cold
         self._fetched: set[bytes | Span] = set()
         self.jobs: deque[Callable[[], None]] = deque()
-        """What was asked for and takes a while; see `step`."""
+        """Pending background work; see `step`."""
         self._pending: _Checkpoint | None = None
 
     @property
@@ -191,7 +191,7 @@ class MemoryStore:
         self._pending = _Checkpoint(dict(changes.data()), dict(changes.system_records()), meta, done)
 
     def complete(self) -> None:
-        """The checkpoint under way is durable."""
+        """Make the pending checkpoint durable."""
         assert self._pending is not None
         pending, self._pending = self._pending, None
         for stored, changes in ((self._disk.records, pending.data), (self._disk.sessions, pending.sessions)):
@@ -205,7 +205,7 @@ class MemoryStore:
         pending.done(None)
 
     def fail(self, error: BaseException) -> None:
-        """The checkpoint under way fails; nothing has changed."""
+        """Fail the pending checkpoint, leaving the store unchanged."""
         assert self._pending is not None
         pending, self._pending = self._pending, None
         pending.done(error)
@@ -213,7 +213,7 @@ class MemoryStore:
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def step(self) -> None:
-        """The oldest of `jobs` is done."""
+        """Run the oldest of `jobs`."""
         self.jobs.popleft()()
 
     def snapshot(self, done: Callable[[MemorySnapshot | None, BaseException | None], None]) -> None:
@@ -240,6 +240,6 @@ class MemoryStore:
         return self._disk.meta
 
     def close(self) -> None:
-        """A checkpoint under way is lost, as in a crash."""
+        """Discard a pending checkpoint, as a crash would."""
         self._pending = None
         self.jobs.clear()

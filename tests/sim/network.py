@@ -1,9 +1,8 @@
-"""A network between simulated nodes: every frame is delayed; it may be lost, duplicated or overtaken; links break.
+"""The simulated network. It delays every frame, may drop, duplicate or reorder frames, and may break links.
 
-What it models of TCP: a frame reaches the right process or nobody, whole; a broken link is noticed by its sender,
-sooner or later. What it makes worse than TCP: Raft's own frames may be lost and duplicated, and those that take a
-detour are overtaken, on a link that is up. Forwarded client batches are never duplicated: TCP does not, and nothing
-above it protects them.
+As with TCP, a frame reaches the right process intact or not at all, and a sender eventually notices a broken link.
+Unlike TCP, a working link may drop, duplicate and reorder Raft's frames. Forwarded client batches are never duplicated:
+TCP does not do that, and no higher layer guards against it.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ Link = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """How bad it is; drawn by the seed."""
+    """The rates of loss, duplication and delay."""
 
     loss: float = 0.0
     duplicate: float = 0.0
     slow: float = 0.0
-    """Share of frames that take up to `slow_us`."""
+    """The share of frames that are delayed by up to `slow_us`."""
     slow_us: int = 60 * MS
 
     def __str__(self) -> str:
@@ -40,19 +39,19 @@ RELIABLE = Conditions()
 
 
 class Host(Protocol):
-    """One process on the network. A node that restarts is another host."""
+    """One process on the network. A restarted node is a new host."""
 
     alive: bool
 
     def receive(self, sender: str, frame: bytes) -> None:
-        """A frame arrives."""
+        """Deliver a frame."""
 
     def lost(self, peer: str) -> None:
-        """Somebody notices that the link to a peer broke."""
+        """Report that the link to a peer broke."""
 
 
 class Network:
-    """Delivers frames between nodes; `cut` holds the one-way links that lose everything."""
+    """Delivers frames between nodes. `cut` holds the one-way links that drop everything."""
 
     def __init__(self, events: Events, *, wire_us: int = 450, detours: float = 0.0) -> None:
         self.conditions = RELIABLE
@@ -66,21 +65,21 @@ class Network:
         self._busy_until: dict[Link, int] = {}
 
     def plug_in(self, node: str, host: Host) -> None:
-        """A process starts."""
+        """Register a process that has started."""
         self._hosts[node] = host
 
     def unplug(self, node: str) -> None:
-        """A process ends: what is under way to it is lost, and the others notice after a while."""
+        """Remove a process. Frames in flight to it are lost, and the other hosts notice after a delay."""
         del self._hosts[node]
         for other in self._hosts:
             self._notice_later(other, node)
 
     def is_connected(self, a: str, b: str) -> bool:
-        """Whether nothing is cut between two nodes, either way: else no connection comes about."""
+        """Return whether both directions between two nodes work, which a new connection needs."""
         return (a, b) not in self.cut and (b, a) not in self.cut
 
     def send(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:
-        """Carry a frame to a process, perhaps."""
+        """Schedule the delivery of a frame, unless it is lost."""
         random, conditions = self._events.rng.random, self.conditions
         if (sender, receiver) in self.cut or (conditions.loss and random() < conditions.loss):
             self.lost += 1
@@ -115,7 +114,7 @@ class Network:
     # -- broken links ------------------------------------------------------------------------------------------------
 
     def break_links(self, links: Iterable[Link]) -> None:
-        """Only these links are cut from now on. Some senders notice, some do not."""
+        """Cut exactly these links. Only some senders notice."""
         self.cut.clear()
         for sender, receiver in links:
             self.cut.add((sender, receiver))
@@ -123,7 +122,7 @@ class Network:
                 self._notice_later(sender, receiver)
 
     def heal(self) -> None:
-        """Every link is whole."""
+        """Restore every link."""
         self.cut.clear()
 
     def _notice_later(self, who: str, lost: str) -> None:
@@ -136,7 +135,7 @@ class Network:
 
 
 def between_sides(left: Iterable[str], right: Iterable[str], *, one_way: bool = False) -> list[Link]:
-    """The links from one side to the other, and back unless `one_way`."""
+    """Return the links from one side to the other, and back unless `one_way` is set."""
     right = list(right)
     there = [(a, b) for a in left for b in right]
     return there if one_way else there + [(b, a) for a, b in there]

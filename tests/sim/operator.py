@@ -1,8 +1,8 @@
-"""What operators do to a cluster while clients work and faults strike: drawn by the seed, like faults.
+"""A simulated operator, who changes the cluster during the workload and the faults. The seed draws the actions.
 
-Members are added, promoted, removed, replaced; machines move, lose their disks, are given up; removed ones come back.
-Whatever is asked for may be refused, or its outcome stay unknown. So an operator also does what operators do: looks at
-the members now and then, and puts right what is wrong (`_repair`); at the end until nothing is.
+Members are added, promoted, removed and replaced; machines move, lose their disks or are abandoned; removed nodes come
+back. Any request may be rejected or have an unknown outcome. The operator therefore also inspects the membership from
+time to time and repairs it (`_repair`), at the end of a run until nothing is left to repair.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ MIN_VOTERS = 3
 
 
 class Operator:
-    """Asks for one thing after the other, of whichever node is there."""
+    """Sends one admin request after another to random running nodes."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.done: dict[str, int] = {}
-        """How often each request was carried out."""
+        """The number of successful requests of each type."""
         self._settling = False
         self._number = 0
         self._rng = random.Random(f"operator {world.seed}")
@@ -36,12 +36,12 @@ class Operator:
         self._weights = [weight for _, weight in world.plan.changes]
 
     def start(self) -> None:
-        """Let the first change come."""
+        """Schedule the first change."""
         if self._names:
             self._next(self._rng)
 
     def settle(self) -> None:
-        """Ask for nothing new; put right what is wrong, until nothing is."""
+        """Stop making new changes, and keep repairing the membership."""
         self._settling = True
         self._repair()
         self.world.events.after(self.world.plan.election_us, self.settle)
@@ -60,13 +60,13 @@ class Operator:
             return
         getattr(self, "_" + name.replace(" ", "_"))()
 
-    # -- looking and asking --------------------------------------------------------------------------------------------
+    # -- inspection and requests ---------------------------------------------------------------------------------------
 
     def _running(self) -> list[Process]:
         return [machine.process for machine in self.world.machines.values() if machine.process is not None]
 
     def _ask(self, request: dict[str, Any], at: Process | None = None) -> None:
-        """Of a node that runs; what comes of it is noted."""
+        """Send a request to a running node, and log the response."""
         running = self._running()
         if not running:
             return
@@ -82,7 +82,7 @@ class Operator:
         at.admin(request, answered)
 
     def _members(self) -> Membership | None:
-        """Those of now, where a leader is there and no change under way."""
+        """Return the current membership, or None without a leader or during a change."""
         leader = self.world.leader()
         if leader is None or leader.process is None:
             return None
@@ -94,14 +94,14 @@ class Operator:
         return [self.world.machines[node_id] for node_id in node_ids if node_id in self.world.machines]
 
     def _may_lose(self, members: Membership) -> list[Machine]:
-        """Voters whose disk may go: one at a time, and everybody would know another disk for what it is."""
+        """Return the voters that may lose their disk: one at a time, and only if peers would detect a new disk."""
         if not self.healthy or len(members.voters) < MIN_VOTERS:
             return []
         known = {member.node_id for member in members.members if member.disk}
         return [machine for machine in self._machines(members.voters) if machine.node_id in known]
 
     def _repair(self) -> bool:
-        """Ask for the first thing that the members need. Whether there was any."""
+        """Request the first repair that the membership needs. Return whether there was one."""
         members = self._members()
         if members is None:
             return self._settling
@@ -117,7 +117,7 @@ class Operator:
 
     @property
     def healthy(self) -> bool:
-        """Whether the members are as they should be."""
+        """Whether the membership needs no repair."""
         members = self._members()
         return members is not None and all(
             not machine.lost and not machine.retired and machine.address == member.raft
@@ -134,7 +134,7 @@ class Operator:
         waiting = [machine for machine in self.world.machines.values() if not machine.lost and not machine.expelled]
         waiting = [machine for machine in waiting if members.get(machine.node_id) is None]
         if waiting:
-            machine = self._rng.choice(waiting)     # one that was to join before, and did not
+            machine = self._rng.choice(waiting)     # a machine whose earlier join failed
         else:
             gone = [node_id for node_id in self.world.machines if members.get(node_id) is None]
             node_id = self._rng.choice(gone) if gone and self._rng.random() < 0.5 else self.world.new_id()
@@ -158,7 +158,7 @@ class Operator:
             self._ask({"do": "remove", "id": leader.node_id if at_the_top and leader else self._rng.choice(able)})
 
     def _replace(self) -> None:
-        """A machine is given up; another takes its place, in one step."""
+        """Abandon a machine and replace it with another in one change."""
         members = self._members()
         able = self._may_lose(members) if members is not None else []
         if able:
@@ -167,7 +167,7 @@ class Operator:
             self._add(replaces=machine.node_id)
 
     def _wipe(self) -> None:
-        """A machine loses its disk, and comes up under its old name with an empty one: nobody may fall for that."""
+        """Restart a machine under its old id with an empty disk. No peer may accept it as the old member."""
         members = self._members()
         able = self._may_lose(members) if members is not None else []
         if able:
@@ -177,7 +177,7 @@ class Operator:
             self.world.events.after(self._rng.randint(0, self.world.plan.lasting_us), self.world.start_machine, machine)
 
     def _return(self) -> None:
-        """One that was removed comes back, and does not know it."""
+        """Start a removed node that does not know of its removal."""
         able = [machine for machine in self.world.machines.values() if machine.retired and not machine.lost]
         if able:
             machine = self._rng.choice(able)
@@ -185,7 +185,7 @@ class Operator:
             self.world.start_machine(machine)
 
     def _move(self) -> None:
-        """A machine gets another address, and the others have to be told: one at a time."""
+        """Change a machine's address and report it to the cluster, one machine at a time."""
         members = self._members() if self.healthy else None
         if members is not None:
             machine = self._rng.choice(self._machines(tuple(member.node_id for member in members.members)))
@@ -200,7 +200,7 @@ class Operator:
         self._ask({"do": "transfer", "to": self._rng.choice(list(self.world.machines)) if named else ""})
 
     def _transfer_from_a_leader_that_is_cut_off(self) -> None:
-        """Just as it hands over: it does not hear who leads now, and may think that it still does."""
+        """Partition the leader during a transfer, so that it misses the result and may think that it still leads."""
         leader = self.world.leader()
         if leader is not None and leader.process is not None:
             self._ask({"do": "transfer", "to": ""}, leader.process)

@@ -1,18 +1,18 @@
-"""What has been decided, as seen from outside: it only grows, and every node has to agree with it at every step.
+"""The oracle: a global, append-only record of the cluster's decisions, against which every node is checked.
 
-The properties of the thesis' figure 3.2, and what durability rests on. Each is checked where it can first be broken, so
-that a failure points at its cause and not at what came of it a thousand events later:
+It checks the properties of figure 3.2 of the thesis and those that durability depends on. Each is checked where it can
+first be violated, so that a failure points to its cause and not to a symptom a thousand events later:
 
-* **Election Safety**: one leader a term. Checked after each turn of a node.
-* **Log Matching**: an index and a term name one entry and one term before it. Checked on each append to any log, so it
-  holds for whole logs by induction.
-* **Leader Completeness**: a leader has every entry that was committed in an earlier term. By Log Matching the last of
-  them speaks for all. Checked when a leader is first seen.
-* **State Machine Safety**: one entry at an index, whoever applies it. Checked on each entry applied.
-* **The commit rule** (3.6.2): a leader moves its commit index onto an entry of its own term, which a majority's disks
-  have; nobody's commit index goes back.
-* **Equal state** at equal applied index: checked after each turn, by the state's hash.
-* **One change of members at a time**, with both majorities in between (thesis 4.3).
+* **Election Safety**: at most one leader per term. Checked after each iteration of a node.
+* **Log Matching**: an index and a term determine the entry and the preceding term. Checked on each append to any log,
+  so it holds for whole logs by induction.
+* **Leader Completeness**: a leader has every entry that was committed in an earlier term. By Log Matching, checking the
+  last one is enough. Checked when a leader is first seen.
+* **State Machine Safety**: all nodes apply the same entry at an index. Checked for each applied entry.
+* **The commit rule** (3.6.2): a leader advances its commit index only to an entry of its own term that is on the disks
+  of a majority, and no commit index decreases.
+* **Equal state** at an equal applied index. Checked by the state hash after each iteration.
+* **One membership change at a time**, through a joint configuration (thesis 4.3).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from fastkv.raft_log_types import Segment
 
 
 class Violation(AssertionError):
-    """A promise is broken; the message says which. `key` is set where it is a key's history that cannot be."""
+    """A violated invariant. `key` is set if the history of that key is not linearizable."""
 
     def __init__(self, what: str, *, key: str = "") -> None:
         super().__init__(what)
@@ -39,30 +39,30 @@ class Oracle:
     def __init__(self, initial_members: Membership, now: Callable[[], int]) -> None:
         self._now = now
         self.membership = initial_members
-        """As of the last entry that anybody has applied."""
+        """The membership as of the last entry that any node has applied."""
         self.leaders: dict[int, str] = {}
         self.applied: list[tuple[int, Entry]] = []
         """Term and entry at each index from 1 on."""
         self.applied_at: list[int] = []
-        """When somebody first applied each of them."""
+        """The time at which each entry was first applied."""
         self.proposed_at: dict[tuple[int, int], int] = {}
-        """When a leader proposed each run of entries, by its first index and term."""
+        """The time at which a leader proposed each segment, by its first index and term."""
         self.wall_clock_inits: list[int] = []
-        """When a leader found the time out from wall clocks, because nobody knew it."""
+        """The times at which a leader initialized the cluster's time from wall clocks, because no node knew it."""
         self.without_deadlines: set[int] = set()
         """The indexes of the time entries before which no deadline was pending; the replay of the log finds them."""
         self.states: dict[int, int] = {}
         self.committed = 0
         """The highest commit index that any node has had."""
         self._committed_in: dict[int, int] = {}
-        """For a term, the highest index that a node in that term has known to be committed."""
+        """For each term, the highest commit index of any node in that term."""
         self._runs: dict[tuple[int, int], tuple[bytes, int]] = {}
-        """Segments seen: (first index, term) to their bytes and the term before."""
+        """Maps a segment's (first index, term) to its bytes and the preceding term."""
         self._written: dict[tuple[int, int], tuple[Entry, int]] = {}
-        """Entries seen: (index, term) to the entry and the term before."""
+        """Maps an entry's (index, term) to the entry and the preceding term."""
 
     def on_leader(self, node: str, term: int, log: RaftLog) -> bool:
-        """A node leads with this log. Whether that is news."""
+        """Check that a node may lead this term with this log. Return whether the leader is new."""
         known = self.leaders.get(term)
         if known is not None:
             if known != node:
@@ -81,7 +81,7 @@ class Oracle:
         return True
 
     def on_append(self, node: str, segment: Segment, term_before: int) -> None:
-        """A node appends a run to its log, behind an entry of `term_before`."""
+        """Check Log Matching for a segment that a node appends after an entry of `term_before`."""
         key, run = (segment.first_index, segment.term), (segment.batch.data, term_before)
         if self._runs.get(key) == run:
             return
@@ -97,18 +97,18 @@ class Oracle:
             before = term
 
     def on_propose(self, segment: Segment) -> None:
-        """A node has appended these entries. The first to say so is their leader."""
+        """Record when a segment was proposed. The first node to report it is its leader."""
         self.proposed_at.setdefault((segment.first_index, segment.term), self._now())
 
     def on_commit(self, index: int, term: int) -> None:
-        """A node that is in `term` knows the entries up to `index` to be committed."""
+        """Record that a node in `term` has commit index `index`."""
         if index > self.committed:
             self.committed = index
         if index > self._committed_in.get(term, 0):
             self._committed_in[term] = index
 
     def on_apply(self, node: str, segment: Segment, first: int, last: int) -> None:
-        """A node applies entries `first` to `last` of a run."""
+        """Check State Machine Safety for entries `first` to `last` of a segment."""
         term, applied = segment.term, self.applied
         for index, entry in enumerate(segment.batch.entries()[first - segment.first_index :], first):
             if index > last:
@@ -128,7 +128,7 @@ class Oracle:
                 raise Violation(f"{node} applies entry {index}, and nobody has applied entry {index - 1} yet")
 
     def _check_membership_change(self, index: int, members: Membership) -> None:
-        """One change at a time: no two memberships in a row have majorities that do not meet (thesis 4.3)."""
+        """Check that the majorities of consecutive memberships overlap (thesis 4.3)."""
         before, self.membership = self.membership, members
         if before.outgoing:
             legal = members.voters == before.voters and not members.outgoing
@@ -138,6 +138,6 @@ class Oracle:
             raise Violation(f"one change at a time: entry {index} makes {members} of {before}")
 
     def check_state_hash(self, node: str, applied_index: int, state: int) -> None:
-        """A node's state after `applied_index`, as a number."""
+        """Check that all nodes have the same state hash at `applied_index`."""
         if self.states.setdefault(applied_index, state) != state:
             raise Violation(f"{node} has another state than a node before it at applied index {applied_index}")

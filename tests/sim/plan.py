@@ -1,11 +1,11 @@
-"""What a seed draws before a run begins: how the cluster is tuned, what its clients do, and which faults it will see.
+"""The plan that a seed draws before a run: the cluster's settings, the client workload and the kinds of faults.
 
-Seeds differ in kind, not only in detail: one runs on fast disks and reordering links with 160 clients, the next has
-one entry a message, clocks far apart and nothing but crashes. A fault that is left out makes room for long sequences of
-the others, which is why drawing a subset finds more than always drawing from all ("swarm testing").
+Seeds differ in kind, not only in detail: one has fast disks, reordering links and 160 clients; the next has one entry
+per message, widely drifting clocks and only crashes. Omitting a fault allows long sequences of the others, so drawing a
+subset finds more bugs than always drawing from all ("swarm testing").
 
-Everything is dense: a run of 2,000 operations takes one to a few seconds of virtual time, with a fault every tenth of a
-second. So timeouts are short too, in proportion to elections.
+Runs are dense: 2,000 operations take one to a few seconds of virtual time, with a fault every tenth of a second.
+Timeouts are therefore short too, in proportion to the election timeout.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ FAULTS = {
     "drifting clocks": 1,
     "wrong wall clock": 2,
 }
-"""Faults and how often each is drawn where a seed has it at all."""
+"""The weight of each fault in the plans that include it."""
 
 PROMPT = {"crash", "crash leader", "wrong wall clock"}
-"""With these faults alone, messages arrive as soon as always."""
+"""The faults that do not delay messages."""
 
 STALE_STATUSES = "stale statuses"
 """A fault that takes too long for a drawn plan: the followers pause until the leader's last status is old."""
@@ -70,7 +70,7 @@ CHANGES = {
     "transfer from a leader that is cut off": 4,
     "clean stop": 3,
 }
-"""What operators do, drawn in the same way."""
+"""The weight of each operator action."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +82,10 @@ class Plan:
     heartbeat_ticks: int
     clock_rates: tuple[float, float]
     iteration_us: int
-    """A node runs so long after it is woken, at most."""
+    """The maximum delay between waking a node and running it."""
     wire_us: int
     detours: float
-    """Share of frames that are overtaken by later ones. 0: links keep their order, as TCP does."""
+    """The share of frames that later ones overtake. With 0, links preserve order as TCP does."""
     fsync_us: int
     max_disk_lag_ticks: int
     clients: int
@@ -103,19 +103,19 @@ class Plan:
     snapshot_log_bytes: int
     snapshot_chunk_bytes: int
     fault_us: tuple[int, int]
-    """From one fault to the next."""
+    """The range of the interval between faults."""
     lasting_us: int
-    """A fault lasts so long, at most."""
+    """The maximum duration of a fault."""
     faults: tuple[tuple[str, int], ...]
 
     changes: tuple[tuple[str, int], ...]
-    """What operators do, and how often."""
+    """Operator actions with their weights."""
     change_us: tuple[int, int]
     lease_reads: bool
     session_limit: int
-    """How many sessions clients may have; 0: they have none."""
+    """The maximum number of sessions; 0 disables them."""
     workers: int
-    """Clients that do transactions, and write keys that end."""
+    """The number of clients that use transactions and expiring keys."""
     watchers: int
     watch_unread_bytes: int
     history_bytes: int
@@ -123,20 +123,20 @@ class Plan:
 
     @property
     def leader_lease_ns(self) -> int:
-        """As the server reckons it: the shortest time in which another clock counts an election timeout."""
+        """The lease as the server computes it: the shortest time in which another clock counts an election timeout."""
         counted = max(0, self.election_ticks - self.heartbeat_ticks - 1)
         slowest, fastest = self.clock_rates
         return int(counted * self.tick_us * 1000 * slowest / fastest)
 
     @property
     def clock_drift(self) -> float:
-        """By which part the speeds of two clocks may differ."""
+        """The maximum relative difference between the rates of two clocks."""
         slowest, fastest = self.clock_rates
         return 1 - slowest / fastest
 
     @property
     def prompt(self) -> bool:
-        """Whether all messages arrive, and soon."""
+        """Whether all messages arrive without extra delay."""
         return {name for name, _ in self.faults} <= PROMPT
 
     @property
@@ -146,21 +146,21 @@ class Plan:
 
     @property
     def late_us(self) -> int:
-        """So long may what a leader says of the time be on its way to the next one, where messages are prompt."""
+        """The maximum delay until a leader's time reaches its successor, if messages are prompt."""
         return 4 * (self.iteration_us + self.wire_us) + self.tick_us
 
     @property
     def election_us(self) -> int:
-        """The smallest election timeout, by a clock that is right."""
+        """The smallest election timeout, by an accurate clock."""
         return self.tick_us * self.election_ticks
 
     def ticks(self, elections: float) -> int:
-        """A duration in election timeouts, as ticks."""
+        """Convert a duration from election timeouts to ticks."""
         return round(self.election_ticks * elections)
 
 
 def draw(seed: int) -> Plan:
-    """The plan of a seed; its random numbers are its own, so that a fault more or less changes nothing here."""
+    """Return the plan of a seed. It has its own random generator, so that skipping a fault does not change it."""
     rng = random.Random(f"plan {seed}")
     tick_us = 10 * MS
     election_ticks, heartbeat_ticks = rng.choice([(4, 1), (5, 1), (6, 1), (6, 2), (8, 2), (10, 3)])
@@ -200,7 +200,7 @@ def draw(seed: int) -> Plan:
         changes=tuple((name, weight) for name, weight in CHANGES.items() if rng.random() < 0.8),
         change_us=(election_us // 4, election_us * rng.choice([2, 4, 8])),
         lease_reads=rng.random() < 0.5,
-        # A few more than clients: those that were opened in vain push others out, and not every one the next.
+        # Slightly more than the clients: abandoned sessions evict others, without a cascade of evictions.
         session_limit=rng.choice([0, 0, 0, clients + 5, 1000]),
         workers=rng.choice([0, 30, 80]),
         watchers=rng.choice([0, 5, 15]),

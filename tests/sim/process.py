@@ -1,7 +1,7 @@
-"""One life of a node: production consensus, state machine and node, and the loop that a server would turn around them.
+"""One process of a node: the production Raft, state machine and node, driven by a simulated event loop.
 
-What a crash ends and a restart begins anew. While it is paused (SIGSTOP, a machine that swaps), time goes on, frames
-and requests queue up, and all of it is handled in a burst when it resumes; its clock has jumped then.
+A crash ends the process, and a restart creates a new one. While it is paused (SIGSTOP, or a swapping machine), time
+passes and frames and requests queue up. When it resumes, it handles them in a burst and sees its clock jump.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 
 class DiskFailed(OSError):
-    """The simulated disk has failed: the process has to end, and nothing may be said after it."""
+    """The simulated disk has failed. The process must exit without sending anything more."""
 
 
 class Clock:
-    """What the server's `Ticker` asks of an event loop. Timers come a little late."""
+    """The part of an event loop that the server's `Ticker` needs. Timers fire slightly late."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -46,7 +46,7 @@ class Clock:
 
 
 class Timer:
-    """Rings once, unless it is cancelled."""
+    """Fires once, unless it is cancelled."""
 
     def __init__(self, callback: Callable[[], None]) -> None:
         self._callback: Callable[[], None] | None = callback
@@ -60,7 +60,7 @@ class Timer:
 
 
 class Process:
-    """The loop of one process. `alive` until it ends."""
+    """The event loop of one process. `alive` is True until it exits."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
@@ -90,16 +90,16 @@ class Process:
         self._sink = CallbackSink(self.node.outbox, _raise)
 
     def start(self) -> None:
-        """On the network, and ticking."""
+        """Connect to the network and start ticking."""
         self.world.network.plug_in(self.node_id, self)
         members = self.raft.membership.members
         self.links.reach({member.node_id: (member.raft,) for member in members if member.node_id != self.node_id})
         self.ticker.start()
 
-    # -- what happens to it --------------------------------------------------------------------------------------------
+    # -- inputs --------------------------------------------------------------------------------------------------------
 
     def receive(self, sender: str, frame: bytes) -> None:
-        """A frame arrives."""
+        """Handle a frame from a peer."""
         if self.paused:
             self._missed.append((self.receive, (sender, frame)))
             return
@@ -108,11 +108,11 @@ class Process:
         self._note_proposals()
 
     def lost(self, peer: str) -> None:
-        """Somebody notices that the link to a peer broke."""
+        """Report that the link to a peer broke."""
         self._dispatch(self.links.broke, peer)
 
     def ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object = None) -> None:
-        """A client's request arrives."""
+        """Submit a client request."""
         self._dispatch(self._ask, opcode, body, deliver, caller)
 
     def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object) -> None:
@@ -124,7 +124,7 @@ class Process:
     def watch(
         self, wanted: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
-        """A watcher arrives. Its watch begins once the state is confirmed, as in a server. The answer ends it."""
+        """Open a watch once a read round confirms the state, as a server does. Return a function that cancels it."""
         watches: list[Watch | None] = []
         ended = False
 
@@ -147,11 +147,11 @@ class Process:
         return end
 
     def admin(self, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
-        """An operator's request arrives."""
+        """Submit an admin request."""
         self._dispatch(self.node.admin, request, deliver)
 
     def drain(self) -> None:
-        """A clean stop begins: leadership is handed over, then requests are answered, then the process ends."""
+        """Begin a clean stop: transfer leadership, answer the pending requests, then exit."""
         if not self.draining:
             self.draining = True
             self._dispatch(self.node.drain, self._drained)
@@ -169,26 +169,26 @@ class Process:
         self.later(1, self.world.retire_machine, self.machine, text)
 
     def pause(self) -> None:
-        """It stops in its tracks; it does not notice."""
+        """Suspend the process without its knowledge."""
         self.paused = True
 
     def resume(self) -> None:
-        """It goes on, and finds all that has come since."""
+        """Resume, and handle everything that arrived during the pause."""
         self.paused = False
         missed, self._missed = self._missed, []
-        if self.world.events.chance(0.5):       # timers that are due come before what has arrived
+        if self.world.events.chance(0.5):       # expired timers run before the input
             missed.sort(key=lambda item: item[0] != self._tick)
         for action, arguments in missed:
             self._dispatch(action, *arguments)
 
     def fail_disk(self) -> None:
-        """The write or sync under way fails: whatever the process touches of its log next ends it."""
+        """Fail the in-flight write or sync. The process exits at its next access to the log."""
         self.log.fail(DiskFailed("the simulated disk has failed"))
 
-    # -- the loop that a server would turn -----------------------------------------------------------------------------
+    # -- the simulated event loop --------------------------------------------------------------------------------------
 
     def later(self, delay: int, action: Callable[..., None], *arguments: Any) -> None:
-        """Have something happen to this process, if it lives then; when it goes on, if it is paused."""
+        """Schedule an action. It is dropped if the process has exited, and deferred while the process is paused."""
         self.world.events.after(delay, self._dispatch, action, *arguments)
 
     def _dispatch(self, action: Callable[..., None], *arguments: Any) -> None:
@@ -204,14 +204,14 @@ class Process:
         self._note_proposals()
 
     def wake(self) -> None:
-        """The node has something to do."""
+        """Schedule an iteration of the node."""
         if not self._iteration_pending:
             self._iteration_pending = True
             delay = 1 + int(self.world.events.rng.random() * self.world.plan.iteration_us)
             self.later(delay, self._run_pending_iteration)
 
     def _run_pending_iteration(self) -> None:
-        if self._iteration_pending:      # else a tick has taken it already
+        if self._iteration_pending:      # otherwise a tick has already run it
             self._run_iteration()
 
     def _run_iteration(self) -> None:
@@ -230,7 +230,7 @@ class Process:
             self.later(self.world.events.between(1 * MS, 50 * MS), self._finish_checkpoint)
 
     def _sync(self) -> None:
-        """The log's writer: one sync at a time, for everything that was written before it began."""
+        """Simulate the log's writer thread: one sync at a time, which covers everything written before it began."""
         ticket = self.log.submitted_ticket
         self._syncing = ticket > self.log.durable_ticket
         if self._syncing:
@@ -243,7 +243,7 @@ class Process:
             self.node.durable()
 
     def _work(self) -> None:
-        """A snapshot is made, or verified: the threads of the store are done with it."""
+        """Complete one background job of the store, such as creating or verifying a snapshot."""
         self._working = False
         self.store.step()
 
@@ -252,7 +252,7 @@ class Process:
         self.store.complete()
 
     def _tick(self, passed: int) -> None:
-        self._iteration_pending = True       # at the end of this function
+        self._iteration_pending = True       # the iteration runs at the end of this function
         self.node.tick(passed)
         self._note_wall_clock_init()
         self._run_iteration()
@@ -279,7 +279,7 @@ class Process:
             raise Violation(f"{self.node_id} raises an alarm: {self.node.alarm}")
 
     def _note_proposals(self) -> None:
-        """Those that wait for the next turn; the log store notes the others."""
+        """Report the proposals that wait for the next iteration; the log store reports the others."""
         for segment in self.raft.next_ready.segments:
             self.world.oracle.on_propose(segment)
 

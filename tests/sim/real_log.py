@@ -1,8 +1,8 @@
-"""A power cut as a real log survives it: torn in the middle of a record, at any byte, or with sectors out of order.
+"""Simulated power loss on a real log: a write is torn at any byte, or its sectors are written out of order.
 
-`MemoryDisk.crash` loses whole records, because that is what `Wal` makes of a torn end. Here a simulated machine's crash
-takes the long way: what its disk has is written by the real `Wal`, what was under way is torn in the file, and the
-recovery has to find one of the states that lie between. The simulation goes on with that one.
+`MemoryDisk.crash` loses whole records, because that is how `Wal` recovers from a torn end. This module tests that
+assumption. The real `Wal` writes the contents of a simulated disk, the in-flight bytes are torn in the file, and
+recovery must find a prefix of the in-flight records. The simulation continues from that state.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from tests.sim.oracle import Violation
 
 SECTOR_BYTES = 512
 SEGMENT_BYTES = 1 << 20
-"""So large that what a simulation keeps in its log fits into one."""
+"""Large enough that a simulation's log fits into one segment."""
 
 Content = tuple[tuple[int, str], tuple[int, int], list[tuple[int, bytes]]]
 
 
 def crash(disk: MemoryDisk, rng: random.Random, parent: Path) -> None:
-    """The power goes. ValueError and Violation where the recovery finds something else than was written."""
+    """Simulate a power loss. Raise ValueError or Violation if recovery finds something that was not written."""
     with TemporaryDirectory(dir=parent) as directory:
         whole, torn = Path(directory, "whole"), Path(directory, "torn")
         _tear(*_write(disk, whole, torn), rng)
@@ -46,7 +46,7 @@ def _open(directory: Path, *, keep_above: int = 0) -> Wal:
 
 
 def _write(disk: MemoryDisk, whole: Path, torn: Path) -> tuple[Path, int, int]:
-    """A log of all that was written, and a copy of it; the copy's last segment, and its bytes that were under way."""
+    """Write a log and copy it. Return the copy's last segment and the range of its in-flight bytes."""
     wal, held = _open(whole), disk.durable
     if held.base_index:
         wal.restart(held.base_index, held.base_term)
@@ -73,7 +73,7 @@ def _append(wal: Wal, record: Record) -> int:
 
 
 def _tear(path: Path, begin: int, end: int, rng: random.Random) -> None:
-    """Of the bytes that were under way, the first few are there; or some of the sectors, in no order."""
+    """Keep a prefix of the in-flight bytes, or a random subset of their sectors."""
     data = bytearray(path.read_bytes())
     if rng.random() < 0.6:
         cut = rng.randint(begin, end)
@@ -102,7 +102,7 @@ def _recovered(directory: Path, disk: MemoryDisk) -> Content:
 
 
 def _possible(disk: MemoryDisk) -> Iterator[LogContent]:
-    """What the disk may have: what was durable, and then one record more each."""
+    """Yield the valid outcomes: the durable state, followed by each longer prefix of the in-flight records."""
     held = disk.durable
     yield held
     for _, record in disk.in_flight:

@@ -1,7 +1,7 @@
-"""The real store in a simulation: LMDB's files, with or without PostgreSQL, at the simulator's pace.
+"""The real store in a simulation: LMDB files, with or without PostgreSQL, paced by the simulator.
 
-What the node asks of the store is held back until the simulator says that it is done. Then the store's threads do it,
-while the simulation stands still. So a seed is still one run.
+The node's calls to the store are deferred until the simulator completes them. The store's threads then do the work
+while the simulation waits, so that a run stays deterministic.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.storage.stores import OpenStore
 
 @dataclass
 class RealStores:
-    """Where the stores of a run are: each disk has a directory, and a schema. It counts installed snapshots."""
+    """The stores of a run. Each disk has a directory and a schema. `installed` counts installed snapshots."""
 
     directory: Path
     engine: Engine
@@ -43,7 +43,7 @@ class RealStores:
         return pending_install(self.path_of(disk), NO_LIMIT)
 
     def open(self, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> RealStore:
-        """The store of a disk, for a new process. That of the one before is closed."""
+        """Open a disk's store for a new process, closing that of the previous process."""
         if disk in self.opened:
             self.opened.pop(disk).close()
         self.opened[disk] = RealStore(self, node_id, disk, is_cold)
@@ -55,7 +55,7 @@ class RealStores:
 
 
 class RealStore:
-    """An `LmdbStore` that is driven like a `MemoryStore`. `is_cold` stands for what the page cache gives up."""
+    """An `LmdbStore` that is driven like a `MemoryStore`. `is_cold` simulates evictions from the page cache."""
 
     def __init__(self, stores: RealStores, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> None:
         self._stores, self._is_cold = stores, is_cold
@@ -81,14 +81,14 @@ class RealStore:
     def is_warm(self, span: Span) -> bool:
         return span in self._fetched or not self._is_cold(span.start)
 
-    # -- what takes a while --------------------------------------------------------------------------------------------
+    # -- background work -----------------------------------------------------------------------------------------------
 
     def step(self) -> None:
-        """The oldest of `jobs` is done."""
+        """Run the oldest of `jobs`."""
         self.jobs.popleft()()
 
     def _outcome(self, begin: Callable[[Any], None]) -> tuple[Any, ...]:
-        """What `begin(done)` calls `done` with."""
+        """Call `begin(done)`, wait, and return the arguments that `done` receives."""
         told: list[tuple[Any, ...]] = []
         begin(lambda *outcome: told.append(outcome))
         while not told:
@@ -128,7 +128,7 @@ class RealStore:
         self._pending = changes, meta, done
 
     def complete(self) -> None:
-        """The checkpoint under way is durable. Violation if PostgreSQL has something else than the file then."""
+        """Write the pending checkpoint. Raise Violation if PostgreSQL then differs from the file."""
         assert self._pending is not None
         (changes, meta, done), self._pending = self._pending, None
 
@@ -150,7 +150,7 @@ class RealStore:
             raise Violation(f"PostgreSQL has {found}, and the file {wanted}")
 
     def close(self) -> None:
-        """A checkpoint under way is lost, as in a crash."""
+        """Discard a pending checkpoint, as a crash would."""
         if self._incoming is not None:
             self._incoming.close()
         self._store.close()

@@ -1,8 +1,8 @@
-"""Whether what workers and watchers were told agrees with the log, and the log's time with the true one.
+"""Checks the responses to workers and watchers against the log, and the cluster's time against the true time.
 
-The log is one order of everything. So a command took effect as a whole at one moment between its call and its answer if
-one of its entries was applied then, and the plain model makes the same answer of it. A read has to be what the model
-answers at some moment between its call and its answer.
+The log is a total order. A command therefore took effect atomically between its call and its return if one of its
+entries was applied in that interval and the reference model gives the same result for it. A read must match the model
+at some moment between its call and its return.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 RESULT_FLAGS = FrameFlag.CREATED | FrameFlag.RESULT_DROPPED
 HAVE_REVISIONS = (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED)
 ROUNDED_MS = 2
-"""The cluster's time is in whole milliseconds, and a leader's first one is later than all before."""
+"""The cluster's time is in whole milliseconds, and a leader's first time is later than all earlier ones."""
 
 
 def check_replay(world: World) -> State:
-    """Replay the log beside everything that was answered; the state that it comes to."""
+    """Replay the log on the reference model, check every response against it, and return the final state."""
     requests = [one for worker in world.workers for one in worker.done]
     reads = Reads(world, [one for one in requests if one.number is None])
     results: dict[tuple[int, int], list[tuple[int, Result]]] = defaultdict(list)
@@ -67,12 +67,12 @@ def _split(encoded: bytes) -> tuple[int, int, int, bytes]:
 
 
 def check_command(world: World, request: Request, results: list[tuple[int, Result]]) -> None:
-    """Some entry of this command was applied in time, and does what was answered."""
+    """Check that an entry of this command was applied between call and return, with the result that the client got."""
     applied_at = world.oracle.applied_at
     first, last = bisect_left(applied_at, request.called) + 1, bisect_right(applied_at, request.returned)
     said = (request.status, request.flags & RESULT_FLAGS, request.revision, request.payload)
     if request.status not in HAVE_REVISIONS:
-        said = (request.status, 0, 0, b"")        # the payload is a text
+        said = (request.status, 0, 0, b"")        # the payload is an error message
     made = []
     for index, (status, flags, revision, answer) in results:
         if first <= index <= last:
@@ -82,7 +82,7 @@ def check_command(world: World, request: Request, results: list[tuple[int, Resul
 
 
 def check_watcher(watcher: Watcher, model: State) -> None:
-    """It has heard of each change that it wants to hear of, and of nothing else."""
+    """Check that the watcher received exactly the changes that match its filter."""
     for span in watcher.spans:
         wanted = [
             (event.cause, event.revision, event.key, b"" if event.record is None else event.record.value)
@@ -106,7 +106,7 @@ def _concerns(watcher: Watcher, event: Event) -> bool:
 
 
 class Reads:
-    """The reads that the replay has not come to, or not explained."""
+    """The reads that the replay has not reached or not yet explained."""
 
     def __init__(self, world: World, reads: list[Request]) -> None:
         applied_at = world.oracle.applied_at
@@ -115,7 +115,7 @@ class Reads:
         self._open: list[tuple[int, Request]] = []
 
     def advance(self, model: State, index: int) -> None:
-        """The replay has applied entry `index`."""
+        """Check the open reads against the state after entry `index`."""
         while self._later and self._later[-1][0] <= index:
             self._open.append(self._later.pop()[1:])
         left = [(last, one) for last, one in self._open if not explains(model, one)]
@@ -125,13 +125,13 @@ class Reads:
         self._open = left
 
     def finish(self) -> None:
-        """The replay is over."""
+        """Raise Violation if a read is still unexplained at the end of the replay."""
         if self._open or self._later:
             raise Violation(f"{self._open or self._later} are of states that there never were")
 
 
 def explains(model: State, request: Request) -> bool:
-    """Whether the present state answers this GET so."""
+    """Return whether the model's current state gives this GET's response."""
     flags, key_len = request.body[1], int.from_bytes(request.body[2:4], "little")
     key = request.body[4 : 4 + key_len]
     record = model.get(key)
@@ -152,7 +152,7 @@ def explains(model: State, request: Request) -> bool:
 
 
 def check_time(world: World) -> None:
-    """No deadline comes early by the true time, and none begins anew with a leader.
+    """Check that no deadline expires early by the true time, and that a new leader restarts none.
 
     A deadline is the time of one entry plus a TTL, and it expires with another entry. So while deadlines are pending,
     the cluster's time may not pass faster than the fastest clock between any two entries, even if all nodes were down
@@ -161,7 +161,7 @@ def check_time(world: World) -> None:
     """
     plan, oracle = world.plan, world.oracle
     slowest, fastest = plan.clock_rates
-    slowest *= slowest / fastest        # as followers count
+    slowest *= slowest / fastest        # the rate at which followers count
     late_ms = plan.late_us / MS
     # A wrong wall clock plus a node that was down while the lag grew are two wrong guesses: only the hour is excluded.
     wall_error_ms = HOUR_MS / 2 if "wrong wall clock" in dict(plan.faults) else 0

@@ -1,4 +1,4 @@
-"""What a person needs to understand a failure: what happened to the cluster, what was said last, what clients saw."""
+"""Formats a failure: the cluster's events, and the last messages or the clients' conflicting operations."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 JOURNAL_LINES = 40
 MESSAGE_LINES = 30
 NUMBERS = [(value, name) for name, value in vars(messages).items() if name.isupper() and isinstance(value, int)]
-KINDS = dict(reversed(NUMBERS))         # kinds are the first numbers of that file
+KINDS = dict(reversed(NUMBERS))         # the message kinds are the first constants of that module
 
 
 def report(world: World, violation: Violation) -> str:
-    """All of it, as text."""
+    """Return the full report as text."""
     parts = [f"{violation}", f"plan: {world.plan}", "what happened:", *_last(world.journal, JOURNAL_LINES)]
     if violation.key:
         parts += ["what clients saw that cannot be:", *history_lines(world, violation.key)]
@@ -42,7 +42,7 @@ def _last(lines: list[str], count: int) -> list[str]:
 
 
 def message_lines(world: World) -> list[str]:
-    """The last frames that nodes sent, whether they arrived or not."""
+    """Format the last frames that nodes sent, whether they arrived or not."""
     return [
         f"{at / MS:>11.3f} ms  {sender} -> {receiver}  {describe(frame)}"
         for at, sender, receiver, frame in list(world.trace)[-MESSAGE_LINES:]
@@ -50,7 +50,7 @@ def message_lines(world: World) -> list[str]:
 
 
 def describe(frame: bytes) -> str:
-    """One frame between nodes, in words."""
+    """Describe one frame between nodes."""
     opcode, body = frame[4], frame[FRAME_HEADER_BYTES:]
     if opcode == Opcode.RAFT:
         return _describe_raft(body)
@@ -75,6 +75,6 @@ def _describe_raft(body: bytes) -> str:
 
 
 def history_lines(world: World, key: str) -> list[str]:
-    """The smallest part of a key's history that cannot be."""
+    """Format the smallest non-linearizable part of a key's history."""
     window = smallest_window(op for op in world.history if op.key == key)
     return [f"  {line}" for line in window_lines(window, per_ms=MS)]

@@ -1,7 +1,7 @@
-"""A failing run made shorter: fewer operations, and only the faults that it takes.
+"""Minimizes a failing run to fewer operations and only the faults that it needs.
 
-A run is deterministic, and every fault has random numbers of its own (see `faults`), so each try is a whole new run
-with some faults left out. It need not fail in the same way; what is left is a failure all the same, and shorter.
+A run is deterministic, and every fault has its own random generator (see `faults`), so each attempt is a complete new
+run with some faults skipped. The result may fail differently, but it still fails and is shorter.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ TRIES = 80
 
 
 class Failure(NamedTuple):
-    """A run that breaks a promise, and how to see it again."""
+    """A run that violates an invariant, with the parameters that reproduce it."""
 
     world: World
     violation: Violation
@@ -27,7 +27,7 @@ class Failure(NamedTuple):
 
     @property
     def command(self) -> str:
-        """What to type."""
+        """The command that reproduces the failure."""
         skip = f" --skip {','.join(map(str, sorted(self.skipped)))}" if self.skipped else ""
         nodes = len(self.world.initial_members.members)
         return f"python -m tests.sim --seed {self.world.seed} --nodes {nodes} --operations {self.operations}{skip}"
@@ -36,7 +36,7 @@ class Failure(NamedTuple):
 def run(
     seed: int, nodes: int, operations: int, skipped: frozenset[int] = frozenset()
 ) -> tuple[World, Failure | None]:
-    """One run, and its failure if it fails."""
+    """Run one seed. Return the world and its failure, if any."""
     world = World(seed, nodes=nodes, skip_faults=skipped)
     try:
         world.run(operations=operations)
@@ -46,7 +46,7 @@ def run(
 
 
 def shrink(failure: Failure, *, tries: int = TRIES) -> Failure:
-    """A failure of the same seed with as few operations and faults as that many more runs find."""
+    """Return the smallest failure of the same seed that `tries` more runs find."""
     budget = [tries]
     seed, nodes = failure.world.seed, len(failure.world.initial_members.members)
 
@@ -63,7 +63,7 @@ Attempt = Callable[[int, frozenset[int]], Failure | None]
 
 
 def _fewer_operations(failure: Failure, attempt: Attempt) -> Failure:
-    """As many as there had been when it failed, as long as that makes them fewer."""
+    """Repeatedly reduce the number of operations to those done when the run failed."""
     while True:
         wanted = min(failure.operations - 1, max(1, _done_by_then(failure)))
         found = attempt(wanted, failure.skipped) if wanted > 0 else None
@@ -73,7 +73,7 @@ def _fewer_operations(failure: Failure, attempt: Attempt) -> Failure:
 
 
 def _done_by_then(failure: Failure) -> int:
-    """How many operations there were when the failure could be seen."""
+    """Return the number of operations at the time when the failure became visible."""
     history, key = failure.world.history, failure.violation.key
     if not key:
         return failure.world.seen.operations
@@ -83,7 +83,7 @@ def _done_by_then(failure: Failure) -> int:
 
 
 def _fewer_faults(failure: Failure, attempt: Attempt) -> Failure:
-    """Leave out half of the faults, then quarters, … and at last single ones (Zeller's delta debugging)."""
+    """Skip halves of the faults, then quarters, down to single faults (Zeller's delta debugging)."""
     size = len(failure.world.faults.injected)
     while size > 1:
         size = (size + 1) // 2

@@ -1,4 +1,4 @@
-"""Bugs brought back on purpose are caught, each within a few seeds: see `docs/testing.md` for how many it takes."""
+"""The simulator catches each planted bug within a few seeds; `docs/testing.md` lists how many."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Disks that are busy in bursts, as network disks and those of one machine under one load are: leaders stay.
+"""Disks that are busy in bursts, like network disks or disks shared under load, cause no leader changes.
 
-The timing is that of a server with its defaults: an election timeout of 100 ms, syncs of up to 20 ms.
+The timing is that of the server's defaults: an election timeout of 100 ms, and syncs of up to 20 ms.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The labs of MIT 6.5840, part 3B: commands are agreed on, at what cost, and with whom away.
+"""The labs of MIT 6.5840, part 3B: agreement on commands, its cost, and disconnected nodes.
 
 | lab test | here |
 |---|---|

@@ -1,4 +1,4 @@
-"""The labs of MIT 6.5840, part 3C: what a node has said it has, it has after a crash.
+"""The labs of MIT 6.5840, part 3C: everything that a node has acknowledged survives a crash.
 
 | lab test | here |
 |---|---|

@@ -1,7 +1,7 @@
-"""The labs of MIT 6.5840, parts 4A and 4B: the key-value service is linearizable, and does each write once.
+"""The labs of MIT 6.5840, parts 4A and 4B: the key-value service is linearizable, and applies each write once.
 
-Every run ends with all that `Lab.finish` looks at: the clients' history is linearizable, and every node has the state
-that the log makes.
+Every run ends with the checks of `Lab.finish`: the clients' history is linearizable, and every node's state matches
+the log.
 
 | lab test | here |
 |---|---|

@@ -1,4 +1,4 @@
-"""The labs of MIT 6.5840, part 3D: snapshots take the place of the log, and of what a follower has missed.
+"""The labs of MIT 6.5840, part 3D: snapshots replace the log, including entries that a follower has missed.
 
 | lab test | here |
 |---|---|
@@ -9,8 +9,8 @@
 | `TestSnapshotInit3D` | `test_a_node_that_comes_back_from_a_snapshot_alone_has_its_state` |
 | the labs' limit on the size of a log | in all of these |
 
-The last two tests are none of the labs'. Seed 169 of
-`test_a_majority_has_a_leader_whichever_minority_is_partitioned` found what the last one is about.
+The last two tests are not from the labs. Seed 169 of
+`test_a_majority_has_a_leader_whichever_minority_is_partitioned` found the bug that the last one covers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The simulator's disk: what a crash keeps, what a failure does. That it is a log at all is in test_wal_model."""
+"""The simulated disk under crashes and failures. `test_wal_model` tests its behaviour as a log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store in memory keeps its promises as the real one does."""
+"""The in-memory store gives the same guarantees as the real one."""
 
 from __future__ import annotations
 

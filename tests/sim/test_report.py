@@ -1,4 +1,4 @@
-"""A failure can be read, repeated and made shorter."""
+"""A failure can be read, reproduced and minimized."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulator's runs: many seeds, the same everywhere, with faults that really happen."""
+"""Simulator runs over many seeds: they pass, are deterministic, and really inject their faults."""
 
 from __future__ import annotations
 

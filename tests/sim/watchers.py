@@ -1,7 +1,7 @@
-"""Simulated watchers: each follows the changes of some keys, and goes on at another node whenever its own is lost.
+"""Simulated watchers. Each watches some keys, and resumes at another node if it loses its node.
 
-What one has heard is kept in spans: within a span it has to be every change, once and in order. A span ends only where
-a node says clearly that it does not know the changes behind a revision any more. `account` compares them with the log.
+The received changes are stored in spans, within which every change must appear once and in order. A span ends only if a
+node reports that the changes after a revision are compacted. `replay_checks` compares the spans with the log.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tests.sim.world import World
 
 Change = tuple[int, int, bytes, bytes]
-"""Cause, revision, key, and the value behind the change."""
+"""Cause, revision, key, and the value after the change."""
 FILTERS = (
     WatchFilter(b"", b""),
     WatchFilter(b"w", b"x", True),
@@ -34,7 +34,7 @@ FILTERS = (
 
 @dataclass(slots=True)
 class Span:
-    """The changes behind one revision and up to another."""
+    """The changes after revision `begin`, up to and including `end`."""
 
     begin: int
     end: int
@@ -42,7 +42,7 @@ class Span:
 
 
 class Watcher:
-    """One of them. It looks now and then whether its node still lives, as a client notices a broken connection."""
+    """A watcher that periodically checks whether its node is alive, as a client notices a broken connection."""
 
     def __init__(self, world: World, endpoints: Sequence[Machine]) -> None:
         self._world = world
@@ -53,19 +53,19 @@ class Watcher:
         self._process: Process | None = None
         self._end: Callable[[], None] = lambda: None
         self._incarnation = 0
-        """Counts its watches, so that what an earlier one is still told is recognised."""
+        """Counts the watches, so that events for an earlier one are detected."""
         self._unread = 0
         self.resumed = self.compacted = 0
 
     def start(self) -> None:
-        """Begin soon."""
+        """Schedule the first watch."""
         self._later()
 
     def _later(self) -> None:
         self._world.events.after(self._world.events.between(1, self._world.plan.election_us), self._poll)
 
     def _poll(self) -> None:
-        self._unread = 0 if self._rng.random() < 0.7 else self._unread      # it reads, or is busy with something else
+        self._unread = 0 if self._rng.random() < 0.7 else self._unread      # it reads, or is too busy
         process = self._process
         if process is not None and process.alive and self._rng.random() < 0.03 and not self._world.faults.stopped:
             self._end()
@@ -115,5 +115,5 @@ class Watcher:
         self._unread += len(events)
 
     def knows(self, revision: int) -> bool:
-        """Whether it was told of everything up to there."""
+        """Return whether the watcher has received everything up to `revision`."""
         return bool(self.spans) and self.spans[-1].end >= revision

@@ -1,7 +1,7 @@
-"""Simulated clients that do more than one key at a time: transactions, keys and leases that end, reads of the past.
+"""Simulated clients that use transactions, TTLs, leases and historical reads.
 
-Each command has an idempotency key. So it can be sent again, to any node, until somebody says what came of it, and its
-entries can be found in the log: `account` compares what was answered with what these entries do.
+Each command has an idempotency key. It can therefore be retried at any node until its outcome is known, and its entries
+can be found in the log: `replay_checks` compares the response with the results of these entries.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ RECORD_REVISION = slice(0, 8)
 
 
 class Endpoint(Protocol):
-    """A node's front door."""
+    """A node as a client sees it."""
 
     node_id: str
 
@@ -48,13 +48,13 @@ class Endpoint(Protocol):
 
 
 class Request(NamedTuple):
-    """A request, and what came of it."""
+    """A request and its response."""
 
     node: str
     opcode: int
     body: bytes
     number: tuple[int, int] | None
-    """Its idempotency key, if it is a command."""
+    """The idempotency key of a command; None for a read."""
     called: int
     returned: int = 0
     status: int = 0
@@ -64,7 +64,7 @@ class Request(NamedTuple):
 
 
 class Worker:
-    """Does one thing after the other until it is stopped; `done` has what came of each."""
+    """Sends one request after another until it is stopped. `done` holds the completed requests."""
 
     def __init__(self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint]) -> None:
         self._number = number
@@ -82,14 +82,14 @@ class Worker:
 
     @property
     def idle(self) -> bool:
-        """Nothing is under way."""
+        """Whether no request is in flight."""
         return self._open is None
 
     def start(self) -> None:
-        """Begin, at a moment of its own."""
+        """Schedule the first request after a random delay."""
         self._events.after(self._events.between(0, self._plan.think_us), self._next)
 
-    # -- what it asks ------------------------------------------------------------------------------------------------
+    # -- generating requests -------------------------------------------------------------------------------------------
 
     def _next(self) -> None:
         if self.stopped:
@@ -127,7 +127,7 @@ class Worker:
         return encode_lease_argument(op, self._rng.choice(self._leases[-2:]))
 
     def _transaction(self, depth: int) -> bytes:
-        """Of any keys, perhaps with one within. Some cannot be done: a text is no number, a lease may have ended."""
+        """Encode a random, possibly nested transaction. Some fail: a value is not a number, or a lease has expired."""
         rng = self._rng
         compares = [self._compare() for _ in range(rng.choice([0, 0, 1, 2]))]
         then, otherwise = ([self._step(key) for key in rng.sample(KEYS, rng.randint(1, 3))] for _ in range(2))
@@ -154,7 +154,7 @@ class Worker:
             return write_step(Opcode.INCR, key, ONE)
         return write_step(Opcode.PUT, key, self._value(), self._lease())
 
-    # -- asking, and asking again ------------------------------------------------------------------------------------
+    # -- sending and retrying ------------------------------------------------------------------------------------------
 
     def _pick_endpoint(self) -> Endpoint:
         return self._endpoints[self._events.between(1, len(self._endpoints)) - 1]

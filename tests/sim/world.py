@@ -1,10 +1,11 @@
-"""A cluster in virtual time: production node, raft, kv, wire and compiled core over a simulated clock, network, disk.
+"""A cluster in virtual time: the production node, raft, kv, wire and core on a simulated clock, network and disk.
 
-A run lets clients work while faults strike, then heals everything and looks at the end:
+A run injects faults under a client workload, then heals everything:
 
-* during the run the invariants of `oracle` and `promises` are checked after each step;
-* once faults stop, the cluster has to converge within a bound, to the state that a plain model makes of its log;
-* the clients' history has to be linearizable, and what they read as stale has to be the state it says it is.
+* during the run, the invariants of `oracle` and `durability` are checked after each step;
+* once the faults stop, the cluster must converge within a bound to the state that the reference model computes from its
+  log;
+* the clients' history must be linearizable, and each stale read must match the state at its applied index.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 __all__ = ["Violation", "World"]
 
 TRACED = 60
-"""Frames that a failure's replay can show."""
+"""The number of frames kept for a failure report."""
 
 
 class World:
@@ -57,9 +58,9 @@ class World:
     ) -> None:
         self.seed = seed
         self.real_logs = real_logs
-        """Where to tear real logs in a crash; None: as if they had been torn."""
+        """The directory in which crashes tear real logs; None to simulate torn writes in memory."""
         self.real_stores = real_stores
-        """Where the nodes have real stores; None: they are in memory."""
+        """The nodes' real stores; None for in-memory stores."""
         self.plan = plan or draw(seed)
         self.events = Events(seed)
         self.network = Network(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)
@@ -69,10 +70,10 @@ class World:
         """The last frames: time, sender, receiver, bytes."""
         self.slow_disk_us = 0
         self.burst_us = 0
-        """Disks are busy for so long at a time, a third of the time; 0: they are not."""
+        """The length of the periods in which disks are busy, which make up a third of the time; 0 for none."""
         self._ports, self._numbers = count(1), count(1)
         self.machines: dict[str, Machine] = {}
-        """The machine that has each id now."""
+        """The current machine for each node id."""
         for _ in range(nodes):
             node_id = self.new_id()
             self.machines[node_id] = Machine(self, node_id, bootstrap=True)
@@ -87,22 +88,22 @@ class World:
         self.workers: list[Worker] = []
         self.watchers: list[Watcher] = []
         self.endpoints = list(self.machines.values())
-        """Whom clients know."""
+        """The machines that clients send requests to."""
 
     @property
     def history(self) -> list[Operation]:
-        """What the clients did and saw."""
+        """The clients' operations and their results."""
         return self.seen.history
 
     # -- the run -------------------------------------------------------------------------------------------------------
 
     def run(self, *, operations: int = 300, faults: bool = True) -> None:
-        """Run until the clients have done `operations`, then heal and check. Raises Violation."""
+        """Run until the clients have done `operations`, then heal and check. Raise Violation on failure."""
         collecting = gc.isenabled()
-        gc.disable()            # a run is short, and keeps nearly all that it makes
+        gc.disable()            # a run is short, and keeps nearly everything that it allocates
         try:
             self._run(operations, faults)
-        except (AssertionError, ValueError) as error:       # ValueError: a log with a hole, for one
+        except (AssertionError, ValueError) as error:       # ValueError: for example, a gap in a log
             key = error.key if isinstance(error, Violation) else ""
             raise Violation(f"seed {self.seed} at {self.events.now} us: {error}", key=key) from error
         finally:
@@ -136,12 +137,12 @@ class World:
         check_time(self)
 
     def _wait_for_protocol_upgrade(self) -> None:
-        """All nodes hear of each other, and go on to the newest protocol: workers need it from the beginning."""
+        """Run until the cluster has upgraded to the newest protocol version, which workers need from the start."""
         while all(machine.version < PROTOCOL_VERSION for machine in self.machines.values()):
             self.events.run(self.events.now + self.plan.election_us)
 
     def _settle(self) -> None:
-        """Every client has its answer, and every node the same log, within a bound."""
+        """Run until all clients are idle and all nodes have the same log. Raise Violation if that takes too long."""
         step, deadline = self.plan.election_us // 2, self.events.now + 200 * self.plan.election_us
         while True:
             self.events.run(self.events.now + step)
@@ -152,59 +153,59 @@ class World:
                 raise Violation(f"no convergence within {200 * self.plan.election_us // MS} ms without faults")
 
     def _watchers_caught_up(self) -> bool:
-        """Whether nothing is left that ends by itself, and every watcher knows all that has happened."""
+        """Return whether no deadline is pending and every watcher has received all changes."""
         states = [process.state for process in members(self)]
         revision = max(state.revision for state in states)
         left = any(state.table.leases.earliest_ms is not None for state in states)
         return not left and all(watcher.knows(revision) for watcher in self.watchers)
 
     def digest(self) -> str:
-        """A fingerprint of everything that happened: the same for the same seed, in every process."""
+        """Return a fingerprint of the run. A seed has the same fingerprint in every process."""
         said = repr((self.events.now, self.events.count, self.network.delivered, self.history, self.oracle.applied))
         return hashlib.sha256(said.encode()).hexdigest()
 
-    # -- what happens to machines --------------------------------------------------------------------------------------
+    # -- machine lifecycle ---------------------------------------------------------------------------------------------
 
     def new_address(self, node_id: str) -> str:
-        """One that nobody has had yet."""
+        """Return an unused address."""
         return f"{node_id}:{next(self._ports)}"
 
     def new_id(self) -> str:
-        """One that nobody has had yet."""
+        """Return an unused node id."""
         return f"node-{next(self._numbers)}"
 
     def listener(self, address: str) -> Process | None:
-        """Who takes connections there; nobody does while it is down or paused."""
+        """Return the process that accepts connections at an address, or None if it is down or paused."""
         for machine in self.machines.values():
             if machine.address == address and machine.process is not None and not machine.process.paused:
                 return machine.process
         return None
 
     def leader(self) -> Machine | None:
-        """Whoever leads the latest term, or thinks so."""
+        """Return the machine that considers itself the leader of the highest term."""
         leaders = [machine for machine in self.machines.values() if machine.leads]
         return max(leaders, key=lambda machine: machine.term, default=None)
 
     def start_machine(self, machine: Machine) -> None:
-        """A machine comes up, unless it runs or its node has left the cluster."""
+        """Start a machine, unless it is running or its node has left the cluster."""
         if machine.process is None and not machine.retired and self.machines.get(machine.node_id) is machine:
             self.note(f"{machine.node_id} starts")
             machine.start()
 
     def exit_process(self, machine: Machine, why: str) -> None:
-        """A process ends itself; its machine starts it again."""
+        """Handle a process that exits by itself, and schedule its restart."""
         self.note(f"{machine.node_id} ends: {why}")
         machine.crash()
         self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.start_machine, machine)
 
     def stop_process(self, machine: Machine) -> None:
-        """A process has done all that there is to do before a clean stop; its machine starts it again."""
+        """Complete the clean stop of a drained process, and schedule its restart."""
         self.note(f"{machine.node_id} stops")
         machine.stop()
         self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.start_machine, machine)
 
     def add_machine(self, node_id: str) -> Machine:
-        """A new machine, perhaps under the id of one that has left; it knows nobody yet."""
+        """Start a new machine without a membership, possibly under the id of a node that has left."""
         former = self.machines.get(node_id)
         if former is not None:
             if former.process is not None:
@@ -217,14 +218,14 @@ class World:
         return machine
 
     def lose_disk(self, machine: Machine, how: str) -> None:
-        """A machine's disk is gone for good."""
+        """Crash a machine and mark its disk as permanently lost."""
         self.note(f"{machine.node_id} {how}")
         if machine.process is not None:
             machine.crash()
         machine.lost = True
 
     def move_machine(self, machine: Machine) -> None:
-        """A machine gets another address; its process begins anew there."""
+        """Give a machine a new address and restart its process there."""
         machine.address = self.new_address(machine.node_id)
         self.note(f"{machine.node_id} moves to {machine.address}")
         if machine.process is not None:
@@ -232,21 +233,21 @@ class World:
         self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.start_machine, machine)
 
     def retire_machine(self, machine: Machine, text: str) -> None:
-        """A node learns that it is a member no more, and stops for good."""
+        """Permanently stop a node that has learned of its removal."""
         if machine.disk_number not in self.oracle.membership.removed:
             raise Violation(f"{machine.node_id} stops, and nobody has removed it: {text}")
         self.note(f"{machine.node_id} stops for good: {text}")
         machine.stop()
         machine.retired = machine.expelled = True
 
-    # -- what a person reads -------------------------------------------------------------------------------------------
+    # -- the journal ---------------------------------------------------------------------------------------------------
 
     def note(self, text: str) -> None:
-        """Something to be told in the replay."""
+        """Add a line to the journal."""
         self.journal.append(f"{self.events.now // MS:>8} ms  {text}")
 
     def note_once(self, text: str) -> None:
-        """Something that happens again and again."""
+        """Add a line to the journal unless it is already there."""
         if text not in self._noted:
             self._noted.add(text)
             self.note(text)

@@ -1,4 +1,4 @@
-"""Logs that the recovery tests copy and do things to, written once."""
+"""Logs that are written once, for the recovery tests to copy and modify."""
 
 from __future__ import annotations
 

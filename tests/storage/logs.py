@@ -1,4 +1,4 @@
-"""What the tests of the log stores share: runs of entries, a model of a log, and small logs on disk."""
+"""Helpers for the log store tests: segments of entries, a model of a log, and small logs on disk."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.reference.wal import Log, read_log
 
 CLUSTER, NODE = "cluster", "node-1"
 SMALL_BYTES = 4096
-"""The smallest segment there may be: a few dozen records."""
+"""The minimum segment size, which holds a few dozen records."""
 
 
 def run(first_index: int, term: int, *bodies: bytes) -> Segment:
-    """Entries of one term from `first_index` on."""
+    """Return a segment with entries of one term from `first_index` on."""
     builder = BatchBuilder()
     for body in bodies:
         builder.append(1, body)
@@ -35,14 +35,14 @@ def run(first_index: int, term: int, *bodies: bytes) -> Segment:
 
 
 def configuration(index: int, term: int, body: bytes) -> Segment:
-    """An ENTRY_CONFIG entry."""
+    """Return a segment with one ENTRY_CONFIG entry."""
     builder = BatchBuilder()
     builder.append(Kind.ENTRY_CONFIG, body)
     return Segment(index, term, builder.take())
 
 
 def entries_of(segments: Iterable[Segment]) -> dict[int, tuple[int, bytes]]:
-    """Term and body of each entry."""
+    """Return the term and body of each entry, by index."""
     return {
         segment.first_index + number: (segment.term, entry.body)
         for segment in segments
@@ -54,7 +54,7 @@ def entries_of(segments: Iterable[Segment]) -> dict[int, tuple[int, bytes]]:
 def opened(
     path: Path, *, segment_bytes: int = SMALL_BYTES, keep_above: int = 0, keep_bytes: int = 1 << 30
 ) -> Iterator[Wal]:
-    """The log in a directory, closed afterwards."""
+    """Open the log in a directory, and close it afterwards."""
     wal = Wal(
         path,
         cluster=CLUSTER,
@@ -75,18 +75,18 @@ def write(wal: Wal, *segments: Segment, hard_state: HardState | None = None) -> 
 
 
 def fill(wal: Wal, count: int, *, first: int = 1, term: int = 1) -> None:
-    """Write entries of 100 bytes, one a record: some twenty make a small segment."""
+    """Write entries of 100 bytes, one per record. About twenty fill a small segment."""
     for index in range(first, first + count):
         write(wal, run(index, term, b"%09d " % index * 10))
 
 
 def reference(path: Path) -> Log:
-    """The log as the readable twin reads it."""
+    """Read the log with the reference implementation."""
     return read_log(path, CLUSTER, NODE)
 
 
 def copied_log(wal: Wal, source: Path, target: Path) -> Path:
-    """The log's files as they are now. What the maintenance thread is working on is left out, as is what it adds."""
+    """Copy the log's current segments, leaving out the files that the maintenance thread is preparing."""
     target.mkdir(parents=True)
     for number in range(wal._segments[0].segment_id, wal._current.segment_id + 1):
         name = f"{number:016x}.wal"
@@ -113,7 +113,7 @@ class Model:
         return {index for index, kind in self.kinds.items() if kind == Kind.ENTRY_CONFIG and index in self.entries}
 
     def append(self, hard_state: HardState | None, segments: Iterable[Segment]) -> None:
-        """What every log store has to make of an append."""
+        """Apply an append as every log store must."""
         if hard_state is not None:
             self.hard_state = hard_state
         for segment in segments:
@@ -124,22 +124,22 @@ class Model:
                 self.kinds[index] = entry.kind
 
 
-# -- logs that something happens to ------------------------------------------------------------------------------------
+# -- modifying logs on disk --------------------------------------------------------------------------------------------
 
 
 def copied(source: Path, target: Path) -> Path:
-    """A copy of a log's directory."""
+    """Copy a log's directory."""
     shutil.copytree(source, target)
     return target
 
 
 def segment(path: Path, number: int) -> Path:
-    """The file of a segment."""
+    """Return the path of a segment."""
     return path / f"{number:016x}.wal"
 
 
 def records(path: Path) -> list[tuple[int, int, RecordHeader]]:
-    """(start, end, header) of each record of a segment."""
+    """Return (start, end, header) for each record of a segment."""
     data = memoryview(path.read_bytes())
     header = parse_segment_header(data)
     assert header is not None
@@ -151,14 +151,14 @@ def records(path: Path) -> list[tuple[int, int, RecordHeader]]:
 
 
 def found(path: Path) -> ScanResult:
-    """The log as recovery finds it, before it changes anything."""
+    """Return the log as recovery finds it, without changing anything."""
     result = scan(path, log_identity(CLUSTER, NODE), keep_bytes=1 << 30)
     assert result is not None
     return result
 
 
 def indexes(path: Path) -> list[int]:
-    """Of the entries that recovery finds."""
+    """Return the indexes of the entries that recovery finds."""
     return sorted(entries_of(found(path).tail))
 
 

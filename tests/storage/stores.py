@@ -1,4 +1,4 @@
-"""A store as the tests drive it, and what a writer of many checkpoints writes."""
+"""A store that tests drive manually, and deterministic contents for a sequence of checkpoints."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Items = dict[bytes, bytes | None]
 
 
 class OpenStore:
-    """A store, and the loop's side of it: what is posted runs when the test says so."""
+    """A store with a queue in place of the event loop: posted callbacks run in `run_one`."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class OpenStore:
         self.store.close()
 
     def start(self, changes: Items, meta: StoreMeta) -> list[BaseException | None]:
-        """Begin a checkpoint, which says the truth of keys and content; the list gets its outcome."""
+        """Start a checkpoint with the correct key count and state hash. Return a list that will get its outcome."""
         outcome: list[BaseException | None] = []
         state = {**self.contents(), **changes}
         whole = {key: record for key, record in state.items() if record is not None}
@@ -85,7 +85,7 @@ class OpenStore:
 
 
 def changes_of(applied_index: int) -> Items:
-    """What checkpoint `applied_index` writes: some keys, some deletions, one value longer than a page."""
+    """Return the changes of checkpoint `applied_index`: some puts, some deletions, and one value longer than a page."""
     rng = random.Random(applied_index)
     header = struct.pack("<4Q", applied_index, applied_index, 1, 0)
     changes: Items = {b"%03d" % rng.randrange(300): header + b"%d" % applied_index for _ in range(30)}
@@ -95,7 +95,7 @@ def changes_of(applied_index: int) -> Items:
 
 
 def state_at(applied_index: int) -> dict[bytes, bytes]:
-    """What the store holds after checkpoints 1 to `applied_index`."""
+    """Return the store's contents after checkpoints 1 to `applied_index`."""
     state: dict[bytes, bytes] = {}
     for index in range(1, applied_index + 1):
         for key, record in changes_of(index).items():
@@ -107,6 +107,6 @@ def state_at(applied_index: int) -> dict[bytes, bytes]:
 
 
 def meta_at(applied_index: int) -> StoreMeta:
-    """What checkpoint `applied_index` says of itself."""
+    """Return the metadata of checkpoint `applied_index`."""
     state = state_at(applied_index)
     return StoreMeta(applied_index, 1, applied_index, len(state), hash_of(state.items()))

@@ -1,4 +1,4 @@
-"""Taking a stream of a store, as a client's connection does."""
+"""Helpers to receive a store's backup stream as a client connection does."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.storage.stores import OpenStore
 
 
 def begin(opened: OpenStore) -> LmdbStream:
-    """A stream that is ready."""
+    """Start a stream and wait until it is ready."""
     answers: list[tuple[LmdbStream | None, BaseException | None]] = []
     opened.store.stream(lambda stream, error: answers.append((stream, error)))
     opened.run_one()
@@ -20,7 +20,7 @@ def begin(opened: OpenStore) -> LmdbStream:
 
 
 class StreamClient:
-    """Who takes one: what it was told at the end is in `ends`."""
+    """The receiver of a stream. `ends` holds the outcome once the stream has ended."""
 
     def __init__(self, stream: LmdbStream) -> None:
         self.ends: list[BaseException | None] = []
@@ -30,7 +30,7 @@ class StreamClient:
         stream.send(theirs)
 
     def take(self, nbytes: int) -> bytes:
-        """So many bytes, or fewer where there are no more."""
+        """Read `nbytes` bytes, or fewer at the end of the stream."""
         parts = []
         while nbytes and (part := self.socket.recv(min(nbytes, 100_000))):
             parts.append(part)
@@ -39,7 +39,7 @@ class StreamClient:
 
 
 def take_all(opened: OpenStore, stream: LmdbStream) -> bytes:
-    """Everything, up to the end of the connection."""
+    """Read the whole stream, and check that the connection then closes."""
     client = StreamClient(stream)
     with client.socket:
         content = client.take(stream.info.nbytes)

@@ -1,4 +1,4 @@
-"""The archive of the log: nothing leaves the log before it is there, and what is there can be read or is refused."""
+"""The log archive: entries are archived before compaction, and are read back intact or rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backup files: whole under their name or not there at all, and whatever was done to one since is noticed."""
+"""Backup files appear atomically under their name, and any later modification is detected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files that are written and read past the page cache: the same bytes, whatever the file system can do."""
+"""Direct I/O gives the same bytes whether or not the file system supports it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A data directory belongs to one process at a time and to one node for ever."""
+"""A data directory belongs to one process at a time, and permanently to one node."""
 
 from __future__ import annotations
 

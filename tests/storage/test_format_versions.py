@@ -1,4 +1,4 @@
-"""Data that a newer release has written is refused, whichever of its files says so, and nothing of it is changed."""
+"""Data from a newer release is rejected and left unchanged, whichever file carries the newer version."""
 
 from __future__ import annotations
 

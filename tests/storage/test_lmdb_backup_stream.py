@@ -1,4 +1,4 @@
-"""Streams: the store as of one checkpoint, sent into a socket. They give way to the store, and say so."""
+"""Backup streams send the store as of one checkpoint to a socket, and abort with an error if they block the store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A commit counts once all of it is durable: whatever a crash or a power loss leaves of it, a start finds one state."""
+"""A commit counts only once it is fully durable: after a crash or power loss, a start finds one consistent state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The durable store when things go wrong: kills, full disks, readers that died."""
+"""The durable store under faults: kills, full disks and dead readers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A record that the page cache has lost is not waited for, but fetched."""
+"""A record that is not in the page cache is fetched in the background."""
 
 from __future__ import annotations
 

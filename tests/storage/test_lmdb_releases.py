@@ -1,4 +1,4 @@
-"""Which releases of the lmdb package a node works with, and that a new store has the format that every one reads."""
+"""The supported releases of the lmdb package, and the format of a new store, which all of them can read."""
 
 from __future__ import annotations
 

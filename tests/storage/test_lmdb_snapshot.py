@@ -1,4 +1,4 @@
-"""Snapshots: a whole store on its way to another node. Whatever is not as announced is refused, and changes nothing."""
+"""Store snapshots. One that differs from its announcement is rejected and changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A check that was begun early spares a start its own only where that would find the same."""
+"""A start reuses the early check only if its own check would give the same result."""
 
 from __future__ import annotations
 

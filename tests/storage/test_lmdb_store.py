@@ -1,4 +1,4 @@
-"""The durable store: what it says of itself, what views see, and that data and applied index move together."""
+"""The durable store: metadata, views, and atomic updates of data and applied index."""
 
 from __future__ import annotations
 

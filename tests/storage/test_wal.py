@@ -1,4 +1,4 @@
-"""The write-ahead log, as long as the disk does what it is told."""
+"""The write-ahead log on a healthy disk."""
 
 from __future__ import annotations
 

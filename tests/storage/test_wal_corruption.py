@@ -1,4 +1,4 @@
-"""What a node does not put up with: damage to what had been durable. And what looks like a record and is none."""
+"""Corruption of durable log data is rejected, and bytes that only resemble a record are ignored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Both log stores against a plain mapping: whatever happens in whatever order, they say what the model says."""
+"""Both log stores match a simple model under any sequence of operations."""
 
 from __future__ import annotations
 

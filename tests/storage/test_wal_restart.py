@@ -1,4 +1,4 @@
-"""A snapshot takes the place of the log: one record, which is there whole or not at all."""
+"""A snapshot replaces the log atomically, with one record."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Segments of the log: rolled into, prepared ahead, removed, recycled."""
+"""Log segments: rolling, preallocation, removal and recycling."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node makes of a log whose end is torn: it cuts it off, durably, and goes on.
+"""A node durably truncates a torn end of its log, and continues.
 
 The logs are copied while they are open, as a crash leaves them: without the seal that `close` writes.
 """
