@@ -1,4 +1,4 @@
-"""Turns usage, file and output errors into a one-line message and an exit status.
+"""Converts usage, file and output errors to a one-line message and an exit status.
 
 An error caused by the user, a file, a disk or a closed pipe is printed without a traceback, as JSON with `--json`. A
 bug keeps its traceback.

@@ -1,7 +1,7 @@
 """A FIFO limit on the number of in-flight requests.
 
 A request's timeout starts when it gets a slot. While it is queued, the timeout counts from the last response to any
-earlier request. A long queue that advances is thus not a failure, and a stalled queue times out for all at once.
+earlier request. A long queue that advances is thus not a failure, and a stalled queue times out all requests together.
 
 The queue may hold a hundred thousand requests, and the garbage collector repeatedly traverses all that they reference.
 A waiter is therefore only a future, which the request awaits directly.

@@ -198,7 +198,7 @@ class WritePath:
     # -- failures and timeouts -----------------------------------------------------------------------------------------
 
     def leadership_changed(self) -> None:
-        """Fail the writes that depend on a former leader, and route the queued ones to the new leader."""
+        """Fail the writes that depend on a previous leader, and route the queued ones to the new leader."""
         raft = self._raft
         if raft.role == LEADER:
             self._guard.on_become_leader()

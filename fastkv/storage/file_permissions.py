@@ -54,7 +54,7 @@ def owner_hint(path: Path) -> str:
 
 
 def chown_to_owner(path: Path, *created: Path) -> None:
-    """If running as root, give the `created` files to the owner of the data directory, who runs the node."""
+    """Give the `created` files to the owner of the data directory, who runs the node. Do nothing unless root."""
     if os.geteuid() == 0:
         owner = path.stat()
         for file in created:

@@ -86,7 +86,7 @@ def parse_transaction(document: object, value_limit_bytes: int | None = None) ->
 
 
 def range_within(prefix: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
-    """Return the range of keys from `start` up to `end` that begin with `prefix`. An empty end is no bound."""
+    """Return the range of keys from `start` up to `end` that begin with `prefix`. An empty `end` is unbounded."""
     after = prefix_end(prefix)
     return max(start, prefix), min(end, after) if end and after else end or after
 

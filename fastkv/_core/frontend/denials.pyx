@@ -99,7 +99,7 @@ cdef bytes lease_denied(caller, const Operation* operation, const Command* comma
     cdef list actions
     if operation.argument == Argument.LEASE_REQUEST:
         actions = [describe_lease_request(command)]
-    else:       # the result does not say which of a transaction's leases was denied
+    else:       # the result does not identify which of a transaction's leases was denied
         find_attachments(operation, command, attachments)
         actions = [f"attach key {quote(key)} to lease {lease}" for key, lease in attachments[:MAX_LISTED_ACTIONS]]
         if len(attachments) > MAX_LISTED_ACTIONS:

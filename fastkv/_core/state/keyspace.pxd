@@ -27,7 +27,7 @@ cdef class Keyspace:
     cdef RecordCache cache           # records from the store; may be outdated for keys in a memtable
     cdef object store_get
     cdef object store_peek           # like `store_get`, but may raise WouldBlock
-    cdef object store_is_warm        # tells whether a Span is in memory; None if it always is
+    cdef object store_is_warm        # returns whether a Span is in memory; None if it always is
     cdef StoreLookup store_lookup    # `store_get` if it is a compiled lookup, else None
     cdef bint blocking               # whether to read cold records from disk or raise WouldBlock
     cdef readonly list fetch_queue   # keys and spans to fetch from disk

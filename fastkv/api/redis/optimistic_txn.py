@@ -51,7 +51,7 @@ class OptimisticTxnRunner:
         `keys` are the keys that the function is known to read. Loading them first saves a round trip. With `stale`, a
         read-only function sees this node's local state, and expired keys are left for the log to delete.
 
-        Raise CommandError if the cluster rejects the transaction or every attempt conflicts. Nothing was done then,
+        Raise CommandError if the cluster rejects the transaction or every attempt conflicts. Nothing was changed,
         unless the error is UNCERTAIN.
         """
         limits = self._service.config.limits
