@@ -30,7 +30,7 @@ from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, deco
 
 HELLO_LIMIT_BYTES = 64 * 1024
 """The largest frame accepted from a server before the handshake is complete."""
-HTTP_RESPONSE_MARKER = f"a frame of {int.from_bytes(b'HTTP', 'little')} bytes"
+HTTP_RESPONSE_MARKER = f"frame of {int.from_bytes(b'HTTP', 'little')} bytes"
 """Appears in the FrameTooLarge message if an HTTP response is parsed as a frame header."""
 STALL_THRESHOLD_S = 0.1
 """If a timer fires or a request is sent this late, this process itself was stalled."""

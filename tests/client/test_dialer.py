@@ -18,6 +18,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
+from fastkv.client.connection import Connection
 from fastkv.client.settings import Settings
 from fastkv.net.resolver import Resolver
 from tests.client.clock import Clock, fast_forwarding_loop
@@ -64,6 +65,18 @@ async def test_a_silent_address_does_not_hide_the_next_one(leads_to: Callable[..
             leads_to("127.0.0.2", "127.0.0.3", "127.0.0.1")
             async with AsyncClient(f"{NAME}:{node.port}") as kv:
                 assert await kv.put("k", "v") == 1
+
+
+async def test_an_http_port_is_recognised() -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+        await reader.read()
+        writer.close()
+
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        address = Address.parse(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        with pytest.raises(fastkv.FastKVError, match="speaks HTTP: use the node's binary protocol port"):
+            await Connection.open(address, Settings(connect_timeout_s=60), lambda _: None)
 
 
 async def test_each_silent_address_is_named(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
