@@ -149,7 +149,9 @@ def test_http(node: Node, method: str, path: str, body: bytes | None, problem: s
 )
 def test_resp(node: Node, command: str, problem: str) -> None:
     with as_redis(node, "a") as client:     # redis-py removes the NOPERM by which it chooses the exception
-        assert error_of(client.execute_command, *command.split()) == denied(problem)
+        error = error_of(client.execute_command, *command.split())
+    redis_text = "this user has no permissions to access one of the channels used as arguments"
+    assert error == (f"{redis_text} ({denied(problem)})" if " channel " in problem else denied(problem))
 
 
 def test_resp_stale_read(node: Node) -> None:

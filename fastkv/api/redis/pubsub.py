@@ -20,11 +20,15 @@ from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, Keyspac
 from fastkv.api.redis.replies import CommandError, Push, Reply, ReplySequence
 from fastkv.api.redis.session import Session
 
+REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
+"""Redis's own text, which clients may match."""
+
 
 def _check_permission(session: Session, access: int, start: bytes, end: bytes) -> None:
     grants = session.caller.grants
     if grants is not None and not grants.covers(access, start, end):
-        raise error_for_status(Status.PERMISSION_DENIED, range_denied(session.caller, access, start, end, "channel"))
+        details = range_denied(session.caller, access, start, end, "channel")
+        raise error_for_status(Status.PERMISSION_DENIED, b"%b (%b)" % (REDIS_CHANNEL_DENIED, details))
 
 
 def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
