@@ -9,7 +9,7 @@ Environment variables:
     FASTKV_CLIENT_ONLY=0  require the server: fail if this machine cannot build it
     FASTKV_DEBUG=1        enable bounds checks, assertions and the undefined-behaviour sanitizer; skip mypyc
     FASTKV_ONLY=a,b       with `build_ext --inplace`, build only these modules; `core` means all Cython modules, and
-                          `turn` the mypyc library
+                          `mypyc` the mypyc library
     CFLAGS                an `-O` flag overrides the optimisation level
 
 Sources are translated to C only when modules are built, so a source distribution contains no generated code.
@@ -35,7 +35,8 @@ SHARED_MODULE = "fastkv._core._shared"
 """Cython's utility code, such as memoryviews, which would otherwise be compiled into each module that uses it."""
 DEBUG = os.environ.get("FASTKV_DEBUG") == "1"
 MODE = "debug" if DEBUG else "release"
-ONLY = [name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
+# "turn" is the name that 0.2 used for the mypyc library.
+ONLY = ["mypyc" if name == "turn" else name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
 CPUS = len(os.sched_getaffinity(0)) if sys.platform == "linux" else 1
 
 LEVEL_IN_CFLAGS = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
@@ -109,7 +110,7 @@ def core_sources() -> list[Path]:
     if missing or not found:
         lacking = ", ".join(sorted(str(path.relative_to(CORE)) for path in missing))
         sys.exit(f"{CORE} lacks sources of the compiled core: {lacking or 'all of them'}")
-    unknown = set(ONLY) - {"core", "turn", *(path.stem for path in found)}
+    unknown = set(ONLY) - {"core", "mypyc", *(path.stem for path in found)}
     if unknown:
         sys.exit(f"FASTKV_ONLY names modules that do not exist: {', '.join(sorted(unknown))}")
     return [path for path in found if not ONLY or "core" in ONLY or path.stem in ONLY]
@@ -140,7 +141,7 @@ def cython_extensions() -> list[Extension]:
 
 def mypyc_extensions() -> list[Extension]:
     """Return the mypyc library, followed by the small loader that is placed beside each of its sources."""
-    if DEBUG or (ONLY and "turn" not in ONLY):
+    if DEBUG or (ONLY and "mypyc" not in ONLY):
         return []
     listed = runpy.run_path("fastkv/compiled.py")
     paths = [f"fastkv/{source}" for source in listed["SOURCES"]]

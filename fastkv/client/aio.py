@@ -686,6 +686,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """
         return Watch(ChangeFeed(self._cluster, watch_request(key, prefix, after, prev or former)), self._feeds)
 
-    def go_on_with(self, watch: Watch) -> Watch:
+    def resume_inherited(self, watch: Watch) -> Watch:
         """Return a copy of a watch inherited from the parent process that resumes on this client. Internal."""
         return Watch(watch.feed.copy(self._cluster), self._feeds)
+
+    go_on_with = resume_inherited       # the name in 0.2

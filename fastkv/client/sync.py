@@ -67,7 +67,7 @@ class Client(BlockingRecipesMixin):
         was_open = self._finalizer.detach()
         self._begin()
         for watch in list(self._watches):
-            watch.go_on(self._client.go_on_with)
+            watch.resume_after_fork(self._client.resume_inherited)
         if not was_open:
             self.close()
 

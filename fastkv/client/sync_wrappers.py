@@ -127,9 +127,11 @@ class SyncWatch:
                 return changes
         return []
 
-    def go_on(self, take_over: Callable[[Watch], Watch]) -> None:
+    def resume_after_fork(self, resume: Callable[[Watch], Watch]) -> None:
         """Replace the inherited watch with the child's own copy after a fork. Called by the client."""
-        self._watch = take_over(self._watch)
+        self._watch = resume(self._watch)
+
+    go_on = resume_after_fork       # the name in 0.2
 
     def close(self) -> None:
         """Stop the watch and end the iteration in any waiting thread. Does nothing if the client is closed.

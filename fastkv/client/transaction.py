@@ -73,10 +73,12 @@ class Deferred(Generic[T]):
             raise RuntimeError("this step has no result: its transaction is not committed, or took the other branch")
         return self._results[0]
 
-    def settle(self, result: StepResult) -> T:
+    def set_result(self, result: StepResult) -> T:
         """Decode, store and return the step's result. Called by the client."""
         self._results = [self._read(result)]
         return self._results[0]
+
+    settle = set_result     # the name in 0.2
 
     def __await__(self) -> Generator[None, None, NoReturn]:
         raise TypeError("a transaction step cannot be awaited: all steps run together at the end of the block")
@@ -332,7 +334,7 @@ class Steps:
     def _set_results(self, results: list[StepResult]) -> list[Any]:
         if len(self._deferred) != len(results):
             raise ProtocolError(f"invalid transaction response: {len(results)} results for {len(self._deferred)} steps")
-        return [deferred.settle(result) for deferred, result in zip(self._deferred, results, strict=True)]
+        return [deferred.set_result(result) for deferred, result in zip(self._deferred, results, strict=True)]
 
 
 class Transaction(Steps):
