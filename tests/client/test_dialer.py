@@ -68,12 +68,15 @@ async def test_a_silent_address_does_not_hide_the_next_one(leads_to: Callable[..
 
 
 async def test_an_http_port_is_recognised() -> None:
-    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
-        await reader.read()
-        writer.close()
+    class HttpServer(asyncio.Protocol):
+        def connection_made(self, transport: Any) -> None:
+            self.transport = transport
 
-    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        def data_received(self, data: bytes) -> None:
+            self.transport.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+            self.transport.close()
+
+    async with await asyncio.get_running_loop().create_server(HttpServer, "127.0.0.1", 0) as server:
         address = Address.parse(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
         with pytest.raises(fastkv.FastKVError, match="speaks HTTP: use the node's binary protocol port"):
             await Connection.open(address, Settings(connect_timeout_s=60), lambda _: None)
