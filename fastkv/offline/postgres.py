@@ -104,8 +104,7 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     settings = config.storage.postgres
     schema = settings.schema_of(config.node_id)
     try:
-        meta, corruption = create_mirror(config, disk).verify()
-        problem = corruption and f"{corruption}. Run `DELETE FROM {schema}.about` to make the node rewrite them"
+        meta, problem = create_mirror(config, disk).diagnose()
     except StoreUnavailable as error:
         meta, problem = None, str(error)
     return {

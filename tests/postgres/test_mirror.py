@@ -150,15 +150,22 @@ def until_released(server: Server) -> None:
     eventually(lambda: not server.ask(locks), within_s=60, what="the end of the nodes' sessions")
 
 
-def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: PostgresMirror, schema_name: str) -> None:
+@pytest.mark.parametrize("damage", ["DELETE FROM {0}.about", "INSERT INTO {0}.about SELECT * FROM {0}.about"])
+def test_unidentified_rows_are_never_replaced(
+    server: Server, copy: PostgresMirror, schema_name: str, damage: str
+) -> None:
+    server.execute(f"DROP SCHEMA IF EXISTS {schema_name} CASCADE")
     write(copy, 0, 9, {b"a": record(9)})
-    server.execute(f"DELETE FROM {schema_name}.about")
-    with pytest.raises(DataElsewhere, match="does not identify them"):
-        copy.check_at_start(StoreMeta(), last_index=0, joins=False, origin=None)
-    copy.check_at_start(StoreMeta(), last_index=9, joins=False, origin=None)        # as after `fastkv repair`
-    write(copy, 0, 0, {})
+    server.execute(damage.format(schema_name))
+    restored = 1_000_000_005        # from a backup at revision 5
+    with pytest.raises(StoreUnavailable, match="does not identify them"):
+        write(copy, restored, restored, {}, {b"b": record(5)})
+    for meta, joins in (StoreMeta(), False), (StoreMeta(), True), (state(restored, 7), False):
+        with pytest.raises(DataElsewhere, match="does not identify them"):
+            copy.check_at_start(meta, last_index=meta.applied_index, joins=joins, origin=None)
     assert rows(server, schema_name) == {"a": "v"}
-    write(copy, 0, 12, {b"b": record(12)})
+    server.execute(copy.diagnose()[1].split("`")[-2])
+    write(copy, restored, restored, {}, {b"b": record(5)})
     assert rows(server, schema_name) == {"b": "v"}
 
 

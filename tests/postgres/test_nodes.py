@@ -156,6 +156,19 @@ def test_a_node_restores_its_store_from_the_tables(server: Server, tmp_path: Pat
         cluster.close()
 
 
+@pytest.mark.parametrize("damage", ["UPDATE node_1.kv SET value = 'edited'", "DELETE FROM node_1.about"])
+def test_the_advice_of_check_repairs_the_tables(server: Server, tmp_path: Path, damage: str) -> None:
+    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
+        (node,) = cluster
+        assert node.put("key", "1")[0] == 201
+        until_shown(server, [node], {"key": "1"})
+        assert node.stop() == 0
+        server.execute(damage)
+        server.execute(checked(node, status=1).split("`")[-2])
+        node.start()
+        until_shown(server, [node], {"key": "1"})
+
+
 def test_a_node_starts_while_the_server_is_down(server: Server, tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1, extra=storage(server))
     node = cluster.nodes["node-1"]

@@ -22,7 +22,7 @@ from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.storage.lmdb.write_batches import throttled_batches
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
-from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict
+from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict, truncate_statement
 from fastkv.storage.postgres.rows import Row, to_row
 from fastkv.storage.postgres.schema import migrate
 from fastkv.storage.postgres.tables import AboutRow, Tables, advisory_lock_key, read_tables
@@ -102,6 +102,16 @@ class PostgresMirror:
             if tables is None or stored is None or tables.is_intact(stored):
                 return stored, ""
         return stored, f"the tables of schema {self._schema} at {self._settings.location} do not match their state hash"
+
+    def diagnose(self) -> tuple[StoreMeta | None, str]:
+        """Like `verify`, but also report unidentified rows, and say how to solve the problem. Read-only."""
+        meta, corruption = self.verify()
+        if corruption:
+            advice = f"If the node's store is intact, run `{truncate_statement(self._schema)}` to make it rewrite them"
+            return meta, f"{corruption}. {advice}"
+        with read_tables(self._settings, self._schema, self._node.node_id) as tables:
+            is_unidentified = tables is not None and tables.about() is None and tables.has_rows()
+        return meta, self._conflict(None) if is_unidentified else ""
 
     def discard(self) -> bool:
         """Delete all rows if this data directory wrote them, and return whether it did."""
@@ -197,11 +207,10 @@ class PostgresMirror:
         return describe_conflict(about, self._schema, self._settings.location)
 
     def _log_rewrite(self, about: AboutRow | None, tables: Tables, before: StoreMeta, meta: StoreMeta) -> None:
-        if tables.has_rows():
+        if about is not None and tables.has_rows():
             log.warning(
-                "replacing the rows of schema %s of PostgreSQL (%s) with this node's %d keys (entry %d)",
-                self._schema, f"entry {about.meta.applied_index}" if about else "unidentified", meta.key_count,
-                meta.applied_index,
+                "replacing the rows of schema %s of PostgreSQL (entry %d) with this node's %d keys (entry %d)",
+                self._schema, about.meta.applied_index, meta.key_count, meta.applied_index,
             )  # fmt: skip
         elif before.key_count:
             log.info("writing all %d keys into schema %s of PostgreSQL", before.key_count, self._schema)

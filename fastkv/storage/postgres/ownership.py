@@ -46,12 +46,9 @@ class RowAction(Enum):
 
 def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreMeta) -> RowAction:
     """Return what a node whose state is at `meta` does with the tables."""
-    catching_up = node.joins or meta.applied_index < (node.last_index or 0)
     if about is None:
-        # An operator deletes the row to have the tables rewritten; an incomplete restore lacks it as well.
-        if not tables.has_rows() or (meta.applied_index and meta.revision >= tables.newest_revision()):
-            return RowAction.REPLACE
-        return RowAction.WAIT if catching_up else RowAction.REFUSE
+        # Revisions prove nothing, because a restore raises them. Waiting would never produce a proof either.
+        return RowAction.REFUSE if tables.has_rows() else RowAction.REPLACE
     restored = node.origin is not None and node.origin.contains(about.disk, about.meta)
     # A cluster that was restored from a backup under a new name may be a test that runs next to the original.
     renamed = restored and node.origin is not None and node.origin.from_postgres
@@ -67,13 +64,19 @@ def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreM
     members = member_disks(meta)
     if members & (member_disks(about.meta) | {about.disk}):
         return RowAction.REPLACE if meta.applied_index >= about.meta.applied_index else RowAction.WAIT
+    catching_up = node.joins or meta.applied_index < (node.last_index or 0)
     return RowAction.WAIT if catching_up and node.disk not in members else RowAction.REFUSE
+
+
+def truncate_statement(schema: str) -> str:
+    """Return the SQL statement that empties a schema's tables, so that its node rewrites them."""
+    name = schema if schema.isidentifier() and schema.islower() else json.dumps(schema)
+    return f"TRUNCATE {name}.about, {name}.kv, {name}.state"
 
 
 def describe_conflict(about: AboutRow | None, schema: str, place: str) -> str:
     """Describe the data that the node may lack, and how to recover or discard it."""
-    name = schema if schema.isidentifier() and schema.islower() else json.dumps(schema)
-    discard = f"To discard the rows, run `TRUNCATE {name}.about, {name}.kv, {name}.state`"
+    discard = f"To discard the rows, run `{truncate_statement(schema)}`"
     if about is None:
         return (
             f"schema {schema} at {place} has rows that this node may lack, and its table `about` does not identify "

@@ -59,11 +59,6 @@ class Tables:
         query = "SELECT EXISTS (SELECT FROM kv) OR EXISTS (SELECT FROM state)"
         return self._connection.execute(query).fetchone() == (True,)
 
-    def newest_revision(self) -> int:
-        """Return the highest revision of any key. Reads the whole table."""
-        ((revision,),) = self._connection.execute("SELECT coalesce(max(revision), 0) FROM kv").fetchall()
-        return int(revision)
-
     def is_in_use(self) -> bool:
         """Return whether a running node has locked the schema."""
         query = "SELECT pg_try_advisory_xact_lock_shared(%s)"
