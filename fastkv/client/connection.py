@@ -133,7 +133,7 @@ class Connection(asyncio.BufferedProtocol):
         requests fail with ConnectionLostError so that they can be resent.
 
         Raises OSError or TimeoutError if the node does not respond, ProtocolError if it is not a fastkv node, and
-        Unsupported, WrongCluster, Unauthenticated or Overloaded if it rejects the client.
+        Unsupported, WrongCluster, Unauthenticated, Unavailable or Overloaded if it rejects the client.
         """
         connection: Connection | None = None
         loop = asyncio.get_running_loop()

@@ -39,6 +39,8 @@ USERS_NOT_LOADED = "this node has not loaded the cluster's users yet; try again"
 BAD_PASSWORD = "invalid user name or password"
 BAD_TOKEN = "invalid or expired token"
 BUSY = "too many password checks in progress; try again"
+RETRYABLE_FAILURES = {USERS_NOT_LOADED: Status.NO_LEADER, BUSY: Status.OVERLOADED}
+"""The status for each failure that says nothing about the credentials."""
 MAX_PENDING_CHECKS = 64
 """The maximum number of pending password checks. A failed check keeps its slot for a while, which limits guessing."""
 FAILURE_DELAY_S = 0.25
@@ -129,6 +131,8 @@ class Authenticator:
             reason = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else USERS_NOT_LOADED
             on_result(self._bootstrap_caller if allowed else None, "" if allowed else reason)
             return
+        if (credentials or certificate_name) and not self._node.guard.has_replayed:
+            on_result = partial(_fail_as_not_loaded, on_result)     # the rest of the log may make them valid
         scheme, _, credential = credentials.partition(" ")
         if not credentials:
             caller = self.caller_for(certificate_name) if certificate_name else None
@@ -259,6 +263,10 @@ class Authenticator:
             self._expiry_timer.cancel()
         if self._pool is not None:
             self._pool.shutdown(wait=False, cancel_futures=True)
+
+
+def _fail_as_not_loaded(on_result: AuthCallback, caller: Caller | None, reason: str) -> None:
+    on_result(caller, reason and USERS_NOT_LOADED)
 
 
 def _apply_role(caller: Caller, role: Role) -> None:

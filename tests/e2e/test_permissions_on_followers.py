@@ -8,6 +8,7 @@ import struct
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -202,4 +203,28 @@ def test_a_restarted_node_does_not_treat_a_local_client_as_the_first_user(dispos
     node.headers = {}
     node.start()
     eventually(node.listens, within_s=60, what="the node to listen")
-    assert node.request("GET", "/cluster/access")[0] == 401
+    assert node.request("GET", "/cluster/access")[0] == 503
+
+    # Valid credentials get a retryable error too.
+    node.headers = {"Authorization": authorization("admin")}
+    status, body = node.get("key")
+    assert (status, body["code"]) == (503, "NO_LEADER")
+    with closing(HTTPSConnection("127.0.0.1", node.http_port, timeout=60, context=node.tls)) as event_source:
+        event_source.request("GET", "/watch", headers={**node.headers, "Accept": "text/event-stream"})
+        events = event_source.getresponse()
+        assert events.status == 200
+        assert events.read().startswith(b"retry: 1000\nevent: end\n")
+    hello = encode_hello_body(CLIENT_ROLE, "", "", authorization("admin").encode())
+    assert node.tls is not None
+    with (
+        socket.create_connection(("127.0.0.1", node.raft_port), timeout=60) as plain,
+        node.tls.wrap_socket(plain, server_hostname="127.0.0.1") as raw,
+        raw.makefile("rb") as replies,
+    ):
+        raw.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, hello))
+        assert struct.unpack("<IBBHQ", replies.read(16))[3] == Status.NO_LEADER
+    for other in disposable:
+        if other is not node:
+            other.start()
+    with as_admin(node) as admin:
+        assert not admin.get("key")

@@ -66,6 +66,21 @@ def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -
     asyncio.run(scenario())
 
 
+def test_a_restarted_node_does_not_reject_credentials_that_may_be_in_its_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+
+    async def scenario() -> None:
+        users = made(known_users())
+        monkeypatch.setattr(users._node.guard, "has_replayed", False)
+        for credentials, certificate_name in (basic("bob", "new"), ""), ("Bearer new.token", ""), ("", "bob"):
+            assert await ask(users, credentials, certificate_name) == (None, authentication.USERS_NOT_LOADED)
+        assert (await ask(users))[1].startswith("authentication required")
+        assert (await ask(users, basic("alice", PASSWORD)))[0] is users.caller_for("alice")
+        users.close()
+
+    asyncio.run(scenario())
+
+
 def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
     checked: list[str] = []
     monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)

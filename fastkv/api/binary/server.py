@@ -28,6 +28,7 @@ from fastkv.net.listener import Listener, listen
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
+from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.wire.client import (
@@ -235,7 +236,7 @@ class BinaryServer:
                 if connection.role != Role.UNKNOWN:
                     return          # closed, or accepted by another HELLO meanwhile
                 if caller is None:
-                    connection.close_with_error(Status.UNAUTHENTICATED, reason)
+                    connection.close_with_error(RETRYABLE_FAILURES.get(reason, Status.UNAUTHENTICATED), reason)
                 else:
                     self._accept_hello(connection, request_id, hello, version, caller)
 

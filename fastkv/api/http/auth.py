@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from fastkv._core.frontend.denials import admin_denied
 from fastkv.api.http.request import Context, Request
-from fastkv.api.http.responses import HttpError
+from fastkv.api.http.responses import RETRY_AFTER, HttpError
+from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import Caller
 
 REQUIRED_PERMISSIONS = {b"/metrics": "status", b"/cluster/overview": "status", b"/cluster/log": "log"}
@@ -22,6 +23,8 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
     def on_result(caller: Caller | None, reason: str) -> None:
         try:
             if caller is None:
+                if reason in RETRYABLE_FAILURES:
+                    raise HttpError(503, RETRYABLE_FAILURES[reason].name, reason, headers=RETRY_AFTER)
                 raise HttpError(401, "UNAUTHENTICATED", reason, headers=AUTH_CHALLENGE)
             request.apply_rate_limit(caller.rate_limiter)
             if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):

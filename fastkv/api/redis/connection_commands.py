@@ -7,10 +7,12 @@ from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
 from fastkv.redaction import HIDDEN
+from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS
 
 REDIS_VERSION = "7.0.15"
@@ -36,11 +38,14 @@ async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
         return
     password = b"Basic " + b64encode(name + b":" + secret)
     candidates = [b"Bearer " + secret, password] if name == DEFAULT_USER else [password]
+    error = CommandError(WRONG_PASSWORD)
     for credentials in candidates:
         reason = await session.authenticate(credentials.decode(errors="surrogateescape"))
         if not reason:
             return
-    raise CommandError(WRONG_PASSWORD)
+        if reason in RETRYABLE_FAILURES:
+            error = error_for_status(RETRYABLE_FAILURES[reason], reason.encode())
+    raise error
 
 
 async def auth(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -39,6 +39,12 @@ def test_an_anonymous_client_may_only_authenticate(anonymous: Client) -> None:
     assert str(anonymous("ping")) == "NOAUTH Authentication required."
 
 
+def test_a_password_that_was_not_checked_is_not_wrong(anonymous: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(authentication, "MAX_PENDING_CHECKS", 0)
+    for command in ("auth alice guess", "auth guess", "hello 3 auth alice guess"):
+        assert str(anonymous(command)) == f"LOADING {authentication.BUSY}"
+
+
 def test_hello_authenticates_too(anonymous: Client) -> None:
     assert str(anonymous("hello", 3, "auth", "alice", "guess")) == WRONG
     assert anonymous.session.protocol == 2
