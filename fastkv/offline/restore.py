@@ -29,12 +29,14 @@ from typing import Any
 import lmdb
 from xxhash import xxh3_64_intdigest
 
+from fastkv._core.codes import LEASE_OWNER_MIN_VERSION
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
 from fastkv.node.members import initial_membership
+from fastkv.node.versions import check_version_supported
 from fastkv.offline.bootstrap_check import check_not_nested
 from fastkv.offline.check import locked
 from fastkv.offline.postgres_source import PostgresSource, open_source
@@ -110,7 +112,8 @@ def restore(
     If the source is a stopped node, `confirm` is called with it first, and may raise an exception to cancel.
 
     Raises BadBackup or BadArchive for an invalid source, RestoreRefused for an unsafe or inconsistent plan,
-    DirectoryInUse or NoSpace. In these cases nothing is changed or left behind. Raises OSError if a disk fails.
+    NewerVersion if the node cannot use the source's protocol version, DirectoryInUse or NoSpace. In these cases nothing
+    is changed or left behind. Raises OSError if a disk fails.
     """
     if isinstance(plan.file, Schema):
         with open_source(plan.config, plan.file.name) as source:
@@ -192,6 +195,7 @@ def _build_directory(
     else:
         source.copy_store(store)
     meta, _ = read_meta(store / DATA_FILE)
+    _restored_membership(plan, meta)        # reject a newer protocol version before the replay loads its records
     set_meta(store, meta, encode_identity(cluster, node_id))
     if isinstance(source, SurvivingNode):
         meta = _Replay(plan, store).run(source, meta.applied_index + 1, source.last_index, None, progress)
@@ -200,7 +204,7 @@ def _build_directory(
     from_postgres = isinstance(source, PostgresSource)
     disks = member_disks(meta) | ({source.disk} if isinstance(source, PostgresSource) else set())
     write_origin(directory.path, RestoreOrigin(meta.applied_index, meta.applied_term, sorted(disks), from_postgres))
-    members = _members(config, Membership.decode(meta.membership))
+    members = _restored_membership(plan, meta)
     index, revision = meta.applied_index, meta.revision
     meta = replace(
         meta, applied_index=index + plan.bump, revision=revision + plan.bump, membership=members.encode()
@@ -253,12 +257,19 @@ def _check_not_in_use(directory: Path, what: str) -> None:
         pass
 
 
-def _members(config: NodeConfig, previous: Membership) -> Membership:
+def _restored_membership(plan: RestorePlan, meta: StoreMeta) -> Membership:
     """Return a membership in which all configured nodes are voters. Their disk IDs are learned when they connect.
 
     The old cluster's disk IDs are marked as removed, so its nodes are rejected even if the cluster keeps its name.
+    Raises NewerVersion if the node does not support the protocol version that the state requires.
     """
-    return replace(initial_membership(config.cluster), removed=previous.without(previous.members).removed)
+    cluster, previous = plan.config.cluster, Membership.decode(meta.membership)
+    members = replace(initial_membership(cluster), removed=previous.without(previous.members).removed)
+    # Older releases cannot read the records of these versions. Below them, all releases must restore alike.
+    if previous.version >= LEASE_OWNER_MIN_VERSION:
+        members = replace(members, version=previous.version)
+    check_version_supported(members, cluster.protocol_version, str(plan.file))
+    return members
 
 
 def _fingerprint(cluster: str, meta: StoreMeta) -> str:

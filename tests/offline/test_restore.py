@@ -13,11 +13,11 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import ClusterSettings, HostPort, NodeAddress, NodeConfig, StorageSettings
-from fastkv.errors import BadArchive, DataElsewhere, RestoreRefused
+from fastkv.errors import BadArchive, DataElsewhere, NewerVersion, RestoreRefused
 from fastkv.kv.store import StoreMeta
 from fastkv.offline.check import check
 from fastkv.offline.restore import RestorePlan, RestoreTarget, restore
-from fastkv.raft import Membership
+from fastkv.raft import Member, Membership
 from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
@@ -150,6 +150,37 @@ def restored(plan: RestorePlan) -> tuple[int, list[tuple[bytes, bytes]], int]:
 
 def test_a_backup_alone(old: Old, plan: RestorePlan) -> None:
     assert restored(plan) == old.states[BACKUP_AT]
+
+
+def plan_at_version(directory: Path, version: int) -> RestorePlan:
+    """Return a plan to restore the backup of a cluster that uses this protocol version."""
+    life = RestartableState(directory / "store", cluster=CLUSTER)
+    builder = BatchBuilder()
+    builder.append(Kind.ENTRY_CONFIG, replace(Membership.of([Member(NODE)]), version=version).encode())
+    life.machine.apply(Segment(1, 1, builder.take()), 1, 1, WriteBuffer())
+    life.start_checkpoint()
+    life.finish_checkpoint()
+    stream = begin(life.opened)
+    backup, _ = save(directory, stream.info, take_all(life.opened, stream))
+    life.machine.close()
+    life.opened.store.close()
+    return RestorePlan(backup, config_in(directory))
+
+
+@pytest.mark.parametrize(("version", "expected"), [(5, 1), (6, 6)])
+def test_the_protocol_version_is_kept_from_6_on(tmp_path: Path, version: int, expected: int) -> None:
+    plan = plan_at_version(tmp_path, version)
+    restore(plan)
+    assert Membership.decode(meta_of(plan).membership).version == expected
+
+
+@pytest.mark.parametrize(("version", "pinned"), [(6, 5), (99, 6)])
+def test_an_unsupported_protocol_version_is_refused(tmp_path: Path, version: int, pinned: int) -> None:
+    plan = plan_at_version(tmp_path, version)
+    config = replace(plan.config, cluster=replace(plan.config.cluster, protocol_version=pinned))
+    with pytest.raises(NewerVersion, match=f"uses protocol version {version}"):
+        restore(replace(plan, config=config))
+    assert not list(config.data_dir.parent.iterdir())
 
 
 def test_replay_to_the_end_of_the_archive(old: Old, plan: RestorePlan) -> None:

@@ -14,6 +14,9 @@ from click.testing import CliRunner
 import fastkv
 from fastkv.cli import cli
 from fastkv.errors import FastKVError
+from fastkv.offline.check import check
+from fastkv.raft import Membership
+from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restore, save, snapshot
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.postgres.server import PASSWORD, Server
@@ -106,6 +109,7 @@ def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path
     with closing(Cluster(tmp_path / "new", 1, extra=storage(server) + "auth: {enabled: true}\n")) as new:
         status, answer = restore_from("node_1", new, "node-1")
         assert status == 0, answer
+        assert Membership.decode(check(new.nodes["node-1"].data_path).membership).version == PROTOCOL_VERSION
         assert_filled(server, new, expiry)
 
 
