@@ -13,7 +13,7 @@ from typing import Literal
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
 from fastkv.cli.output import ProgressCallback
 from fastkv.client import AsyncClient, Item
-from fastkv.errors import RequestError
+from fastkv.errors import PreconditionFailed, RequestError
 from fastkv.wire.transactions import LONGEST_TTL_MS
 
 BATCH_ENTRIES = 1000
@@ -21,6 +21,8 @@ BATCH_BYTES = 4 << 20
 MAX_REPORTED_REFUSALS = 10
 """The number of refused entries that are reported individually. The rest are only counted."""
 MAX_WARNINGS = 100
+MAX_ATTEMPTS = 100
+"""How often an entry is tried while other clients keep writing its key."""
 SAME_DEADLINE_S = 2.0
 """Deadlines this close count as equal, if that is also within 5% of the TTL: a write takes time to be applied."""
 RECIPE_HOLDER = re.compile(rb"fastkv/(?:(?:lock|semaphore|election|barrier)/[^#]+#|queue/[^#]+#taken/)")
@@ -33,6 +35,7 @@ LEASE_UNKNOWN = (
     "pass --lease-ttl TIME, --leased skip or --leased permanent"
 )
 LEASE_IN_STORE = "the stored key is attached to a lease and has another value; delete the key first to replace it"
+CONTENDED = f"another client changed the key during each of {MAX_ATTEMPTS} attempts; stop it and import again"
 
 Leased = Literal["expire", "skip", "permanent"]
 
@@ -135,10 +138,14 @@ class _Writer:
             if isinstance(resolved, Refused):
                 return resolved
             entry = resolved
-        try:
-            return await self._write(entry, await self._kv.get(entry.key))
-        except RequestError as error:
-            return refused_key(entry.line, entry.key, error)
+        for _ in range(MAX_ATTEMPTS):
+            try:
+                return await self._write(entry, await self._kv.get(entry.key))
+            except PreconditionFailed:
+                continue        # the key changed after it was read, and may have a lease now
+            except RequestError as error:
+                return refused_key(entry.line, entry.key, error)
+        return refused_key(entry.line, entry.key, CONTENDED)
 
     def _without_lease(self, entry: Entry) -> Entry | Refused:
         """Replace the entry's lease by a TTL, because no client would keep the lease alive in this cluster."""
@@ -167,7 +174,7 @@ class _Writer:
         if current.value == entry.value and await self._same_expiry(left_s, current):
             return "unchanged"
         if not self._policy.dry_run:
-            await self._kv.put(entry.key, entry.value, ttl=left_s)
+            await self._kv.put(entry.key, entry.value, if_revision=current.revision, ttl=left_s)
         if current.deadline_ms and left_s is None:
             self._outcome.warn("the stored key had a TTL and the source has none, so the key becomes permanent")
         return "replaced" if current.exists else "new"

@@ -11,7 +11,7 @@ import pytest
 from click.testing import Result
 
 from fastkv.cli.import_export.records import to_base64
-from fastkv.client import Client, connect
+from fastkv.client import AsyncClient, Client, Item, connect
 from tests.cli.test_commands import run
 from tests.e2e.cluster import Cluster, eventually
 
@@ -106,6 +106,34 @@ def test_an_import_does_not_make_stored_keys_permanent_silently(kv: Client, one_
     assert "attached to a lease" in result.stderr
     assert "becomes permanent" in result.stderr
     assert (kv.get("moved/leased").lease, kv.get("moved/ttl").ttl) == (lease, None)
+    kv.revoke(lease)
+
+
+@pytest.mark.parametrize(
+    ("leased", "races", "counts", "value"),
+    [
+        pytest.param(True, 1, "0 replaced, 0 unchanged, 1 refused", b"other", id="lock"),
+        pytest.param(False, 2, "1 replaced, 0 unchanged", b"imported", id="plain_write"),
+        pytest.param(False, 1000, "0 replaced, 0 unchanged, 1 refused", b"other", id="endless_writes"),
+    ],
+)
+def test_a_key_that_is_written_between_the_read_and_the_write(
+    kv: Client, one_node: str, monkeypatch: pytest.MonkeyPatch, leased: bool, races: int, counts: str, value: bytes
+) -> None:
+    lease, get, remaining = kv.grant(2000), AsyncClient.get, iter(range(races))
+
+    async def get_then_write(client: AsyncClient, key: bytes) -> Item:
+        item = await get(client, key)
+        if next(remaining, None) is not None:
+            await client.put(key, "other", lease=lease if leased else None)
+        return item
+
+    with monkeypatch.context() as patched:
+        patched.setattr(AsyncClient, "get", get_then_write)
+        result = imported(one_node, "moved/raced,imported\n")
+    stored = kv.get("moved/raced")
+    assert (stored.value, stored.lease) == (value, lease if leased else 0)
+    assert counts in result.stdout
     kv.revoke(lease)
 
 
