@@ -8,4 +8,5 @@
 * `csv_format`: CSV; `cells`: escapes CSV cells for spreadsheets
 * `redis_source`: reads a running Redis; `rdb`, `rdb_encoding`: read an RDB file
 * `bulk_load`: writes the entries that differ from the store
+* `conditional_puts`: groups those writes into transactions
 """

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
+from fastkv.cli.import_export.conditional_puts import ConditionalPuts
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
 from fastkv.cli.output import ProgressCallback
 from fastkv.client import AsyncClient, Item
@@ -123,6 +124,7 @@ class _Writer:
 
     def __init__(self, kv: AsyncClient, policy: Policy, outcome: ImportSummary) -> None:
         self._kv = kv
+        self._puts = ConditionalPuts(kv)
         self._policy = policy
         self._outcome = outcome
         self._offset_s: float | None = None
@@ -174,7 +176,7 @@ class _Writer:
         if current.value == entry.value and await self._same_expiry(left_s, current):
             return "unchanged"
         if not self._policy.dry_run:
-            await self._kv.put(entry.key, entry.value, if_revision=current.revision, ttl=left_s)
+            await self._puts.put(entry.key, entry.value, current.revision, left_s)
         if current.deadline_ms and left_s is None:
             self._outcome.warn("the stored key had a TTL and the source has none, so the key becomes permanent")
         return "replaced" if current.exists else "new"

@@ -124,17 +124,26 @@ def test_a_key_that_is_written_between_the_read_and_the_write(
 
     async def get_then_write(client: AsyncClient, key: bytes) -> Item:
         item = await get(client, key)
-        if next(remaining, None) is not None:
+        if key == b"moved/raced" and next(remaining, None) is not None:
             await client.put(key, "other", lease=lease if leased else None)
         return item
 
     with monkeypatch.context() as patched:
         patched.setattr(AsyncClient, "get", get_then_write)
-        result = imported(one_node, "moved/raced,imported\n")
+        result = imported(one_node, "moved/a,1\nmoved/b,1\nmoved/raced,imported\nmoved/z,1\n")
     stored = kv.get("moved/raced")
     assert (stored.value, stored.lease) == (value, lease if leased else 0)
-    assert counts in result.stdout
+    assert result.stdout.startswith(f"3 new, {counts}")
     kv.revoke(lease)
+
+
+def test_a_cluster_without_transactions_accepts_an_import(tmp_path: Path) -> None:
+    with closing(Cluster(tmp_path, 1)) as cluster:
+        (node,) = cluster
+        node.start(environment={"KV_PROTOCOL_VERSION": "1"})
+        eventually(node.listens, within_s=60, what="the node to listen")
+        result = imported(node.endpoint, "".join(f"moved/{number},1\n" for number in range(200)))
+        assert result.stdout == "200 new, 0 replaced, 0 unchanged, 0 refused\n"
 
 
 def test_only_the_default_csv_is_escaped(kv: Client, one_node: str) -> None:
