@@ -269,7 +269,7 @@ def test_a_node_limits_concurrent_backups_and_keeps_serving(old: Cluster) -> Non
     async def ask() -> None:
         address, settings = Address.parse(old.nodes["node-1"].endpoint), Settings(connect_timeout_s=60)
         downloads = [await Download.open(address, settings, stale=False, timeout_s=60) for _ in range(MAX_BACKUPS)]
-        with pytest.raises(Overloaded, match="already"):
+        with pytest.raises(Overloaded, match="too many backups"):
             await Download.open(address, settings, stale=False, timeout_s=60)
         memory = memoryview(bytearray(1 << 20))
         assert sum(downloads[0].pieces(lambda: memory)) == downloads[0].offer.nbytes
