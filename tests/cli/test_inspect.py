@@ -127,10 +127,11 @@ def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
             assert leader.put(f"k{number}", "v")[0] == 201
         victim = cluster.followers()[0]
         checkpointed = "fastkv_checkpoint_duration_seconds_count"
-        eventually(
-            lambda: metric(victim, checkpointed) >= 1 and metric(victim, "fastkv_keys") == 5, within_s=WITHIN_S,
-            what="a checkpoint",
-        )  # fmt: skip
+        eventually(lambda: metric(victim, "fastkv_keys") == 5, within_s=WITHIN_S, what="the keys")
+        for _ in range(2):      # the first checkpoint may have begun before the keys arrived
+            before = metric(victim, checkpointed)
+            assert leader.put("k0", "v")[0] == 200
+            eventually(lambda n=before: metric(victim, checkpointed) > n, within_s=WITHIN_S, what="a checkpoint")
         assert victim.stop() == 0
 
         status, view = asked(cluster, "status")
