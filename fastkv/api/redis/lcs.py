@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from fastkv.api.redis.command_table import TWO_KEYS, Command
 from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply
-from fastkv.api.redis.txn_buffer import TxnBuffer, Value
+from fastkv.api.redis.txn_buffer import StorageLimitError, TxnBuffer, Value
 
 MAX_CELLS = 250_000
 """The limit on the table size (one cell per pair of bytes), because filling it blocks the event loop."""
@@ -30,7 +30,7 @@ def lcs(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR If you want both the length and indexes, please just use IDX.")
     first, second = ((value or Value(b"")).data for value in keys.get_many(names))
     if len(first) * len(second) > MAX_CELLS:
-        raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+        raise StorageLimitError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     matches = _matches(first, second)
     total_length = sum(length for _, _, length in matches)
     if b"len" in options:

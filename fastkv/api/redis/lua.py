@@ -14,17 +14,20 @@ from lupa import lua51
 
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString
+from fastkv.api.redis.txn_buffer import StorageLimitError
 
 log = logging.getLogger(__name__)
 
 MAX_SCRIPT_S = 0.05
 """The CPU time limit of a script. If a node blocks for longer, its peers consider it dead."""
 MEMORY_BYTES = 16 << 20
+ABORTED = b"ERR the script was aborted"
+"""The error that the script itself sees. Its client gets the cause."""
 REDIS_VERSION = "7.0.15"
 LEVELS: dict[float, int] = {0: logging.DEBUG, 1: logging.DEBUG, 2: logging.INFO, 3: logging.WARNING}
 
 Call = Callable[[Sequence[bytes]], Reply]
-"""Executes a command for a script. The script can catch CommandError; any other exception aborts it."""
+"""Executes a command for a script. The script can catch a CommandError, unless it is about a limit."""
 
 
 class Interpreter:
@@ -48,9 +51,13 @@ class Interpreter:
         self._null = self._lua.eval("newproxy()")
         self._load = self._lua.eval("loadstring")
         host_api = {
+            b"lift_memory_limit": lambda: self._lua.set_max_memory(0),
+            b"restore_memory_limit": self._restore_memory_limit,
             b"call": self._call_command,
-            b"timed_out": lambda: time.thread_time() > self._until_s,
-            b"timeout_error": f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms and was aborted".encode(),
+            b"timed_out": self._timed_out,
+            b"over_limit": lambda text: self._exceed_limit(text.decode()),
+            b"out_of_memory": self._exceed_memory,
+            b"aborted": ABORTED,
             b"max_arguments_bytes": 2 * MEMORY_BYTES,
             b"sha1hex": lambda text: hashlib.sha1(text).hexdigest().encode(),
             b"log": _log,
@@ -78,21 +85,50 @@ class Interpreter:
     def run(
         self, script: Any, keys: Sequence[bytes], arguments: Sequence[bytes], call: Call
     ) -> tuple[Reply, int | None]:
-        """Run a script. Return (reply, None), or (error, line number) with 0 for an unknown line."""
+        """Run a script. Return (reply, None), or (error, line number) with 0 for an unknown line.
+
+        The error is LimitExceeded if the script exceeded a limit, even if the script caught that error.
+        """
         self._call, self._fatal_error = call, None
         self._until_s = time.thread_time() + MAX_SCRIPT_S
+        self._lua.set_max_memory(0)         # for the arguments; the sandbox restores the limit
         try:
             ok, reply = self._run(script, self._lua.table_from(keys), self._lua.table_from(arguments))
         finally:
             self._call = _no_call
+            self._lua.set_max_memory(MEMORY_BYTES)
+        if not ok and isinstance(reply, bytes):       # out of memory, so the error handler could not run
+            self._exceed_memory()
+        if isinstance(self._fatal_error, LimitExceeded):
+            return self._fatal_error, 0 if ok or isinstance(reply, bytes) else int(reply[b"line"])
         if self._fatal_error is not None:
             raise self._fatal_error
         if ok:
             return _to_reply(reply, ReplyBudget()), None
-        if isinstance(reply, bytes):       # out of memory, so the error handler could not run
-            self.out_of_memory = True
-            return CommandError(f"ERR {reply.decode()}"), 0
         return CommandError(reply[b"text"].decode(errors="surrogateescape")), int(reply[b"line"])
+
+    def _exceed_limit(self, text: str) -> None:
+        """Make the script fail and roll back, whatever it does next."""
+        self._fatal_error = self._fatal_error or LimitExceeded(text)
+
+    def _exceed_memory(self) -> None:
+        self.out_of_memory = True
+        self._exceed_limit(f"ERR not enough memory: a script can use at most {MEMORY_BYTES >> 20} MiB")
+
+    def _restore_memory_limit(self) -> None:
+        self._lua.set_max_memory(MEMORY_BYTES)
+        if self._is_memory_full():
+            self._exceed_memory()
+
+    def _is_memory_full(self) -> bool:
+        return (self._lua.get_memory_used() or 0) > MEMORY_BYTES
+
+    def _timed_out(self) -> bool:
+        """Return whether the script has exceeded its time limit, and record that."""
+        if time.thread_time() <= self._until_s:
+            return False
+        self._exceed_limit(f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms and was aborted")
+        return True
 
     def _call_command(self, *arguments: bytes) -> tuple[bytes | None, Any]:
         """Execute `redis.call`. Return the Lua field for the reply (`ok`, `err` or None) and the reply."""
@@ -109,13 +145,13 @@ class Interpreter:
                         return None, self._lua.table_from(
                             False if each is None else each for each in reply  # type: ignore[union-attr]
                         )
-            except LimitExceeded as error:
-                self._fatal_error = error
+            except (LimitExceeded, StorageLimitError) as error:
+                self._exceed_limit(str(error))
             except CommandError as error:
                 return b"err", str(error).encode(errors="surrogateescape")
             except Exception as error:
                 self._fatal_error = error     # the script cannot recover from this: all its later commands are dropped
-        return b"err", b"ERR the script was aborted"
+        return b"err", ABORTED
 
     # -- cjson -------------------------------------------------------------------------------------------------------
 
@@ -124,7 +160,8 @@ class Interpreter:
             plain = self._from_lua(value, ReplyBudget(MEMORY_BYTES))
             text = json.dumps(plain, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
         except LimitExceeded:
-            return False, f"Cannot serialise more than {MEMORY_BYTES >> 20} MiB".encode()
+            self._exceed_limit(f"ERR Cannot serialise more than {MEMORY_BYTES >> 20} MiB")
+            return False, ABORTED
         except (ValueError, RecursionError) as error:
             return False, f"Cannot serialise {error}".encode()
         return True, text.replace("/", "\\/").replace("\x7f", "\\u007f").encode(errors="surrogateescape")
@@ -140,7 +177,7 @@ class Interpreter:
             return None if kind else value
         if kind != "table":
             raise ValueError(f"{kind}: type not supported")
-        if time.thread_time() > self._until_s:      # tables that share tables can take exponential time
+        if self._timed_out():      # tables that share tables can take exponential time
             raise ValueError("table: the script timed out")
         items = {}
         for name, item in value.items():            # each reference to a Lua string is copied here
@@ -159,10 +196,15 @@ class Interpreter:
     def _decode_json(self, text: bytes) -> tuple[bool, Any]:
         try:
             return True, self._to_lua(json.loads(text.decode(errors="surrogateescape")))
+        except MemoryError:
+            self._exceed_memory()
+            return False, ABORTED
         except (ValueError, OverflowError, RecursionError) as error:
             return False, str(error).encode()
 
     def _to_lua(self, value: Any) -> Any:
+        if isinstance(value, (list, dict)) and self._is_memory_full():
+            raise MemoryError
         match value:
             case None:
                 return self._null

@@ -46,7 +46,7 @@ class OptimisticTxnRunner:
         """Call `function` until its changes commit, and return the result of the last call.
 
         If the function raises CommandError, its changes are still committed, as scripts require. Ordinary commands
-        raise before they change anything.
+        raise before they change anything, and a script that exceeds a limit rolls back its changes first.
 
         `keys` are the keys that the function is known to read. Loading them first saves a round trip. With `stale`, a
         read-only function sees this node's local state, and expired keys are left for the log to delete.

@@ -9,6 +9,21 @@ local TIMEOUT_CHECK_INSTRUCTIONS = 10000
 local GC_THRESHOLD_KIB = 4096   -- above this, garbage is collected right after a script
 local MAX_REPLY_DEPTH = 100
 
+local function restore_memory_limit(...)
+    python.restore_memory_limit()
+    return ...
+end
+
+-- Host functions that create Lua values run without the memory limit, which is checked afterwards. A failed allocation
+-- would jump out of the Python frames and hang the process.
+for _, name in ipairs({"call", "sha1hex", "encode_json", "decode_json"}) do
+    local host_function = python[name]
+    python[name] = function(...)
+        python.lift_memory_limit()
+        return restore_memory_limit(host_function(...))
+    end
+end
+
 local function refuse_write()
     error("Attempt to modify a readonly table", 2)
 end
@@ -19,7 +34,10 @@ end
 
 -- A command error is a table with an `err` field. pcall returns its text.
 local function caught(ok, problem, ...)
-    if not ok and type(problem) == "table" and type(rawget(problem, "err")) == "string" then
+    python.restore_memory_limit()       -- a host function may have failed with the limit lifted
+    if not ok and problem == "not enough memory" then
+        python.out_of_memory()
+    elseif not ok and type(problem) == "table" and type(rawget(problem, "err")) == "string" then
         return false, rawget(problem, "err")
     end
     return ok, problem, ...
@@ -40,7 +58,8 @@ local function command(...)
         bytes = bytes + #arguments[i]
     end
     if bytes > python.max_arguments_bytes then      -- Python copies a string each time that it is passed
-        return {err = format("ERR the arguments of a command exceed %d bytes", python.max_arguments_bytes)}
+        python.over_limit(format("ERR the arguments of a command exceed %d bytes", python.max_arguments_bytes))
+        return {err = python.aborted}
     end
     local kind, result = python.call(unpack(arguments, 1, count))
     return kind and {[kind] = result} or result
@@ -169,7 +188,7 @@ local running       -- the script that is running, or nil
 local function check_timeout()
     if running and python.timed_out() then
         sethook(check_timeout, "", 1)
-        error({err = python.timeout_error})
+        error({err = python.aborted})
     end
 end
 
@@ -198,7 +217,10 @@ return function(script, keys, arguments)
     math.randomseed(0)      -- a retried script must behave the same
     running = script
     sethook(check_timeout, "", TIMEOUT_CHECK_INSTRUCTIONS)
-    local ok, result = xpcall(function() return normalize(script(), 0) end, explain)
+    local ok, result = xpcall(function()
+        restore_memory_limit()
+        return normalize(script(), 0)
+    end, explain)
     running = nil
     sethook()
     if gc("count") > GC_THRESHOLD_KIB then

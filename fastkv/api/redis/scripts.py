@@ -96,7 +96,7 @@ class ScriptCache:
         return compiled
 
     def run(self, name: bytes, keys: TxnBuffer, arguments: Sequence[bytes], *, may_write: bool) -> Reply:
-        """Run a cached script. As in Redis, writes made before an error are kept."""
+        """Run a cached script. As in Redis, writes made before an error are kept, unless it is LimitExceeded."""
         count = _parse_numkeys(arguments)
         name = name.lower()
         text = self._texts.get(name)
@@ -113,12 +113,12 @@ class ScriptCache:
         assert self._interpreter is not None, "_compile creates the interpreter"
         with keys.rolled_back_if_too_large():
             reply, line = self._interpreter.run(compiled, arguments[1 : 1 + count], arguments[1 + count :], call)
-        if line is None or not isinstance(reply, CommandError):
-            return reply
-        if self._interpreter.out_of_memory:
-            self._interpreter = None
-            self._compiled.clear()
-        raise CommandError(f"{reply} script: {name.decode()}, on @user_script:{line}.")
+            if line is None or not isinstance(reply, CommandError):
+                return reply
+            if self._interpreter.out_of_memory:
+                self._interpreter = None
+                self._compiled.clear()
+            raise type(reply)(f"{reply} script: {name.decode()}, on @user_script:{line}.")
 
     def _call(self, keys: TxnBuffer, words: Sequence[bytes], *, may_write: bool) -> Reply:
         """Execute a command for a script."""

@@ -33,7 +33,7 @@ class WatchedKeyChanged(Exception):
 
 
 class StorageLimitError(CommandError):
-    """A key or a value that Redis would accept exceeds fastkv's limits. A write of it aborts its transaction."""
+    """A key or value that Redis would accept exceeds fastkv's limits. Aborts a script, or a write's transaction."""
 
 
 class Value(NamedTuple):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv.api.redis import lua
 from fastkv.api.redis.replies import CommandError, encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real_redis import RealRedis, installed
@@ -222,3 +223,45 @@ def test_a_script_is_one_transaction(conn: Client) -> None:
     conn("EVAL", "return redis.call('incr', KEYS[1])", 1, "k")
     conn("INCR k")
     assert conn("EXEC") == [2, 3]
+
+
+OVER_A_LIMIT = {
+    "time": ("while true do end", "ran for more than"),
+    "memory": ("local text = ('x'):rep(1e9)", "not enough memory"),
+    "memory for a reply": (
+        "local t = {} for i = 1, 20 do t[i] = redis.call('getrange', 'big', i, -1) end",
+        "not enough memory",
+    ),
+    "memory for JSON": ("cjson.decode('[' .. ('[],'):rep(4e5) .. '1]')", "not enough memory"),
+    "JSON": ("cjson.encode(repeated(ARGV[1], 20))", "Cannot serialise more than"),
+    "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "arguments of a command exceed"),
+    "written key": ("redis.call('set', ('k'):rep(512), 1)", "key length must be"),
+    "read key": ("redis.call('get', ('k'):rep(512))", "key length must be"),
+    "value": ("redis.call('set', 'k', ARGV[1] .. 'x')", "exceeds maximum allowed size"),
+}
+
+
+@pytest.mark.parametrize("how", ["alone", "in MULTI", "in pcall"])
+@pytest.mark.parametrize("limit", OVER_A_LIMIT)
+def test_a_script_that_exceeds_a_limit_changes_nothing(
+    conn: Client, monkeypatch: pytest.MonkeyPatch, limit: str, how: str
+) -> None:
+    if limit != "time":
+        monkeypatch.setattr(lua, "MAX_SCRIPT_S", 60)
+    statement, error = OVER_A_LIMIT[limit]
+    big = bytes(1 << 20)
+    conn("SET", "big", big)
+    script = f"""
+        local function repeated(item, count) local t = {{}} for i = 1, count do t[i] = item end return t end
+        redis.call('incr', KEYS[1])
+        {f"pcall(function() {statement} end)" if how == "in pcall" else statement}
+        return 1"""
+    if how == "in MULTI":
+        conn("MULTI"), conn("INCR m")
+    reply = conn("EVAL", script, 1, "n", big)
+    if how == "in MULTI":
+        reply = conn("EXEC")
+    assert conn("MGET n m") == [None, None]
+    assert str(reply).startswith("EXECABORT" if how == "in MULTI" else "ERR")
+    assert error in str(reply)
+    assert conn("EVAL", "return 5", 0) == 5
