@@ -153,9 +153,10 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
             return _run_on_keys(keys, queue, spent)
 
     try:
-        if any(bound.on_session for bound in queue):
-            await session.confirm_permissions()
-        replies = await session.execute(run_all, read_keys, writes=any(bound.writes for bound in queue))
+        with session.shared_deadline():
+            if any(bound.on_session for bound in queue):
+                await session.confirm_permissions()
+            replies = await session.execute(run_all, read_keys, writes=any(bound.writes for bound in queue))
     except WatchedKeyChanged:
         return NULL_ARRAY
     except LimitExceeded as error:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from fastkv._core.codes import Status
@@ -132,6 +132,7 @@ class Session:
         self.close_after_reply = False
         self.in_exec = False
         """Whether EXEC is running the queued session commands."""
+        self._deadline: float | None = None
         self.library = self.library_version = b""
         """Set by CLIENT SETINFO."""
         self.channels: dict[bytes, Cleanup] = {}
@@ -185,12 +186,24 @@ class Session:
     @asynccontextmanager
     async def timeout(self, status: int) -> AsyncIterator[None]:
         """Raise the error for `status` if the block takes so long that the client would soon resend; see `errors`."""
-        timeout_s = self.service.config.limits.request_timeout_ms / 1000
         try:
-            async with asyncio.timeout(timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS):
+            async with asyncio.timeout_at(self._deadline or self._new_deadline()):
                 yield
         except TimeoutError:
             raise error_for_status(status) from None
+
+    @contextmanager
+    def shared_deadline(self) -> Iterator[None]:
+        """Give all `timeout` blocks within this block one deadline, counted from now."""
+        self._deadline = self._new_deadline()
+        try:
+            yield
+        finally:
+            self._deadline = None
+
+    def _new_deadline(self) -> float:
+        timeout_s = self.service.config.limits.request_timeout_ms / 1000
+        return asyncio.get_running_loop().time() + timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS
 
     def reset_transaction(self) -> None:
         """Clear the MULTI and WATCH state."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from collections.abc import Callable
 from unittest.mock import Mock
 
 import pytest
@@ -135,3 +137,24 @@ def test_exec_confirms_the_permissions_once_for_all_its_messages(
         anonymous(command)
     assert (anonymous("exec"), confirm.call_count) == ([0, 0], 1)
     assert (anonymous("publish web:news 3"), confirm.call_count) == (0, 2)
+
+
+def test_exec_has_one_deadline_for_permissions_and_commit(anonymous: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each step takes 3 of the 4 seconds on the loop's clock. After 5 seconds, redis-py would resend."""
+    now_s = [0.0]
+
+    def slow(request: Callable[..., None]) -> Callable[..., None]:
+        def start(*arguments: object) -> None:
+            loop = asyncio.get_running_loop()
+            now_s[0] += 3
+            loop.call_later(0, request, *arguments)
+
+        return start
+
+    for command in ("auth t1.s3cret", "multi", "set web:a 1", "publish web:news 1"):
+        anonymous(command)
+    monkeypatch.setattr(anonymous._loop, "time", lambda: now_s[0])
+    for name in ("confirm_permissions", "write"):
+        monkeypatch.setattr(anonymous.service, name, slow(getattr(anonymous.service, name)))
+    assert str(anonymous("exec")).startswith("UNCERTAIN")
+    assert anonymous("set web:a 2") == "OK", "the next command has its own deadline"
