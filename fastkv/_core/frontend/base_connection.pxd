@@ -10,6 +10,7 @@ from fastkv._core.frontend.replies cimport Sink
 cdef class BaseConnection(Sink):
     cdef WriteBuffer out
     cdef object transport
+    cdef object tcp_transport           # the transport below a TLS transport; None without TLS
     cdef int fd
     cdef bint direct                    # no TLS, so replies can be written directly to the socket
     cdef bint queued                    # the transport holds bytes that the kernel has not accepted
@@ -31,8 +32,11 @@ cdef class BaseConnection(Sink):
     cdef int end_request(self) except -1
     cdef int open(self, transport) except -1
     cdef int forget_transport(self) except -1
-    # Return the number of reply bytes that the kernel has not accepted yet.
+    # Return the number of reply bytes that the kernel has not accepted yet. Like the transport's flow control, this
+    # leaves out the one write that `tcp_transport` is sending.
     cdef Py_ssize_t unread_bytes(self) except -1
+    # Return the number of bytes that `transport` and `tcp_transport` hold.
+    cdef Py_ssize_t held_bytes(self) except -1
     # Return whether reads must be rejected, given `extra_bytes` of replies held elsewhere (negative for a higher
     # threshold).
     cdef bint is_congested(self, Py_ssize_t extra_bytes) except -1

@@ -7,10 +7,11 @@ A client that reads nothing for `STALL_TIMEOUT_S` is disconnected if its unread 
 the connection is closing. The transport would otherwise wait for it forever.
 """
 
+import gc
 from asyncio import get_running_loop
 
 from libc.errno cimport EAGAIN, EINTR, errno
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.rate_limit cimport RateLimiter
@@ -49,12 +50,13 @@ cdef class BaseConnection(Sink):
         self.transport = transport
         self.fd = transport.get_extra_info("socket").fileno()
         self.direct = transport.get_extra_info("ssl_object") is None
+        self.tcp_transport = None if self.direct else find_tcp_transport(transport)
         transport.set_write_buffer_limits(high=self.output_limit_bytes, low=self.output_limit_bytes // 4)
         return 0
 
     cdef int forget_transport(self) except -1:
         """Drop the transport after it was closed or passed to another protocol."""
-        self.transport = None
+        self.transport = self.tcp_transport = None
         self.fd = -1
         self.out.clear()
         if self.timer is not None:
@@ -119,6 +121,12 @@ cdef class BaseConnection(Sink):
             nbytes += <Py_ssize_t>self.transport.get_write_buffer_size()
         return nbytes
 
+    cdef Py_ssize_t held_bytes(self) except -1:
+        cdef Py_ssize_t nbytes = self.transport.get_write_buffer_size()
+        if self.tcp_transport is not None:
+            nbytes += <Py_ssize_t>self.tcp_transport.get_write_buffer_size()
+        return nbytes
+
     cdef int flush(self) except -1:
         return self.send()
 
@@ -150,17 +158,20 @@ cdef class BaseConnection(Sink):
         self.transport.write(data)
         # A TLS transport has usually passed everything on already. Check now, to avoid querying it for each reply.
         self.queued = self.direct or self.transport.get_write_buffer_size() != 0
-        if self.queued and self.timer is None:
+        if self.timer is None and (self.queued or self.held_bytes()):
             self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output)
         return 0
 
     def _check_output(self):
         """Disconnect a client that has stopped reading."""
-        cdef uint64_t held_bytes = self.transport.get_write_buffer_size()
+        cdef Py_ssize_t held_bytes = self.held_bytes()
         cdef uint64_t drained_bytes = self.queued_bytes - held_bytes
+        cdef bint progress = <int64_t>(drained_bytes - self.drained_bytes) > 0      # TLS overhead can make it negative
+        cdef bint closing = self.transport.is_closing() or (self.tcp_transport or self.transport).is_closing()
+        self.drained_bytes = drained_bytes
         self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output) if held_bytes else None
-        if drained_bytes != self.drained_bytes or not (self.output_full or self.transport.is_closing()):
-            self.drained_bytes, self.stalled_checks = drained_bytes, 0
+        if progress or not (self.output_full or held_bytes > self.output_limit_bytes or closing):
+            self.stalled_checks = 0
         elif self.on_stall():
             self.stalled_checks += 1
             if self.stalled_checks * STALL_CHECK_S >= STALL_TIMEOUT_S:
@@ -183,3 +194,15 @@ cdef class BaseConnection(Sink):
         else:
             self.transport.pause_reading()
         return 0
+
+
+cdef object find_tcp_transport(transport):
+    """Return the TCP transport below one of uvloop's TLS transports, or None for another event loop.
+
+    The TLS transport passes on a whole write, however long, and then no longer counts it. uvloop has no accessor for
+    the TCP transport, so it is looked up among the objects that the TLS protocol refers to.
+    """
+    for each in gc.get_referents(transport.get_extra_info("uvloop.sslproto")):
+        if each is not transport and hasattr(each, "get_write_buffer_size"):
+            return each
+    return None

@@ -10,6 +10,7 @@ command waits in the receive buffer until they are answered.
 Many clients send a whole pipeline before they read, and resend it if sending blocks. So the connection keeps receiving
 while commands wait, up to `pipeline_limit_bytes`. If the client still reads nothing then, the connection *rejects* its
 backlog: it only counts the commands, and replies with an error for each once the client reads (docs/adr/0047).
+A shutdown rejects the rest of a pipeline in the same way, and waits until the client has sent all of it.
 
 A connection that uses stale reads still reads its own writes. A follower may answer a write before applying it, so
 reads after a write are linearizable until one of them is answered.
@@ -35,6 +36,14 @@ from fastkv._core.operations cimport operation_by_opcode
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.resp import RespProtocolError
+
+cdef extern from "<sys/socket.h>" nogil:
+    ssize_t c_recv "recv"(int fd, void* data, size_t nbytes, int flags)
+    int MSG_DONTWAIT
+    int MSG_PEEK
+
+# During a shutdown, a pipeline is considered complete after this long without substantial input.
+QUIET_S = 0.25
 
 cdef enum:
     MAX_WRITE_BYTES = 1 << 18       # in flight per connection; a longer pipeline waits instead of being rejected
@@ -69,6 +78,7 @@ cdef class RedisConnection(BaseConnection):
     cdef bint busy                      # the owner is executing a command
     cdef bint closing                   # no more commands are dispatched
     cdef bint draining                  # the connection is closed once the backlog is rejected
+    cdef bint awaiting_quiet            # draining, and the client may still be sending its pipeline
     cdef bint yielded                   # a slice was used up, and `_resume` is scheduled
     cdef bint holding                   # a LOADING reply is held back, and `_release` is scheduled
     cdef bint eof                       # the client has shut down its sending side
@@ -77,6 +87,7 @@ cdef class RedisConnection(BaseConnection):
     cdef public bint wrote              # the client made a write that this node may not have applied yet
     cdef bint pipelined                 # the client has sent several commands without waiting for a reply
     cdef Py_ssize_t burst_bytes         # received since the connection was last idle
+    cdef uint32_t received_us           # when the last input arrived
     cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
     cdef Py_ssize_t pipeline_limit_bytes
     cdef bytes rejection                # the reply to each command while the backlog is rejected; otherwise None
@@ -127,12 +138,16 @@ cdef class RedisConnection(BaseConnection):
         if self.replied != self.dispatched or self.has_backlog():
             self.pipelined = True
         elif self.reader.end == 0 and not self.reader.expected_count:
-            # A long burst may have been only the first part of a pipeline.
-            self.pipelined = self.burst_bytes >= (SEGMENT_BYTES if self.pipelined else CLIENT_BUFFER_BYTES)
+            self.pipelined = self.is_long_burst()
             self.burst_bytes = 0
         self.burst_bytes += nbytes
         self.reader.received(nbytes)
         self.process_commands()
+        self.received_us = self.stats.counts.now_us
+
+    cdef bint is_long_burst(self) noexcept:
+        """Return whether the latest input is long enough to be only the first part of a pipeline."""
+        return self.burst_bytes >= (SEGMENT_BYTES if self.pipelined else CLIENT_BUFFER_BYTES)
 
     def eof_received(self):
         """Stay open while replies are pending: a client such as `printf … | nc` half-closes and then reads them."""
@@ -212,7 +227,7 @@ cdef class RedisConnection(BaseConnection):
             left -= self.reader.parsed_bytes
             self.count_rejected()
             self.reader.advance()
-        if self.yielded or self.output_full or self.replied != self.dispatched:
+        if self.yielded or self.output_full or self.awaiting_quiet or self.replied != self.dispatched:
             return 0
         count = min(self.rejected, <uint64_t>(SLICE_BYTES // len(self.rejection)))
         self.rejected -= count
@@ -469,15 +484,52 @@ cdef class RedisConnection(BaseConnection):
 
     def finish(self):
         """Stop dispatching commands, and close once all that were received have their replies."""
-        if self.has_backlog() and not self.closing:
-            # Without these replies, a client would resend the part of its pipeline that was executed.
-            self.rejection, self.draining = self.rejection or SHUTTING_DOWN, True
+        if self.draining:
+            return
+        if not self.closing and (self.has_backlog() or self.may_be_sending()):
+            # Without these replies, a client would resend the part of its pipeline that was executed. They are held
+            # back while it sends, or a client that sends one pipeline after another would never be quiet.
+            self.rejection, self.draining, self.awaiting_quiet = self.rejection or SHUTTING_DOWN, True, True
+            get_running_loop().call_later(QUIET_S, self._check_quiet, self.burst_bytes)
             self.process_commands()
             return
         self.closing = True
         if self.transport is not None:
             self.set_reading(False)
             self.send_and_maybe_close()
+
+    cdef bint may_be_sending(self) except -1:
+        """Return whether the client may be in the middle of a pipeline, although the backlog is empty."""
+        cdef uint32_t silent_us
+        if self.pipelined and self.has_partial_command():
+            return True
+        read_clock(&self.stats.counts)
+        silent_us = self.stats.counts.now_us - self.received_us
+        return self.is_long_burst() and (silent_us < QUIET_S * 1e6 or self.has_unreceived_input())
+
+    cdef bint has_partial_command(self) noexcept:
+        return not self.eof and (self.reader.end > self.reader.start or self.reader.expected_count > 0)
+
+    cdef bint has_unreceived_input(self) noexcept:
+        """Return whether input may be waiting below, because reading is paused or the event loop was busy."""
+        cdef char first
+        return not self.eof and (not self.reading or c_recv(self.fd, &first, 1, MSG_PEEK | MSG_DONTWAIT) > 0)
+
+    def _check_quiet(self, Py_ssize_t before_bytes):
+        """Start sending the rejections if the client has stopped sending, or sends only an occasional command."""
+        if self.closing:
+            return
+        if (self.burst_bytes - before_bytes >= CLIENT_BUFFER_BYTES
+                or self.has_partial_command() or self.has_unreceived_input()):
+            get_running_loop().call_later(QUIET_S, self._check_quiet, self.burst_bytes)
+        else:
+            self.awaiting_quiet = False
+            self.process_commands()
+
+    @property
+    def finished(self):
+        """Whether the connection is closing and the kernel has accepted all of its replies."""
+        return self.transport is None or self.transport.is_closing() and not self.held_bytes()
 
     def close(self):
         """Send the buffered replies, then close."""

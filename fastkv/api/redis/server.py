@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable, Sequence
 
@@ -26,6 +27,7 @@ log = logging.getLogger(__name__)
 
 AUTH_TIMEOUT_S = 5.0
 """How long a connection may stay unauthenticated if authentication is required."""
+CLOSE_POLL_S = 0.01
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
@@ -96,13 +98,16 @@ class RedisServer:
             connection.finish()
 
     async def close(self) -> None:
-        """Stop listening, send the remaining replies, and close every connection."""
+        """Stop listening, send the remaining replies within the request timeout, and close every connection."""
         self.stop_accepting()
         self.stop_reading()
-        if self._tasks:
-            _, late = await asyncio.wait(self._tasks, timeout=self._config.limits.request_timeout_ms / 1000)
-            for task in late:
-                task.cancel()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._config.limits.request_timeout_ms / 1000):
+                # Transports have no callback for an empty buffer.
+                while self._tasks or not all(each.finished for each in self.connections):  # noqa: ASYNC110
+                    await asyncio.sleep(CLOSE_POLL_S)
+        for task in self._tasks:
+            task.cancel()
         for connection in list(self.connections):
             connection.close()
         if self._listening is not None:

@@ -15,6 +15,7 @@ from fastkv.api.redis import server as module
 from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import Limits, NodeConfig
+from fastkv.net.tls import NodeTls
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics
 from tests.api.http.node_harness import DrivenNode
@@ -59,13 +60,13 @@ class Conversation:
 class Served:
     """A Redis port over a node of its own."""
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, tls: NodeTls | None = None) -> None:
         loop = asyncio.get_running_loop()
         self.bench = DrivenNode(loop, protocol_version=4)
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits)
         self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
-        self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0)
+        self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0, encryption=tls)
 
     @property
     def port(self) -> int:
@@ -77,12 +78,14 @@ class Served:
 
 
 @asynccontextmanager
-async def serving(limits: Limits | None = None) -> AsyncIterator[Served]:
-    served = Served(limits or Limits())
+async def serving(limits: Limits | None = None, tls: NodeTls | None = None) -> AsyncIterator[Served]:
+    served = Served(limits or Limits(), tls)
     await served.server.start("127.0.0.1", 0)
     try:
         yield served
     finally:
+        for connection in list(served.server.connections):
+            connection.abort()      # `close` would wait for clients that do not read
         await served.server.close()
 
 
