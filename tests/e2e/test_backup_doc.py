@@ -71,20 +71,22 @@ class Operator:
         """What happens between the backup and the moments to restore to."""
         with fastkv.connect(self.old.endpoints, timeout=60) as kv:
             self.revision = kv.put("moment", "that is wanted")
-            self.until_archived(self.revision)
+            self.until_archived()
             self.moment = datetime.fromtimestamp(time.time(), UTC).isoformat()
             kv.put("moment", "that comes too late")
-            self.until_archived(kv.put("last", "1"))
+            kv.put("last", "1")
+            self.until_archived()
 
-    def until_archived(self, revision: int) -> None:
-        """Wait until every node has archived the revision, and has recorded when."""
+    def until_archived(self) -> None:
+        """Wait until every node has archived all acknowledged writes, and has recorded when."""
+        applied = max(node.request("GET", "/health")[1]["applied_index"] for node in self.old)
 
-        def nodes_with_revision() -> int:
+        def nodes_done() -> int:
             files = [run / TIMES_FILE for run in find_runs(self.directory / "archive")]
             commit_indexes = [file.read_text().split()[1::2] for file in files if file.exists()]
-            return sum(any(int(index) >= revision for index in indexes) for indexes in commit_indexes)
+            return sum(any(int(index) >= applied for index in indexes) for indexes in commit_indexes)
 
-        eventually(lambda: nodes_with_revision() == len(self.old.nodes), within_s=60, what="the write to be archived")
+        eventually(lambda: nodes_done() == len(self.old.nodes), within_s=60, what="the write to be archived")
 
     def types(self, command: list[str]) -> str:
         names = {"/backup": str(self.backups), "/archive": str(self.directory / "archive")}
