@@ -67,7 +67,7 @@ def test_a_node_with_few_files_refuses_connections_and_keeps_writing(tmp_path: P
             assert kv.put("after", "2") > 1
             held.pop().close()
             eventually(lambda: _can_connect(address), within_s=60, what="room for another one")
-        assert "400 files" in node.log_text()
+        assert "the open file limit is 400" in node.log_text()
     finally:
         for each in held:
             each.close()
