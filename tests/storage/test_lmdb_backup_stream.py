@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import threading
 from pathlib import Path
 
 import lmdb
@@ -13,7 +14,7 @@ from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.storage.lmdb import backup_stream
 from fastkv.storage.lmdb import store as lmdb_store
-from fastkv.storage.lmdb.backup_stream import StreamAborted
+from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamAborted
 from tests.storage.logs import patch
 from tests.storage.stores import Items, OpenStore
 from tests.storage.streams import StreamClient, begin, take_all
@@ -105,7 +106,12 @@ def test_the_store_aborts_a_stream_if_the_disk_is_full(tmp_path: Path, monkeypat
         opened.write({b"k": b"v"}, 2)
 
 
-def test_a_stream_started_while_the_map_has_to_grow_is_aborted_too(tmp_path: Path) -> None:
+def test_a_stream_started_while_the_map_has_to_grow_is_aborted_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resume, verify = threading.Event(), LmdbStream._verify
+    # Otherwise the aborted thread could exit before the store checks whether it still reads.
+    monkeypatch.setattr(LmdbStream, "_verify", lambda *arguments: resume.wait(60) and verify(*arguments))
     with OpenStore(tmp_path / "store", map_bytes=6 << 20) as opened:
         opened.write(LARGE, 1)
         more: Items = {b"more %06d" % number: bytes(1000) for number in range(4000)}
@@ -113,6 +119,7 @@ def test_a_stream_started_while_the_map_has_to_grow_is_aborted_too(tmp_path: Pat
         answers: list[BaseException | None] = []
         opened.store.stream(lambda stream, error: answers.append(error))
         assert "a snapshot or backup is in progress" in str(opened.checkpoint(more, StoreMeta(2)))
+        resume.set()
         while not answers:
             opened.run_one()
         (error,) = answers
