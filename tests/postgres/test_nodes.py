@@ -115,7 +115,7 @@ def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, t
         assert node.stop() == 0
         server.ask("UPDATE node_1.kv SET value = 'edited', version = -1 RETURNING key")
         advice = checked(node, status=1).split("`")[1]
-        server.ask(f"{advice} RETURNING 1")
+        server.execute(advice)
         node.start()
         until_shown(server, [node], {"saved": "1", "later": "2"})
 
