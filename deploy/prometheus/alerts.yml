@@ -79,6 +79,20 @@ groups:
             cannot fix the cause, raise raft.election_timeout_ms and raft.heartbeat_timeout_ms on every node.
           runbook: "docs/failures.md#fastkvleaderflapping"
 
+      - alert: FastkvEventLoopStalls
+        expr: >-
+          increase(fastkv_event_loop_stall_seconds_count[10m])
+          - ignoring (le) increase(fastkv_event_loop_stall_seconds_bucket{le="0.25"}[10m]) >= 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "The event loop of {{ $labels.instance }} often stalls for more than 250 ms"
+          description: >-
+            The node serves nothing during a stall, and a leader that stalls for more than 1.5 seconds is replaced.
+            What to do: look for CPU throttling, swapping and very large requests. If the node's CPU is saturated,
+            spread clients and watchers over all nodes.
+          runbook: "docs/failures.md#fastkveventloopstalls"
+
       - alert: FastkvSlowFsync
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le) (rate(fastkv_wal_fsync_duration_seconds_bucket[5m])))

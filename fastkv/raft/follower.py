@@ -20,6 +20,7 @@ def follow(raft: Raft, message: Message) -> None:
     if raft.role not in (FOLLOWER, LEARNER) or raft.leader != message.frm:
         raft.become_follower(raft.term, message.frm)
     raft.elapsed = raft.since_leader = 0
+    raft.leader_message_tick = raft.ticks
     raft.low_water = max(raft.low_water, message.low_water)
     if raft.restoring:
         raft.next_ready.snapshot_wanted = raft.restoring

@@ -92,7 +92,9 @@ def resume_deferred(raft: Raft, state: LeaderState) -> None:
 
 
 def _quorum_active(raft: Raft, state: LeaderState) -> bool:
-    active = {peer: True for peer in (raft.node_id, *raft.peers) if is_active(raft, state, peer)}
+    since = raft.ticks - raft.parameters.election_ticks
+    active = {peer: True for peer in (raft.node_id, *raft.peers) if active_since(raft, state, peer, since)}
+    active.update({peer: True for peer, progress in state.progress.items() if progress.last_busy_tick >= since})
     return quorum.tally(raft.membership.voters, active, raft.membership.outgoing) == quorum.WON
 
 

@@ -34,6 +34,8 @@ READ_INDEX: Final = 9
 READ_INDEX_REPLY: Final = 10
 TIMEOUT_NOW: Final = 11
 SNAPSHOT: Final = 12
+BUSY: Final = 13
+"""The sender is running, but cannot send other messages for now. It has no term and no fields; see `busy`."""
 
 TRANSFERRED: Final = 1
 """The `context` of a VOTE during a leadership transfer. Members respond to it even if they have an active leader."""

@@ -20,7 +20,10 @@ NEEDS_SNAPSHOT: Final = 2
 class Progress:
     """The replication state of one follower during one leader's term."""
 
-    __slots__ = ("_inflight", "check_due", "inflight_bytes", "last_active_tick", "match", "next", "probing", "state")
+    __slots__ = (
+        "_inflight", "check_due", "inflight_bytes", "last_active_tick", "last_busy_tick", "match", "next", "probing",
+        "state",
+    )  # fmt: skip
 
     def __init__(self, next_index: int, now: int) -> None:
         self.state = PROBE
@@ -34,6 +37,8 @@ class Progress:
         """Whether a heartbeat interval has passed since the last check for lost messages."""
         self.last_active_tick = now
         """The tick of the follower's last message. It starts at the current tick to give the follower time to reply."""
+        self.last_busy_tick = now
+        """The tick of the follower's last BUSY that counted. Only check-quorum uses it."""
         self.inflight_bytes = 0
         self._inflight: deque[tuple[int, int]] = deque()
 

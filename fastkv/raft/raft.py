@@ -11,12 +11,12 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from fastkv.raft import conf_change, election, follower, leader, leader_transfer, snapshots
+from fastkv.raft import busy, conf_change, election, follower, leader, leader_transfer, snapshots
 from fastkv.raft.conf_change import MembershipHistory
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.log import RaftLog
 from fastkv.raft.membership import Change, Membership
-from fastkv.raft.messages import Message
+from fastkv.raft.messages import BUSY, Message
 from fastkv.raft.ready import Ready
 from fastkv.raft.types import (
     FOLLOWER,
@@ -115,6 +115,8 @@ class Raft:
         """Ticks since this member last had contact with a leader, voted or started a campaign."""
         self.since_leader = 0 if hard_state.term else parameters.election_ticks
         """Ticks since contact with any leader. 0 after a restart, since a heartbeat may just have been acknowledged."""
+        self.leader_message_tick = 0
+        """The tick of the leader's last message other than BUSY."""
         self.election_timeout = 0
         self.next_ready = Ready()
         """The work accumulated since the last `take_ready`."""
@@ -162,6 +164,9 @@ class Raft:
         The sender need not be a known member, because this node's membership may be out of date (thesis 4.1).
         """
         if message.to != self.node_id:
+            return
+        if message.kind == BUSY:
+            busy.handle_busy(self, message.frm)
             return
         if message.term > self.term:
             if not election.handle_newer_term(self, message):

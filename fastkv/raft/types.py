@@ -75,6 +75,8 @@ class RaftParameters:
     """How long after sending a heartbeat round no other leader can be elected, by this node's clock. It must be shorter
     than `election_ticks`, because clocks may run fast and ticks may be late. 0 disables leader leases.
     """
+    busy_ticks: int = 300
+    """For how long after a member's last other message its BUSY messages count."""
     pre_vote: bool = True
     check_quorum: bool = True
     spares: bool = True

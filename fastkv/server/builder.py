@@ -48,6 +48,9 @@ Two election timeouts apply instead if they are longer. By default, a leader who
 second, including the transfer.
 """
 
+MAX_BUSY_MS = 1500
+"""How long a stalled node may postpone its peers' timeouts with BUSY."""
+
 WATCH_PROGRESS_MS = 5000
 """The interval of progress notifications to idle watchers."""
 
@@ -180,6 +183,7 @@ class NodeBuilder:
                 max_inflight_bytes=raft.max_inflight_bytes,
                 max_uncommitted_bytes=raft.max_uncommitted_bytes,
                 leader_lease_ns=self._leader_lease_ns,
+                busy_ticks=self._ticks(MAX_BUSY_MS),
                 spares=raft.spares,
             ),
             recovered.hard_state,

@@ -23,6 +23,7 @@ from fastkv.node import NodeStatus
 from fastkv.node.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
 from fastkv.server.process_metrics import ProcessMetrics
+from fastkv.server.stall_monitor import STALL_BOUNDS_S
 from fastkv.service.request_metrics import Distribution, Requests
 from fastkv.version import __version__
 
@@ -64,6 +65,7 @@ class NodeStats:
     fsync_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))
     batch_entries: Distribution = field(default_factory=lambda: Distribution(BATCH_BOUNDS))
     checkpoint_seconds: Distribution = field(default_factory=lambda: Distribution(CHECKPOINT_BOUNDS_S))
+    stall_seconds: Distribution = field(default_factory=lambda: Distribution(STALL_BOUNDS_S))
     peer_round_trip_seconds: Mapping[str, float] = field(default_factory=dict)
     """The latest round-trip time to each peer, by node ID."""
     certificate_expires_at: float = 0.0
@@ -130,6 +132,7 @@ def _consensus(stats: NodeStats) -> Iterator[Metric]:
     failed = node.proposals_failed
     yield _counter("raft_proposals_failed", "Writes refused, or failed with an unknown outcome.", failed)
     yield _gauge("raft_proposals_pending", "Writes in flight.", node.proposals_pending)
+    yield _histogram("event_loop_stall_seconds", "Event-loop stalls of 10 ms or more.", stats.stall_seconds)
     round_trips = GaugeMetricFamily(
         f"{PREFIX}_peer_round_trip_seconds", "The latest round-trip time to a peer.", labels=("peer",)
     )

@@ -7,7 +7,7 @@ The peers and their addresses change with the membership.
 A link has two connections. The second carries Raft's urgent messages (`raft.messages.URGENT`), so that a heartbeat
 never queues behind megabytes of entries in any buffer of either machine. The link is up once the first connection is
 up, and down once either breaks. A peer whose release does not support the second connection rejects it, and receives
-everything on the first.
+everything on the first. `busy_signal` adds a third connection, on which the link does not depend.
 
 A link starts with the newest protocol version that this node supports, and the peer selects the newest common version.
 A peer that does not support version ranges rejects that HELLO, and is dialled again with version 1.
@@ -35,6 +35,7 @@ from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
+from fastkv.server.busy_signal import BusySignal
 from fastkv.server.dialer import Dialer
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
@@ -52,6 +53,8 @@ BURST_BYTES = 128 << 20
 """By how much the frames of one flush may exceed the output limit. Short forwarded writes can have long results."""
 OFFERED_BYTES = 4 << 20
 """Best-effort frames are dropped while more than this is queued for a peer."""
+BUSY_MIN_VERSION = 6
+"""Older nodes ignore BUSY, so they get no connection for it."""
 PING_INTERVAL_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
 _OPCODE_AT: Final = 4
@@ -216,7 +219,8 @@ class PeerLinks:
     """The node's TCP transport. Maintains a link to each peer and reports when links go up or down.
 
     `on_linked(peer, disk)` returns whether the responding node is the expected peer. `on_refused(peer, status, text)`
-    reports why a peer rejected this node. A peer that does not support `cluster_version()` gets no link.
+    reports why a peer rejected this node. A peer that does not support `cluster_version()` gets no link. With
+    `busy_interval_ms`, the peers receive BUSY unless `reset_busy_timers` is called at that interval.
     """
 
     def __init__(
@@ -235,6 +239,7 @@ class PeerLinks:
         cluster_version: Callable[[], int] = lambda: OLDEST_PROTOCOL_VERSION,
         names: Resolver | None = None,
         encryption: NodeTls | None = None,
+        busy_interval_ms: int = 0,
     ) -> None:
         self._newest = protocol_version
 
@@ -253,6 +258,8 @@ class PeerLinks:
         self._dialer = Dialer(names, encryption)
         self._encryption = encryption
         self._peers: dict[str, _Peer] = {}
+        self._busy_interval_ms = busy_interval_ms
+        self._busy_signals: set[BusySignal] = set()
         self._dirty: list[PeerLink] = []
         self._ending: set[asyncio.Task[None]] = set()
         self._started = False
@@ -318,6 +325,11 @@ class PeerLinks:
             dirty, self._dirty = self._dirty, []
             for link in dirty:
                 link.flush(self._output_limit_bytes)
+
+    def reset_busy_timers(self) -> None:
+        """Report that the event loop is running."""
+        for signal in self._busy_signals:
+            signal.reset()
 
     def nudge(self, node_id: str) -> None:
         """Dial a peer without waiting for the backoff, because it has just connected to this node."""
@@ -452,8 +464,24 @@ class PeerLinks:
         link.closed.add_done_callback(lambda _: second.abort())
         if second.ready:
             link.join(second)
+            if self._busy_interval_ms and link.version >= BUSY_MIN_VERSION:
+                self._start_busy_signal(name, link, hello)
         elif second.refusal is None:
             link.abort()
+
+    def _start_busy_signal(self, name: str, link: PeerLink, hello: bytes) -> None:
+        encryption = None if link.secured is None else self._encryption
+        try:
+            signal = BusySignal(name, link.remote_address, hello, encryption, self._busy_interval_ms)
+        except (OSError, RuntimeError) as error:        # no file descriptor or thread is available
+            log.warning("cannot start sending BUSY to %s: %s", name, error)
+            return
+        self._busy_signals.add(signal)
+        link.closed.add_done_callback(partial(self._stop_busy_signal, signal))
+
+    def _stop_busy_signal(self, signal: BusySignal, closed: asyncio.Future[None]) -> None:
+        self._busy_signals.discard(signal)
+        signal.close()
 
     async def _pause(self, peer: _Peer, seconds: float) -> None:
         with contextlib.suppress(TimeoutError):

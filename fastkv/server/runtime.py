@@ -2,6 +2,7 @@
 
 Everything runs on the event loop except four tasks that may block on the disk: the WAL writer (a compiled thread
 without the GIL), WAL segment preparation, checkpoints, and reads of cold records. A tick never waits for them.
+One more thread per peer sends BUSY while the loop is stalled.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from fastkv.server.metrics import (
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.scheduler import Scheduler
+from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
 from fastkv.service.node_service import ROLE_NAMES, NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
@@ -151,7 +153,9 @@ class Runtime:
             on_refused=self._on_refused,
             cluster_version=lambda: self.node.versions.in_log,
             encryption=encryption,
+            busy_interval_ms=probe_interval_ms(config.raft),
         )
+        self._stall_monitor = StallMonitor(self._loop, probe_interval_ms(config.raft), self.links.reset_busy_timers)
         transport: Transport = self.links
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
@@ -212,6 +216,7 @@ class Runtime:
         self.links.start()
         self._bootstrap_if_linked()
         self._scheduler.start()
+        self._stall_monitor.start()
         log.info(
             "fastkv %s serves the binary protocol on %s and HTTP on %s, data in %s",
             __version__,
@@ -238,6 +243,7 @@ class Runtime:
         await self.redis.close()
         await self.binary.close()
         await self.links.close()
+        self._stall_monitor.stop()
         self._scheduler.close()
         self._lag_file.close()
         self.log.close()
@@ -363,6 +369,7 @@ class Runtime:
             batch_entries=Distribution(BATCH_BOUNDS, *self.log.batch_entries),
             peer_round_trip_seconds=self.links.round_trips_s,
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},
+            stall_seconds=self._stall_monitor.stalls,
             log_lines_lost=lost_lines(),
             certificate_expires_at=self._encryption.ports.expires_at if self._encryption else 0.0,
         )

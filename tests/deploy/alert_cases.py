@@ -49,6 +49,11 @@ def syncs(fast: str, slow: str) -> dict[str, str]:
     }
 
 
+def stalls(short: str, total: str) -> dict[str, str]:
+    name = "fastkv_event_loop_stall_seconds"
+    return {on(f"{name}_bucket", "n1", le="0.25"): short, on(f"{name}_count", "n1"): total}
+
+
 def writes(ok: str, failed: str, code: str = "NO_SPACE", op: str = "put") -> dict[str, str]:
     name = "fastkv_requests_total"
     return {on(name, "n1", op=op, code="OK"): ok, on(name, "n1", op=op, code=code): failed}
@@ -108,6 +113,10 @@ CASES: dict[str, list[Fires | Quiet]] = {
             {"{}": "fastkv has changed its leader 15 times in 15 minutes"},
         ),
         Quiet("20m", {on("fastkv_server_leader_changes_total", "n1"): "1 1 1 2 2 2 2 3 3 3 3 3 4 4 4 4 4 4 4 4 4"}),
+    ],
+    "FastkvEventLoopStalls": [
+        Fires("15m", stalls("0+9x30", "0+10x30"), {HEAD: "The event loop of n1 often stalls for more than 250 ms"}),
+        Quiet("15m", stalls("0+10x30", "0+10x30")),
     ],
     "FastkvSlowFsync": [
         Fires(

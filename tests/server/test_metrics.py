@@ -35,6 +35,7 @@ PROMISED = {
     "raft_proposals_applied_total": "counter",
     "raft_proposals_failed_total": "counter",
     "raft_proposals_pending": "gauge",
+    "event_loop_stall_seconds": "histogram",
     "wal_fsync_duration_seconds": "histogram",
     "wal_batch_entries": "histogram",
     "checkpoint_duration_seconds": "histogram",

@@ -1,0 +1,88 @@
+"""A stalled event loop costs no leadership, within a bound, and is reported."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from fastkv.net.ca import CertificateAuthority
+from fastkv.net.certificates import WILDCARD_NODE
+from tests.e2e.cluster import Cluster, Node, eventually
+from tests.e2e.test_tls import context, settings
+
+pytestmark = pytest.mark.e2e
+
+STALLING_NODE = """
+import ctypes, runpy, signal, sys
+import fastkv.server.builder
+fastkv.server.builder.MAX_BUSY_MS = int(sys.argv[1])
+libc = ctypes.PyDLL(None)       # unlike CDLL, it keeps the GIL
+signal.signal(signal.SIGUSR1, lambda *_: libc.sleep(3))
+signal.signal(signal.SIGUSR2, lambda *_: libc.sleep(600))
+sys.argv = sys.argv[4:]
+runpy.run_module("fastkv", run_name="__main__")
+"""
+"""Runs a node whose loop stalls with the GIL held: on SIGUSR1 for three election timeouts, and on SIGUSR2 for good."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    tls, busy_ms = request.param
+    extra, certs = "raft: {election_timeout_ms: 1000}\nlogging: {level: debug}\n", tmp_path / "certs"
+    if tls:
+        CertificateAuthority.create(certs, "tests", days=1).node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
+        extra += settings(certs, "")
+    cluster = Cluster(tmp_path, extra=extra)
+    try:
+        for node in cluster:
+            node.tls = context(certs) if tls else None
+            node.start(wrap=(sys.executable, "-c", STALLING_NODE, str(busy_ms)))
+        cluster.leader()
+        eventually(
+            lambda: all(node.log_text().count("ready to send BUSY to") >= 2 for node in cluster),
+            within_s=60, what="the connections for BUSY",
+        )  # fmt: skip
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def metric(node: Node, name: str) -> float:
+    lines = node.request("GET", "/metrics")[1].decode().splitlines()
+    return next(float(line.split()[1]) for line in lines if line.startswith(f"fastkv_{name} "))
+
+
+def stall(*nodes: Node) -> None:
+    """Stall the nodes, and wait until each has recovered and reports the stall."""
+    name = "event_loop_stall_seconds_sum"
+    before = {node: metric(node, name) for node in nodes}
+    for node in nodes:
+        assert node.process is not None
+        node.process.send_signal(signal.SIGUSR1)
+    eventually(lambda: all(metric(node, name) > before[node] + 2.5 for node in nodes), within_s=60, what="the stall")
+
+
+@pytest.mark.parametrize(
+    "cluster",
+    [pytest.param((False, 60_000), id="plain", marks=pytest.mark.long), pytest.param((True, 60_000), id="tls")],
+    indirect=True,
+)
+def test_a_stall_of_the_leader_or_of_all_followers_causes_no_election(cluster: Cluster) -> None:
+    leader = cluster.leader()
+    term = metric(leader, "raft_term")
+    stall(leader)
+    stall(*cluster.followers())
+    assert leader.put("key", "value")[0] in (200, 201)
+    assert [metric(node, "raft_term") for node in cluster] == [term] * 3
+
+
+@pytest.mark.parametrize("cluster", [(False, 1500)], ids=["plain"], indirect=True)
+def test_a_stuck_leader_is_replaced(cluster: Cluster) -> None:
+    leader, followers = cluster.leader(), cluster.followers()
+    assert leader.process is not None
+    leader.process.send_signal(signal.SIGUSR2)
+    assert cluster.leader(among=followers).put("key", "value")[0] in (200, 201)
