@@ -48,6 +48,7 @@ class BusySignal:
         self._closed = threading.Event()
         self.reset = self._timer.reset
         """Reports that the event loop is running. Call it once per interval."""
+        self.reset()
         threading.Thread(target=self._run, name=f"busy signal to {node_id}", daemon=True).start()
 
     def close(self) -> None:
