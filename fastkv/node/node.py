@@ -202,7 +202,10 @@ class Node:
         if self.now // self.parameters.member_update_ticks != before // self.parameters.member_update_ticks:
             self._member_updater.propose_updates(self.now)
             self._wake()
-        elif self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry:
+        elif (
+            self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry
+            or self.watches.has_backlog
+        ):  # fmt: skip
             self._wake()
         self.transport.flush()
 
@@ -309,7 +312,7 @@ class Node:
         self._writes.stop()
         self._admin.stop()
         self._reads.refuse_all(Status.SHUTTING_DOWN)
-        self.watches.close()
+        self.watches.stop()
         while self.outbox.flush():
             continue
         self.transport.flush()

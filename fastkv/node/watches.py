@@ -3,10 +3,14 @@
 A watch first catches up from the node's history, one chunk at a time. It is then *synced*, and receives new changes as
 they are applied, in a group with all watches that have the same filter. The changes of one revision are delivered
 together. A slow watcher never blocks the node: its watch is terminated, with the revision after which to resume.
+
+Notifications wait in a queue, and each pump sends a limited number. Events for a group are merged while they wait, so
+the queue keeps up with any rate of writes.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -20,6 +24,14 @@ CATCH_UP_CHUNK_BYTES = 256 << 10
 """The bytes of history that are scanned for one watch at a time."""
 CATCH_UP_CHUNKS_PER_PUMP = 16
 """The maximum chunks that are scanned in one pump, over all watches. They take a few milliseconds."""
+NOTIFICATIONS_PER_PUMP = 500
+"""Each may cost a system call, so this many take about ten milliseconds."""
+NOTIFICATION_BYTES = 32 << 10
+"""A larger notification counts as several."""
+MERGED_BYTES = 256 << 10
+"""Waiting events are merged up to this size."""
+MAX_QUEUED_BYTES = 32 << 20
+"""Above this size, the queue is drained regardless of the limit per pump."""
 
 WatchCallback = Callable[[int, int, bytes], None]
 """`notify(status, revision, events)`. OK delivers all changes up to `revision`; any other status ends the watch."""
@@ -44,9 +56,27 @@ class Watch:
     unread: Callable[[], int]
     """Returns the number of delivered bytes that the client has not read yet."""
     delivered_revision: int
-    """While catching up, the revision up to which all events were delivered."""
+    """The revision up to which all events were delivered. For a synced watch, this is a lower bound."""
     notified_tick: int
     """The tick of the last notification."""
+
+
+@dataclass(slots=True, eq=False)
+class Delivery:
+    """A queued notification: the events after revision `after` and up to `revision`, or none to report progress."""
+
+    group: WatchGroup | None
+    watches: list[Watch]
+    after: int
+    revision: int
+    events: bytes
+    sent: int = 0
+    """The number of watches that are done."""
+
+    @property
+    def nbytes(self) -> int:
+        """The memory that the events and the list of watches use."""
+        return len(self.events) + 8 * len(self.watches)
 
 
 class WatchRegistry:
@@ -68,7 +98,13 @@ class WatchRegistry:
         self._catching_up: dict[Watch, None] = {}
         self._all: set[Watch] = set()
         self._synced_revision = machine.revision
-        """The synced watches have received all events up to this revision."""
+        """All events up to this revision are delivered to the synced watches, or queued."""
+        self._queue: deque[Delivery] = deque()
+        self._queued_bytes = 0
+        self._mergeable: dict[WatchGroup, Delivery] = {}
+        """Each group's last delivery, unless it has started or another watch has joined the group."""
+        self._closed: dict[Watch, int] = {}
+        """The closed watches that are not notified yet, each with the revision after which to resume."""
         self._now = self._leader_seen_at = 0
         self.has_backlog = False
         """Whether more events can be delivered immediately, so that `advance` should be called again."""
@@ -106,6 +142,7 @@ class WatchRegistry:
     def cancel(self, watch: Watch) -> None:
         """Remove a watch without notifying it. Cancelling twice is harmless."""
         if watch not in self._all:
+            self._closed.pop(watch, None)
             return
         self._all.remove(watch)
         if watch in self._catching_up:
@@ -121,9 +158,14 @@ class WatchRegistry:
         """End a watch and send it `status` with `revision`, by default the revision after which to resume."""
         if watch in self._all:
             if revision is None:
-                revision = watch.delivered_revision if watch in self._catching_up else self._synced_revision
+                revision = self._resume_revision(watch)
             self.cancel(watch)
             watch.notify(status, revision, b"")
+
+    def _resume_revision(self, watch: Watch) -> int:
+        if watch in self._catching_up:
+            return watch.delivered_revision
+        return max(watch.delivered_revision, self._queue[0].after if self._queue else self._synced_revision)
 
     # -- delivery ------------------------------------------------------------------------------------------------------
 
@@ -132,16 +174,51 @@ class WatchRegistry:
         revision = self._machine.table.revision
         if revision != self._synced_revision:
             if self._groups:
-                self._notify_synced(revision)
+                self._queue_events(revision)
             self._synced_revision = revision
+        self.has_backlog = False
+        if self._queue or self._closed:
+            self._send_queued()
         if self._catching_up:
             self._catch_up_all()
 
-    def _notify_synced(self, revision: int) -> None:
+    def _queue_events(self, revision: int) -> None:
         for group in self._index.collect(self._machine.table.history, self._synced_revision):
             events = group.take()
-            for watch in list(group.watches):
-                self._notify(watch, revision, events)
+            delivery = self._mergeable.get(group)
+            if delivery is not None and len(delivery.events) + len(events) <= MERGED_BYTES:
+                delivery.revision, delivery.events = revision, delivery.events + events
+                self._queued_bytes += len(events)
+            else:
+                delivery = Delivery(group, list(group.watches), self._synced_revision, revision, events)
+                self._mergeable[group] = delivery
+                self._enqueue(delivery)
+
+    def _enqueue(self, delivery: Delivery) -> None:
+        self._queue.append(delivery)
+        self._queued_bytes += delivery.nbytes
+
+    def _send_queued(self) -> None:
+        """Send one pump's share of the queued notifications."""
+        budget, queue = NOTIFICATIONS_PER_PUMP, self._queue
+        while self._closed and budget > 0:
+            watch, revision = self._closed.popitem()
+            watch.notify(Status.WATCH_ENDED, revision, b"")
+            budget -= 1
+        while queue and (budget > 0 or self._queued_bytes > MAX_QUEUED_BYTES):
+            delivery = queue[0]
+            if delivery.group is not None and self._mergeable.get(delivery.group) is delivery:
+                del self._mergeable[delivery.group]
+            watch = delivery.watches[delivery.sent]
+            delivery.sent += 1
+            if watch.delivered_revision <= delivery.revision:      # merged events may have overtaken a progress report
+                self._notify(watch, delivery.revision, delivery.events)
+                watch.delivered_revision = delivery.revision
+            budget -= 1 + len(delivery.events) // NOTIFICATION_BYTES
+            if delivery.sent == len(delivery.watches) and queue and queue[0] is delivery:
+                self._queued_bytes -= queue.popleft().nbytes
+        if queue or self._closed:
+            self.has_backlog = True
 
     def _notify(self, watch: Watch, revision: int, events: bytes) -> None:
         if watch not in self._all:
@@ -162,7 +239,6 @@ class WatchRegistry:
                     self.has_backlog = True
                     return
                 chunks -= self._catch_up(watch)
-        self.has_backlog = False
 
     def _catch_up(self, watch: Watch) -> bool:
         """Deliver the next chunk of history. Return False if the watch is now synced, or its history is compacted."""
@@ -190,6 +266,7 @@ class WatchRegistry:
             group.watches = {}
             self._index.add(group)
         group.watches[watch] = None
+        self._mergeable.pop(group, None)
 
     def tick(self, passed: int = 1, *, has_leader: bool = True) -> None:
         """Advance the clock, and send progress notifications to idle watches."""
@@ -201,9 +278,11 @@ class WatchRegistry:
             self.close()
         interval = max(1, self._progress_ticks // 2)       # so that no watch is silent for longer than `progress_ticks`
         if self._now // interval != before // interval:
-            for watch in list(self._all):
-                if self._now - watch.notified_tick >= interval and watch not in self._catching_up:
-                    self._notify(watch, self._synced_revision, b"")
+            since = self._now - interval
+            idle = [watch for watch in self._all if watch.notified_tick <= since and watch not in self._catching_up]
+            if idle:
+                self._enqueue(Delivery(None, idle, self._synced_revision, self._synced_revision, b""))
+                self._send_queued()
 
     def restart(self) -> None:
         """Close all watches after a snapshot has replaced the state, because the changes in between are unknown."""
@@ -213,4 +292,16 @@ class WatchRegistry:
     def close(self) -> None:
         """Terminate all watches. Clients can resume them on another node."""
         for watch in list(self._all):
-            self._terminate(watch)
+            revision = self._resume_revision(watch)
+            self.cancel(watch)
+            self._closed[watch] = revision
+        self._queue.clear()
+        self._mergeable.clear()
+        self._queued_bytes = 0
+        self._send_queued()
+
+    def stop(self) -> None:
+        """Terminate and notify all watches now, because no pump will follow."""
+        self.close()
+        while self._closed:
+            self._send_queued()

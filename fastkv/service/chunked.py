@@ -1,15 +1,17 @@
-"""Builds long responses in chunks, one per event-loop iteration, so that other requests are not blocked."""
+"""Splits long work into chunks, one per event-loop iteration, so that other requests are not blocked."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import TypeVar
 
 T = TypeVar("T")
 
 CHUNK_ITEMS = 2000
 """The number of items per iteration: a few milliseconds of work."""
+CHUNK_STEPS = 500
+"""The same for costlier work, such as parsing a step of a transaction or writing to a socket."""
 
 
 def map_in_chunks(
@@ -26,3 +28,11 @@ def map_in_chunks(
             done(chunks)
 
     run_chunk(0)
+
+
+def run_in_chunks(work: Generator[None, None, None]) -> None:
+    """Run a generator that yields after each step. The first chunk runs immediately; `work` must handle its errors."""
+    for count, _ in enumerate(work, start=1):
+        if count == CHUNK_STEPS:
+            asyncio.get_running_loop().call_soon(run_in_chunks, work)
+            return

@@ -6,8 +6,9 @@
 from __future__ import annotations
 
 import binascii
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Opcode, Relation, prefix_end
 from fastkv.config.parsers import parse_quantity
@@ -18,11 +19,15 @@ from fastkv.wire.transactions import (
     TTL_FLAG,
     Compare,
     Step,
-    encode_transaction,
+    encode_parts,
     get_step,
     scan_step,
     write_step,
 )
+
+T = TypeVar("T")
+Incremental = Generator[None, None, T]
+"""Work that yields after each small step, so that a server can spread it over event-loop iterations."""
 
 COMPARED = {
     "value": CompareTarget.VALUE_OF,
@@ -76,12 +81,35 @@ class Document:
 
     def encode(self) -> bytes:
         """Return the argument of TXN."""
+        return complete(self.encode_incrementally())
+
+    def encode_incrementally(self) -> Incremental[bytes]:
+        """Return the argument of TXN, yielding after each step."""
         then, otherwise = ([operation.step for operation in branch] for branch in (self.then, self.otherwise))
-        return encode_transaction(self.compares, then, otherwise)
+        parts = []
+        for part in encode_parts(self.compares, then, otherwise):
+            parts.append(part)
+            yield
+        return b"".join(parts)
+
+
+def complete(work: Incremental[T]) -> T:
+    """Run incremental work without pausing, and return its result."""
+    try:
+        while True:
+            next(work)
+    except StopIteration as finished:
+        result: T = finished.value
+        return result
 
 
 def parse_transaction(document: object, value_limit_bytes: int | None = None) -> Document:
     """Validate decoded JSON and return its transaction. Raises DocumentError."""
+    return complete(parse_incrementally(document, value_limit_bytes))
+
+
+def parse_incrementally(document: object, value_limit_bytes: int | None) -> Incremental[Document]:
+    """Parse as `parse_transaction` does, yielding after each comparison and step."""
     return _Parser(value_limit_bytes).transaction("", document, 0)
 
 
@@ -183,17 +211,21 @@ class _Parser:
         self._value_limit_bytes = value_limit_bytes
         self._steps = 0
 
-    def transaction(self, place: str, value: object, depth: int) -> Document:
+    def transaction(self, place: str, value: object, depth: int) -> Incremental[Document]:
         obj = _Object(place, value, ("if", "then", "else"))
         if depth == MAX_DEPTH:
             obj.fail(f"transactions may be nested at most {MAX_DEPTH} deep", "TRANSACTION_TOO_LARGE")
-        return Document(
-            [_compare(*each) for each in self._elements(obj, "if")],
-            [self._operation(*each, depth) for each in self._elements(obj, "then")],
-            [self._operation(*each, depth) for each in self._elements(obj, "else")],
-        )
+        document = Document([], [], [])
+        for each in self._elements(obj, "if"):
+            document.compares.append(_compare(*each))
+            yield
+        for part, operations in (("then", document.then), ("else", document.otherwise)):
+            for each in self._elements(obj, part):
+                operations.append((yield from self._operation(*each, depth)))
+                yield
+        return document
 
-    def _elements(self, obj: _Object, part: str) -> list[tuple[str, object]]:
+    def _elements(self, obj: _Object, part: str) -> Iterator[tuple[str, object]]:
         """Return the location and the value of each element of a list."""
         elements = obj.fields.get(part, [])
         if not isinstance(elements, list):
@@ -203,9 +235,9 @@ class _Parser:
         if self._steps > MAX_STEPS:
             message = f"{place}: a transaction may have at most {MAX_STEPS} comparisons and steps"
             raise DocumentError(message, "TRANSACTION_TOO_LARGE")
-        return [(f"{place}[{number}]", each) for number, each in enumerate(elements)]
+        return ((f"{place}[{number}]", each) for number, each in enumerate(elements))
 
-    def _operation(self, place: str, value: object, depth: int) -> Operation:
+    def _operation(self, place: str, value: object, depth: int) -> Incremental[Operation]:
         obj = _Object(place, value, VERBS)
         named = [(verb, fields) for verb, fields in obj.fields.items() if fields is not None]
         if len(named) != 1:
@@ -213,8 +245,9 @@ class _Parser:
         ((verb, fields),) = named
         place = f"{place}.{verb}"
         if verb == "txn":
-            within = self.transaction(place, fields, depth + 1)
-            return Operation(verb, place, {"within": within}, write_step(Opcode.TXN, b"", within.encode()))
+            within = yield from self.transaction(place, fields, depth + 1)
+            argument = yield from within.encode_incrementally()
+            return Operation(verb, place, {"within": within}, write_step(Opcode.TXN, b"", argument))
         if isinstance(fields, str):
             fields = {FIELDS[verb][0]: fields}
         return Operation(verb, place, *self._step(verb, _Object(place, fields, FIELDS[verb])))

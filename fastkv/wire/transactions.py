@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from fastkv.codec import OPERATIONS, RESULT_BYTES, CompareTarget, Opcode, Relation, Status, encode_command
@@ -78,9 +78,14 @@ def transaction_step(compares: Sequence[Compare], then: Sequence[Step], otherwis
 
 def encode_transaction(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step] = ()) -> bytes:
     """Encode the argument of TXN: `then` executes if all comparisons hold, and `otherwise` if not."""
-    outline = _OUTLINE.pack(len(compares), len(then), len(otherwise), 0)
-    steps = [step.encode() for step in (*then, *otherwise)]
-    return b"".join([outline, *(compare.encode() for compare in compares), *steps])
+    return b"".join(encode_parts(compares, then, otherwise))
+
+
+def encode_parts(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step]) -> Iterator[bytes]:
+    """Yield the argument of TXN, one comparison or step at a time."""
+    yield _OUTLINE.pack(len(compares), len(then), len(otherwise), 0)
+    yield from map(Compare.encode, compares)
+    yield from map(Step.encode, (*then, *otherwise))
 
 
 def encode_reads(keys: Sequence[bytes]) -> bytes:
@@ -106,7 +111,16 @@ class Outcome(NamedTuple):
 
 def decode_outcome(answer: bytes) -> Outcome:
     """Decode a TXN response after its revision, or a nested transaction's result. Raises ValueError if invalid."""
-    results = []
+    return Outcome(has_succeeded(answer), list(decode_results(answer)))
+
+
+def has_succeeded(answer: bytes) -> bool:
+    """Return whether all comparisons of an encoded outcome held."""
+    return answer[:1] == b"\1"
+
+
+def decode_results(answer: bytes) -> Iterator[StepResult]:
+    """Yield the step results of an encoded outcome. Raises ValueError if it is invalid."""
     at = 8
     while at < len(answer):
         if at + RESULT_BYTES > len(answer):
@@ -115,9 +129,8 @@ def decode_outcome(answer: bytes) -> Outcome:
         at += RESULT_BYTES
         if at + nbytes > len(answer):
             raise ValueError(f"truncated step result in {len(answer)} bytes of results")
-        results.append(StepResult(Status(status), bool(flags & 1), answer[at : at + nbytes]))
+        yield StepResult(Status(status), bool(flags & 1), answer[at : at + nbytes])
         at += nbytes
-    return Outcome(answer[:1] == b"\1", results)
 
 
 def encode_lease_argument(op: int, lease_id: int = 0, ttl_ms: int = 0) -> bytes:

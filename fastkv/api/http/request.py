@@ -34,6 +34,9 @@ log = logging.getLogger(__name__)
 CLIENT_GONE = "CLIENT_GONE"
 """The metrics code for a stream whose client disconnected early."""
 
+LARGE_TXN_BYTES = 16 << 10
+"""A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
+
 ResultHandler = Callable[["Request", int, int, int, bytes], None]
 """A handler's callback for the node's result: `finish(request, status, flags, revision, payload)`."""
 
@@ -170,6 +173,11 @@ class Request:
         self.streaming = False
         self.produce: Callable[[], None] | None = None
         """Produces the next part of a stream; called when the connection is ready for it."""
+
+    @property
+    def blocks_pipeline(self) -> bool:
+        """Whether the next request of the connection must wait for this one to finish."""
+        return self.op == "txn" and not self.finished and len(self.body) > LARGE_TXN_BYTES
 
     def apply_rate_limit(self, limiter: RateLimiter | None) -> None:
         """Count the request against a user's or an address's rate limit. Raise HttpError if the limit is exceeded."""

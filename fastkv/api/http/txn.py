@@ -6,10 +6,11 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
-from fastkv.api.http.request import Context, Request
+from fastkv.api.http.request import LARGE_TXN_BYTES, Context, Request
 from fastkv.api.http.responses import HttpError
-from fastkv.api.http.txn_json import parse, results, written_twice
-from fastkv.wire.transactions import decode_outcome
+from fastkv.api.http.txn_json import parse_body, results, written_twice
+from fastkv.service.chunked import run_in_chunks
+from fastkv.wire.transaction_json import Document, Incremental, complete
 
 
 def transact(context: Context, request: Request) -> None:
@@ -18,20 +19,43 @@ def transact(context: Context, request: Request) -> None:
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:
             invalid(f"{name.decode()} is not supported for transactions; put conditions in 'if'")
-    document = parse(parse_json(request.body), context.limits.value_bytes)
+    work = _guarded(request, _submit(context, request))
+    if len(request.body) > LARGE_TXN_BYTES:
+        run_in_chunks(work)
+    else:
+        complete(work)      # later requests of the connection do not wait for a small transaction
+
+
+def _guarded(request: Request, work: Incremental[None]) -> Incremental[None]:
+    try:
+        yield from work
+    except HttpError as error:
+        request.fail(error)
+    except Exception:
+        request.fail_internal()
+
+
+def _submit(context: Context, request: Request) -> Incremental[None]:
+    document = yield from parse_body(parse_json(request.body), context.limits.value_bytes)
+    argument = yield from document.encode_incrementally()
 
     def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == Status.WRITTEN_TWICE:
-            message = f"{written_twice(document)} write the same key; nothing was changed"
-            request.fail(HttpError(400, "WRITTEN_TWICE", message))
-        elif status != Status.OK:
-            request.fail(write_error(request, status, revision, payload))
-        elif flags & FrameFlag.RESULT_DROPPED:
-            message = "the transaction was already applied, and its result is no longer available"
-            request.fail(HttpError(410, "ANSWER_LOST", message, fields={"revision": revision}))
-        else:
-            request.respond_json(200, results(document, decode_outcome(payload), revision, request.connection.server))
+        run_in_chunks(_guarded(request, _respond(request, document, status, flags, revision, payload)))
 
     request.finish = done
     once = idempotency_key(request.headers)
-    context.service.write(request.caller, Opcode.TXN, b"", document.encode(), request.deliver, once=once)
+    context.service.write(request.caller, Opcode.TXN, b"", argument, request.deliver, once=once)
+
+
+def _respond(
+    request: Request, document: Document, status: int, flags: int, revision: int, payload: bytes
+) -> Incremental[None]:
+    if status == Status.WRITTEN_TWICE:
+        locations = yield from written_twice(document)
+        raise HttpError(400, "WRITTEN_TWICE", f"{locations} write the same key; nothing was changed")
+    if status != Status.OK:
+        raise write_error(request, status, revision, payload)
+    if flags & FrameFlag.RESULT_DROPPED:
+        message = "the transaction was already applied, and its result is no longer available"
+        raise HttpError(410, "ANSWER_LOST", message, fields={"revision": revision})
+    request.respond_json(200, (yield from results(document, payload, revision, request.connection.server)))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import Any, NamedTuple
 
 from fastkv._core.codes import Status
@@ -13,8 +12,8 @@ from fastkv.api.http.request import ServerContext
 from fastkv.api.http.responses import HttpError, set_bytes
 from fastkv.wire.client import decode_record, decode_scan_page
 from fastkv.wire.counter import decode_number
-from fastkv.wire.transaction_json import Document, DocumentError, Operation, parse_transaction
-from fastkv.wire.transactions import Outcome, StepResult, decode_outcome
+from fastkv.wire.transaction_json import Document, DocumentError, Incremental, Operation, complete, parse_incrementally
+from fastkv.wire.transactions import StepResult, decode_results, has_succeeded
 
 Path = tuple[tuple[int, str], ...]
 """The enclosing transactions of a step, outermost first: the `id` of each, and the branch that contains the step."""
@@ -31,27 +30,38 @@ class Write(NamedTuple):
 
 def parse(document: object, value_limit_bytes: int) -> Document:
     """Parse the body of `POST /txn`. Raise HttpError if it is invalid."""
+    return complete(parse_body(document, value_limit_bytes))
+
+
+def parse_body(document: object, value_limit_bytes: int) -> Incremental[Document]:
+    """Parse as `parse` does, yielding after each comparison and step."""
     try:
-        return parse_transaction(document, value_limit_bytes)
+        return (yield from parse_incrementally(document, value_limit_bytes))
     except DocumentError as error:
         raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
 
 
-def results(document: Document, outcome: Outcome, revision: int, server: ServerContext) -> dict[str, Any]:
-    """Return the response to a transaction."""
-    executed = zip(document.then if outcome.succeeded else document.otherwise, outcome.results, strict=True)
-    each = [_result(operation, result, revision, server) for operation, result in executed]
-    return {"succeeded": outcome.succeeded, "revision": revision, "results": each}
+def results(document: Document, outcome: bytes, revision: int, server: ServerContext) -> Incremental[dict[str, Any]]:
+    """Return the response to a transaction, yielding after each step and each scanned key."""
+    succeeded, each = has_succeeded(outcome), []
+    executed = document.then if succeeded else document.otherwise
+    for operation, result in zip(executed, decode_results(outcome), strict=True):
+        if operation.verb == "txn":
+            each.append((yield from results(operation.fields["within"], result.answer, revision, server)))
+        elif operation.verb == "scan":
+            items = []
+            for key, record in decode_scan_page(result.answer).items:
+                items.append(record_json(key, record, server, with_value=not operation.fields["keys_only"]))
+                yield
+            each.append({"items": items})
+        else:
+            each.append(_result(operation, result, revision, server))
+        yield
+    return {"succeeded": succeeded, "revision": revision, "results": each}
 
 
 def _result(operation: Operation, result: StepResult, revision: int, server: ServerContext) -> dict[str, Any]:
     verb, fields = operation.verb, operation.fields
-    if verb == "txn":
-        return results(fields["within"], decode_outcome(result.answer), revision, server)
-    if verb == "scan":
-        items = decode_scan_page(result.answer).items
-        with_value = not fields["keys_only"]
-        return {"items": [record_json(key, record, server, with_value=with_value) for key, record in items]}
     if verb == "get" and result.status == Status.OK:
         return record_json(fields["key"], decode_record(result.answer), server)
     answer: dict[str, Any] = {}
@@ -75,11 +85,17 @@ def _result(operation: Operation, result: StepResult, revision: int, server: Ser
     return answer
 
 
-def written_twice(document: Document) -> str:
+def written_twice(document: Document) -> Incremental[str]:
     """Return the locations of two steps that may both execute and write the same key; empty if there are none."""
-    writes = sorted(_writes(document, ()), key=lambda write: write.start)
+    writes = []
+    for write in _writes(document, ()):
+        writes.append(write)
+        yield
+    writes.sort(key=lambda write: write.start)
     for number, one in enumerate(writes):
-        for other in islice(writes, number + 1, None):
+        for later in range(number + 1, len(writes)):
+            other = writes[later]
+            yield
             if one.start != other.start and (one.end is None or (one.end and other.start >= one.end)):
                 break
             if not _mutually_exclusive(one.path, other.path):

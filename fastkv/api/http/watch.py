@@ -7,7 +7,10 @@ while idle. A browser sends the last `id` that it received when it reconnects, a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain, pairwise, repeat
 from typing import Any
 
 from fastkv._core.codes import Status
@@ -26,13 +29,18 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.node.watches import WatchFilter
-from fastkv.wire.transaction_json import range_within
+from fastkv.node.watches import NOTIFICATION_BYTES, WatchFilter
+from fastkv.service.chunked import run_in_chunks
+from fastkv.wire.transaction_json import Incremental, range_within
 from fastkv.wire.watches import Event, decode_events
+
+log = logging.getLogger(__name__)
 
 WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "former", "keys_only")
 UNBUFFERED = b"X-Accel-Buffering: no\r\n"
 """Disables response buffering in proxies such as nginx."""
+LARGE_EVENTS_BYTES = 384 << 10
+"""More events than this, which only a large batch or revision has, are encoded over several event-loop iterations."""
 _KINDS = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
 
 
@@ -56,7 +64,7 @@ def watch(context: Context, request: Request) -> None:
         request.respond(200, b"", content_type=event_format.content_type)
         return
     request.long_lived = stream = WatchStream(request, event_format, with_prev)
-    stream.end = context.service.watch(request.caller, watch_filter, after, stream.notify, lambda: request.unsent_bytes)
+    stream.end = context.service.watch(request.caller, watch_filter, after, stream.notify, stream.unread_bytes)
 
 
 def _start_revision(params: Params, request: Request) -> int | None:
@@ -79,11 +87,18 @@ class WatchStream:
         self._format = event_format
         self._with_prev = with_prev
         self._sent_revision = 0
+        self._waiting: deque[tuple[int, int, bytes]] | None = None
+        """While large events are being encoded, the notifications that follow them."""
+        self._waiting_bytes = 0
         self.end: Callable[[], None] = lambda: None
         """Cancels the watch on the node."""
 
     def notify(self, status: int, revision: int, events: bytes) -> None:
         """Handle a notification from the node; this is the watch callback."""
+        if self._waiting is not None:
+            self._waiting.append((status, revision, events))
+            self._waiting_bytes += len(events)
+            return
         try:
             if not self._request.finished:
                 self._send(status, revision, events)
@@ -91,10 +106,32 @@ class WatchStream:
             self._request.fail_internal()
             self.end()
 
+    def unread_bytes(self) -> int:
+        """Return the size of the notifications that the client has not read yet."""
+        return self._request.unsent_bytes + self._waiting_bytes
+
+    def _send_large(self, revision: int, events: bytes) -> None:
+        waiting = self._waiting = deque()
+
+        def done(text: bytes | None) -> None:
+            self._waiting, self._waiting_bytes = None, 0
+            if text is None:
+                self._request.connection.abort()
+            elif not self._request.finished:
+                self._sent_revision = revision
+                self._request.send(text)
+                for notification in waiting:
+                    self.notify(*notification)
+
+        self._format.encode_in_chunks(events, self._with_prev, self._request.connection.server, done)
+
     def _send(self, status: int, revision: int, events: bytes) -> None:
         request, event_format = self._request, self._format
         if status != Status.OK:
             self._end_with_error(status, revision, events)
+            return
+        if len(events) > LARGE_EVENTS_BYTES:
+            self._send_large(revision, events)
             return
         self._sent_revision = revision
         if not request.streaming:
@@ -139,21 +176,48 @@ class EventFormat:
     def __init__(self, *, keys_only: bool = False) -> None:
         self._keys_only = keys_only
         self._latest: tuple[bytes, ServerContext | None, bytes] = b"", None, b""
+        self._encoding: dict[int, list[Callable[[bytes | None], None]]] = {}
+        """The callbacks that wait for each encoding in progress, by the `id` of its events."""
 
     def changes(self, events: bytes, with_prev: bool, server: ServerContext) -> bytes:
         """Encode all changes of one or more revisions."""
         latest, latest_server, text = self._latest
         if latest is not events or latest_server is not server:
-            text = self._encode(list(decode_events(events)), with_prev, server)
+            text = b"".join(self._encode(events, with_prev, server))
             self._latest = events, server, text
         return text
 
-    def _encode(self, events: list[Event], with_prev: bool, server: ServerContext) -> bytes:
-        parts = []
-        for number, event in enumerate(events, start=1):
-            last = number == len(events) or events[number].revision != event.revision
-            parts.append(self.change(self._fields(event, with_prev, last, server), event.revision if last else None))
-        return b"".join(parts)
+    def encode_in_chunks(
+        self, events: bytes, with_prev: bool, server: ServerContext, done: Callable[[bytes | None], None]
+    ) -> None:
+        """Encode as `changes` does, over several event-loop iterations. `done` receives the text, or None on error."""
+        if self._latest[0] is events and self._latest[1] is server:
+            done(self._latest[2])
+        elif id(events) in self._encoding:
+            self._encoding[id(events)].append(done)
+        else:
+            self._encoding[id(events)] = [done]
+            run_in_chunks(self._encode_and_report(events, with_prev, server))
+
+    def _encode_and_report(self, events: bytes, with_prev: bool, server: ServerContext) -> Incremental[None]:
+        parts, text = [], None
+        try:
+            for part in self._encode(events, with_prev, server):
+                parts.append(part)
+                yield
+            text = b"".join(parts)
+            self._latest = events, server, text
+        except Exception:
+            log.exception("internal error while encoding watch events")
+        for done in self._encoding.pop(id(events)):
+            done(text)
+            yield from repeat(None, len(events) // NOTIFICATION_BYTES)      # a large write counts as several steps
+
+    def _encode(self, events: bytes, with_prev: bool, server: ServerContext) -> Iterator[bytes]:
+        for event, following in pairwise(chain(decode_events(events), [None])):
+            assert event is not None, "only the last item is None"
+            last = following is None or following.revision != event.revision
+            yield self.change(self._fields(event, with_prev, last, server), event.revision if last else None)
 
     def _fields(self, event: Event, with_prev: bool, last: bool, server: ServerContext) -> dict[str, Any]:
         """Return the JSON fields of a change. `more` is set if further changes of the same revision follow."""

@@ -6,8 +6,10 @@ requires read permission. See `keyspace_notifications` for the channels that rep
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from itertools import islice
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import range_denied
@@ -17,8 +19,9 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watch_filter_for
-from fastkv.api.redis.replies import CommandError, Push, Reply, ReplySequence
+from fastkv.api.redis.replies import NO_REPLY, CommandError, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.session import Session
+from fastkv.service.chunked import CHUNK_ITEMS, CHUNK_STEPS
 
 REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
 """Redis's own text, which clients may match."""
@@ -66,7 +69,9 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
     """Check permissions and start the watches that these names need. If one fails, cancel the others."""
     prepared: dict[bytes, KeyspaceSubscription] = {}
     with ExitStack() as undo:
-        for name in names:
+        for count, name in enumerate(names, start=1):
+            if count % CHUNK_ITEMS == 0:
+                await asyncio.sleep(0)
             prefix = literal_prefix(name) if by_pattern else name
             if prefix.startswith(NOTIFICATION_PREFIX):
                 prepared[name] = KeyspaceSubscription(session, name, by_pattern=by_pattern)
@@ -88,23 +93,44 @@ async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bo
     session.check_subscription_limit(new, by_pattern=by_pattern)
     prepared = await _prepare(session, new, by_pattern=by_pattern)
     word = b"psubscribe" if by_pattern else b"subscribe"
-    confirmed = []
-    for name in names:      # no await from here on: a message must not precede its confirmation
-        if name not in subscribed:
-            subscription = prepared.get(name)
-            session.subscribe(name, by_pattern=by_pattern, end=subscription.activate() if subscription else None)
-        confirmed.append(Push((word, name, session.subscription_count)))
-    return ReplySequence(confirmed)
+
+    def subscribe_each() -> Iterator[Reply]:
+        for name in names:
+            if name not in subscribed:
+                subscription = prepared.pop(name, None)
+                session.subscribe(name, by_pattern=by_pattern, end=subscription.activate() if subscription else None)
+            yield Push((word, name, session.subscription_count))
+
+    try:
+        return await _confirm(session, subscribe_each(), len(names))
+    finally:
+        for unused in prepared.values():    # the connection was closed meanwhile
+            unused.end()
+
+
+async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Reply:
+    """Make `count` changes to the subscriptions and confirm each. If they are many, send the confirmations in chunks.
+
+    Nothing is awaited between a change and its confirmation, which no message may precede.
+    """
+    if count <= CHUNK_STEPS or session.in_exec or session.replies_off:
+        return ReplySequence(changes)
+    while session.id in session.clients.sessions and (chunk := ReplySequence(islice(changes, CHUNK_STEPS))):
+        session.connection.push(encode(chunk, session.protocol))
+        await asyncio.sleep(0)
+    return NO_REPLY
 
 
 async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """UNSUBSCRIBE [channel …]: unsubscribe from the given channels, or from all."""
-    return ReplySequence(_unsubscribe(session, arguments, by_pattern=False))
+    count = len(arguments or session.channels)
+    return await _confirm(session, _unsubscribe(session, arguments, by_pattern=False), count)
 
 
 async def punsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUNSUBSCRIBE [pattern …]: unsubscribe from the given patterns, or from all."""
-    return ReplySequence(_unsubscribe(session, arguments, by_pattern=True))
+    count = len(arguments or session.patterns)
+    return await _confirm(session, _unsubscribe(session, arguments, by_pattern=True), count)
 
 
 def _unsubscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Iterator[Reply]:

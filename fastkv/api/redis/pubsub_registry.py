@@ -6,14 +6,20 @@ stored: a client that is not subscribed at the time, or whose node is unreachabl
 
 from __future__ import annotations
 
+import asyncio
 import re
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Protocol
 
 from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.replies import Push, encode
+from fastkv.service.chunked import CHUNK_STEPS
 from fastkv.service.principal import Caller
+
+JOINED_BYTES = 64 << 10
+"""A subscriber's waiting messages are sent in one write if they are no larger than this."""
 
 
 class Subscriber(Protocol):
@@ -36,6 +42,9 @@ class PubSubRegistry:
         self._broadcast = broadcast
         self._by_channel: dict[bytes, Subscribers] = {}
         self._by_pattern: dict[bytes, tuple[re.Pattern[bytes], Subscribers]] = {}
+        self._waiting: OrderedDict[Subscriber, list[bytes]] = OrderedDict()
+        """Messages to channels with so many subscribers that sending takes several event-loop iterations."""
+        self._scheduled = False
 
     def subscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Add a subscription to a channel or a pattern."""
@@ -45,7 +54,9 @@ class PubSubRegistry:
             self._by_channel.setdefault(name, {})[subscriber] = None
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
-        """Remove a subscription."""
+        """Remove a subscription, after sending the messages that were published before."""
+        if subscriber in self._waiting:
+            self._send_waiting(subscriber)
         subscribers = self._by_pattern[name][1] if by_pattern else self._by_channel[name]
         del subscribers[subscriber]
         if not subscribers:
@@ -58,11 +69,42 @@ class PubSubRegistry:
 
     def deliver_local(self, channel: bytes, message: bytes) -> int:
         """Send a message to the subscribers on this node, and return their number."""
-        count = _deliver(self._by_channel.get(channel, {}), channel, Push((b"message", channel, message)))
+        count = self._deliver(self._by_channel.get(channel, {}), channel, Push((b"message", channel, message)))
         for pattern, (expression, subscribers) in list(self._by_pattern.items()):
             if expression.fullmatch(channel):
-                count += _deliver(subscribers, channel, Push((b"pmessage", pattern, channel, message)))
+                count += self._deliver(subscribers, channel, Push((b"pmessage", pattern, channel, message)))
         return count
+
+    def _deliver(self, subscribers: Subscribers, channel: bytes, message: Push) -> int:
+        encoded: dict[int, bytes] = {}
+        allowed = [subscriber for subscriber in subscribers if _may_receive(subscriber, channel)]
+        for subscriber in allowed:
+            protocol = subscriber.protocol
+            if protocol not in encoded:
+                encoded[protocol] = encode(message, protocol)
+            if len(allowed) > CHUNK_STEPS or subscriber in self._waiting:
+                self._waiting.setdefault(subscriber, []).append(encoded[protocol])
+            else:
+                subscriber.push_message(encoded[protocol])
+        self._schedule()
+        return len(allowed)
+
+    def _schedule(self) -> None:
+        if self._waiting and not self._scheduled:
+            self._scheduled = True
+            asyncio.get_running_loop().call_soon(self._send_chunk)
+
+    def _send_chunk(self) -> None:
+        self._scheduled = False
+        for _ in range(CHUNK_STEPS):
+            if self._waiting:
+                self._send_waiting(next(iter(self._waiting)))
+        self._schedule()
+
+    def _send_waiting(self, subscriber: Subscriber) -> None:
+        messages = self._waiting.pop(subscriber)
+        for message in messages if sum(map(len, messages)) > JOINED_BYTES else [b"".join(messages)]:
+            subscriber.push_message(message)
 
     def subscriber_count(self, channel: bytes) -> int:
         """Return the number of subscribers of a channel, excluding pattern subscriptions."""
@@ -83,14 +125,3 @@ def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:
     """Return whether the subscriber may read the channel. Permissions may have changed since it subscribed."""
     grants = subscriber.caller.grants
     return grants is None or grants.covers(KeyAccess.READS, channel, channel + b"\0")
-
-
-def _deliver(subscribers: Subscribers, channel: bytes, message: Push) -> int:
-    encoded: dict[int, bytes] = {}
-    allowed = [subscriber for subscriber in subscribers if _may_receive(subscriber, channel)]
-    for subscriber in allowed:
-        protocol = subscriber.protocol
-        if protocol not in encoded:
-            encoded[protocol] = encode(message, protocol)
-        subscriber.push_message(encoded[protocol])
-    return len(allowed)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -22,6 +22,7 @@ from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.authentication import AuthCallback
+from fastkv.service.chunked import run_in_chunks
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 
@@ -115,7 +116,7 @@ class ClientRegistry:
     def remove_session(self, session: Session) -> None:
         """Remove the session of a closed connection."""
         del self.sessions[session.id]
-        session.unsubscribe_all()
+        run_in_chunks(session.unsubscribe_incrementally())
 
 
 class Session:
@@ -269,10 +270,15 @@ class Session:
 
     def unsubscribe_all(self) -> None:
         """Unsubscribe from all channels and patterns."""
-        for name in list(self.channels):
-            self.unsubscribe(name, by_pattern=False)
-        for name in list(self.patterns):
-            self.unsubscribe(name, by_pattern=True)
+        for _ in self.unsubscribe_incrementally():
+            continue
+
+    def unsubscribe_incrementally(self) -> Generator[None, None, None]:
+        """Unsubscribe from all channels and patterns, yielding after each."""
+        for by_pattern, names in ((False, self.channels), (True, self.patterns)):
+            for name in list(names):
+                self.unsubscribe(name, by_pattern=by_pattern)
+                yield
 
     def push_message(self, message: bytes) -> None:
         """Send a pub/sub message. As in Redis, disconnect a slow client before its output exhausts the memory."""

@@ -1,0 +1,87 @@
+"""Large transactions are spread over event-loop iterations, and keep their order."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from fastkv.api.http.watch import NdjsonFormat
+from fastkv.codec import MAX_STEPS
+from fastkv.wire import transaction_json, transactions
+from tests.api.http.harness import get, put, split_responses
+from tests.api.http.node_harness import NodeApi
+
+
+@pytest.fixture
+def node() -> Iterator[NodeApi]:
+    api = NodeApi()
+    yield api
+    api.close()
+
+
+def puts(count: int, value: str = "v") -> str:
+    return json.dumps({"then": [{"put": {"key": f"big/{number}", "value": value}} for number in range(count)]})
+
+
+def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> Counter[int]:
+    """Count the calls of a function in each event-loop iteration."""
+    function, counts, iteration = getattr(owner, name), Counter[int](), 0
+
+    def advance() -> None:
+        nonlocal iteration
+        iteration += 1
+
+    def counted(*arguments: Any) -> Any:
+        if not counts[iteration]:
+            asyncio.get_running_loop().call_soon(advance)
+        counts[iteration] += 1
+        return function(*arguments)
+
+    monkeypatch.setattr(owner, name, counted)
+    return counts
+
+
+def test_the_largest_transaction_is_handled_in_chunks(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    stages = [(transaction_json, "write_step"), (transactions.Step, "encode"), (transactions, "StepResult")]
+    counted = [calls_per_iteration(monkeypatch, *stage) for stage in stages]
+    answer = node.request("POST", "/txn", puts(MAX_STEPS))
+    assert [result["key"] for result in answer.json["results"]] == [f"big/{number}" for number in range(MAX_STEPS)]
+    for counts in counted:
+        assert counts.total() == MAX_STEPS
+        assert max(counts.values()) <= 1000
+
+
+def test_a_late_mistake_is_reported_with_its_location(node: NodeApi) -> None:
+    document = json.loads(puts(3000))
+    document["then"].append({"put": {"key": "no value"}})
+    answer = node.request("POST", "/txn", json.dumps(document))
+    assert answer.status == 400
+    assert "then[3000].put" in str(answer.json)
+    assert node.request("GET", "/kv/big/0").status == 404
+
+
+def test_a_pipelined_write_does_not_overtake_a_large_transaction(node: NodeApi) -> None:
+    body = puts(3000).encode()
+    txn = b"POST /txn HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+    first, second = split_responses(node.raw(txn + put("/kv/big/0", b"later")))
+    assert json.loads(first[1])["revision"] < json.loads(second[1])["revision"]
+
+
+def test_a_watcher_receives_a_large_revision_before_the_next(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    counts = calls_per_iteration(monkeypatch, NdjsonFormat, "change")
+    with node.connect() as connection, connection.makefile("rb") as stream:
+        connection.sendall(get("/watch?prefix=big/", "Accept: application/x-ndjson", version="1.0"))
+        while not stream.readline().startswith(b"{"):
+            continue
+        assert node.request("POST", "/txn", puts(10_000)).status == 200
+        node.request("PUT", "/kv/big/last", b"v")
+        keys: list[str] = []
+        while "big/last" not in keys[-1:]:
+            keys += filter(None, [json.loads(stream.readline()).get("key")])
+    assert keys == [*(f"big/{number}" for number in range(10_000)), "big/last"]
+    assert max(counts.values()) <= 1000
