@@ -17,7 +17,7 @@ KNOWN = {
     frozenset(
         f"fastkv.raft.{name}"
         for name in (
-            "conf_change", "election", "follower", "handlers", "leader", "leader_transfer", "raft", "snapshots",
+            "busy", "conf_change", "election", "follower", "handlers", "leader", "leader_transfer", "raft", "snapshots",
         )
     ): "each role is a file of functions over the one state of `Raft`, which calls them",
 }

@@ -73,10 +73,9 @@ class Delivery:
     sent: int = 0
     """The number of watches that are done."""
 
-    @property
-    def nbytes(self) -> int:
-        """The memory that the events and the list of watches use."""
-        return len(self.events) + 8 * len(self.watches)
+
+def _memory_bytes(delivery: Delivery) -> int:
+    return len(delivery.events) + 8 * len(delivery.watches)
 
 
 class WatchRegistry:
@@ -196,7 +195,7 @@ class WatchRegistry:
 
     def _enqueue(self, delivery: Delivery) -> None:
         self._queue.append(delivery)
-        self._queued_bytes += delivery.nbytes
+        self._queued_bytes += _memory_bytes(delivery)
 
     def _send_queued(self) -> None:
         """Send one pump's share of the queued notifications."""
@@ -216,7 +215,7 @@ class WatchRegistry:
                 watch.delivered_revision = delivery.revision
             budget -= 1 + len(delivery.events) // NOTIFICATION_BYTES
             if delivery.sent == len(delivery.watches) and queue and queue[0] is delivery:
-                self._queued_bytes -= queue.popleft().nbytes
+                self._queued_bytes -= _memory_bytes(queue.popleft())
         if queue or self._closed:
             self.has_backlog = True
 

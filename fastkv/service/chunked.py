@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from typing import TypeVar
 
@@ -36,3 +37,23 @@ def run_in_chunks(work: Generator[None, None, None]) -> None:
         if count == CHUNK_STEPS:
             asyncio.get_running_loop().call_soon(run_in_chunks, work)
             return
+
+
+class ChunkedCalls:
+    """Calls functions in order, starting in the next event-loop iteration, and `CHUNK_STEPS` in each."""
+
+    def __init__(self) -> None:
+        self._calls: deque[Callable[[], None]] = deque()
+
+    def add(self, call: Callable[[], None]) -> None:
+        """Queue a call."""
+        if not self._calls:
+            asyncio.get_running_loop().call_soon(self._run_chunk)
+        self._calls.append(call)
+
+    def _run_chunk(self) -> None:
+        loop = asyncio.get_running_loop()
+        for _ in range(min(CHUNK_STEPS, len(self._calls))):
+            loop.call_soon(self._calls.popleft())       # separately, so that an exception affects no other call
+        if self._calls:
+            loop.call_soon(self._run_chunk)

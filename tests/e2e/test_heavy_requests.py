@@ -34,7 +34,6 @@ def same_term(leader: Node) -> Iterator[None]:
     yield
     assert leader.put("after", "value")[0] in (200, 201)
     assert metric(leader, "raft_term") == term
-    print(*(line for line in leader.request("GET", "/metrics")[1].decode().splitlines() if "stall" in line), sep="\n")
 
 
 def receive_until(connection: socket.socket, wanted: bytes) -> None:

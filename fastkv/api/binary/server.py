@@ -145,7 +145,7 @@ class BinaryServer:
             await self._server.wait_closed()
 
     def count(self, role: Role) -> int:
-        """Return the number of connections with this role. For peers, count nodes: each has one or two connections."""
+        """Return the number of connections with this role. For peers, count nodes: each has up to three connections."""
         matching = [connection for connection in self.connections if connection.role == role]
         return len({connection.peer_id for connection in matching}) if role == Role.PEER else len(matching)
 

@@ -23,6 +23,7 @@ from fastkv.api.http.responses import CONTINUE
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.service.chunked import ChunkedCalls
 from fastkv.service.principal import UNRESTRICTED, Caller
 
 MAX_DISPATCHED: Final = 32
@@ -51,6 +52,8 @@ class Server(ServerContext, Protocol):
 
     limits: Limits
     body_budget: BodyBudget
+    disconnects: ChunkedCalls
+    """Ends the streams of clients that have disconnected, which thousands may do together."""
     now: float
     """The event-loop time of the last tick, in seconds."""
 
@@ -128,7 +131,8 @@ class HttpProtocol(asyncio.Protocol):
         """Handle the client's half-close. Return True to keep the connection open for pending responses."""
         self._stop_reading()
         self._close_pending = True
-        self._finish_long_lived()
+        if self._queue:
+            self.server.disconnects.add(self._finish_long_lived)
         return bool(self._queue or self._output)
 
     def pause_writing(self) -> None:

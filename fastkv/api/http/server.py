@@ -14,6 +14,7 @@ from fastkv.api.http.routes import handle
 from fastkv.config import Limits, bind_addresses
 from fastkv.net.listener import Listener, listen
 from fastkv.net.tls import NodeTls
+from fastkv.service.chunked import ChunkedCalls
 from fastkv.service.interface import Service
 from fastkv.service.request_metrics import RequestMetrics
 
@@ -51,6 +52,7 @@ class HttpServer:
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
         self.body_budget = BodyBudget(BODIES_LIMIT_BYTES)
+        self.disconnects = ChunkedCalls()
         self.now = 0.0
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""
         self.date_line = _date_line()

@@ -6,12 +6,15 @@ import asyncio
 import json
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from fastkv.api.http.watch import NdjsonFormat
 from fastkv.codec import MAX_STEPS
+from fastkv.service.chunked import ChunkedCalls
 from fastkv.wire import transaction_json, transactions
 from tests.api.http.harness import get, put, split_responses
 from tests.api.http.node_harness import NodeApi
@@ -84,4 +87,21 @@ def test_a_watcher_receives_a_large_revision_before_the_next(node: NodeApi, monk
         while "big/last" not in keys[-1:]:
             keys += filter(None, [json.loads(stream.readline()).get("key")])
     assert keys == [*(f"big/{number}" for number in range(10_000)), "big/last"]
+    assert max(counts.values()) <= 1000
+
+
+def test_queued_calls_run_in_order_and_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+    done: list[int] = []
+    recorder = SimpleNamespace(record=done.append)
+    counts = calls_per_iteration(monkeypatch, recorder, "record")
+
+    async def run() -> None:
+        calls = ChunkedCalls()
+        for number in range(5000):
+            calls.add(partial(recorder.record, number))
+        for _ in range(20):
+            await asyncio.sleep(0)
+
+    asyncio.run(run())
+    assert done == list(range(5000))
     assert max(counts.values()) <= 1000
