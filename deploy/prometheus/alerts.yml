@@ -252,8 +252,8 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in less than two weeks"
           description: >-
             Once it expires, clients and other nodes will reject this node.
-            What to do: replace the certificate and key files, for example with "fastkv cert node". The node reloads
-            them automatically.
+            What to do: read "problems" in its /health, which names the certificate or CA, and replace that file. The
+            node reloads it automatically.
           runbook: "docs/failures.md#fastkvcertificateexpires"
 
       - alert: FastkvFewFilesLeft

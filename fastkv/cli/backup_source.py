@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from fastkv.cli.client_factory import credentials, tls_context
+from fastkv.cli.client_factory import client_tls, credentials
 from fastkv.cli.node_status import fetch_statuses
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.backup import Download
@@ -39,7 +39,7 @@ def fetch_backup(
     Raises Unavailable if no node can create a backup, WrongCluster if the nodes belong to another cluster, and any
     error from `backup_files.receive_backup`.
     """
-    settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=tls_context())
+    settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=client_tls())
     settings = replace(settings, credentials=credentials())
     failures: dict[str, FastKVError] = {}
     for address, lag_ms in _run(_rank_sources(parse_endpoints(endpoints))):

@@ -130,8 +130,10 @@ def node(
       fastkv cert node "*" --cluster fastkv --host kv.example.com
     """
     from fastkv.config import load_file
-    from fastkv.net.ca import CertificateAuthority
+    from fastkv.net.ca import LONGEST_SERVER_VALIDITY, CertificateAuthority
 
+    if days >= LONGEST_SERVER_VALIDITY.days:
+        click.echo(f"warning: Safari requires --days below {LONGEST_SERVER_VALIDITY.days}", err=True)
     with exit_on_error(as_json=as_json):
         configured = load_file(config)[0].cluster
     own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if node_id in (name, "*")]
@@ -160,3 +162,33 @@ def client(name: str, days: int, directory: Path, as_json: bool) -> None:
     with _certificate_errors(as_json=as_json):
         certificate = CertificateAuthority.open(directory).client(name, days)
     _print_created(certificate, as_json=as_json)
+
+
+@cert.command()
+@click.argument("name")
+@click.option(
+    "--if-needed", is_flag=True,
+    help="Renew only if half of the validity has passed, or if it exceeds both --days and Safari's limit of 825 days.",
+)  # fmt: skip
+@days_option(YEAR_DAYS)
+@directory_option
+@json_option
+def renew(name: str, if_needed: bool, days: int, directory: Path, as_json: bool) -> None:
+    """Renew the certificate NAME.crt, keeping its key and host names.
+
+    Running nodes and clients reload it automatically.
+
+    \b
+    Example:
+      fastkv cert renew node-1
+      fastkv cert renew alice --if-needed
+    """
+    from fastkv.net.ca import CertificateAuthority
+
+    with _certificate_errors(as_json=as_json):
+        renewed = CertificateAuthority.open(directory).renew(name, days, if_needed=if_needed)
+    path = directory / f"{name}.crt"
+    if as_json:
+        print_json({"certificate": str(path), "renewed": renewed})
+    else:
+        click.echo(f"renewed {path}" if renewed else f"{path} does not need renewal yet")

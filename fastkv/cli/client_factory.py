@@ -14,14 +14,12 @@ import click
 
 from fastkv.client import AsyncClient, Client
 from fastkv.client import connect as connect_client
-from fastkv.client.tls import create_tls_context, encode_credentials
-
-SYSTEM = "system"
-"""The `--ca` value that selects the system trust store."""
+from fastkv.client.environment import SYSTEM_CA
+from fastkv.client.tls import ClientTls, encode_credentials
 
 
-def tls_context() -> ssl.SSLContext | None:
-    """Return the TLS context for the options, or None for plain text. Raises UsageError if they are invalid."""
+def client_tls() -> ClientTls | None:
+    """Return the TLS settings for the options, or None for plain text. Raises UsageError if they are invalid."""
     context = click.get_current_context(silent=True)
     meta = context.meta if context else {}
     ca, cert, key = (meta.get(f"fastkv.{name}") for name in ("ca_file", "cert_file", "key_file"))
@@ -29,8 +27,10 @@ def tls_context() -> ssl.SSLContext | None:
         raise click.UsageError("--cert and --key require --ca to verify the nodes")
     if key and not cert:
         raise click.UsageError("--key requires --cert")
+    if ca is None:
+        return None
     try:
-        return create_tls_context(ca is not None if ca in (None, SYSTEM) else ca, (cert, key) if cert and key else cert)
+        return ClientTls(True if ca == SYSTEM_CA else ca, (cert, key) if cert and key else cert)
     except OSError as error:        # includes ssl.SSLError
         reason = error.strerror or getattr(error, "reason", None) or error
         raise click.UsageError(f"cannot load a certificate from --ca, --cert or --key: {reason}") from None
@@ -75,21 +75,21 @@ def loadgen_options() -> dict[str, Any]:
     """Return the `tls` and `credentials` arguments for the load generator."""
     from fastkv.loadgen.tls import LoadTls
 
-    context = tls_context()      # validates the certificate files
+    tls = client_tls()      # validates the certificate files
     meta = click.get_current_context().meta
     ca, cert, key = (meta.get(f"fastkv.{name}") or "" for name in ("ca_file", "cert_file", "key_file"))
-    if ca == SYSTEM:
+    if ca == SYSTEM_CA:
         ca = ssl.get_default_verify_paths().cafile or ""
-    return {"tls": LoadTls(ca, cert, key) if context else None, "credentials": credentials()}
+    return {"tls": LoadTls(ca, cert, key) if tls else None, "credentials": credentials()}
 
 
 def connect(endpoints: str, **options: Any) -> Client:
     """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
-    return connect_client(endpoints, **{"tls": tls_context() or False, **options})
+    return connect_client(endpoints, **{"tls": client_tls() or False, **options})
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:
     """Return an asyncio client."""
-    return AsyncClient(endpoints, tls=tls_context() or False, credentials=credentials(), **options)
+    return AsyncClient(endpoints, tls=client_tls() or False, credentials=credentials(), **options)

@@ -14,6 +14,7 @@ from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 from fastkv.config import NodeConfig, Origins, load_with_origins
 from fastkv.config.fields import rules
 from fastkv.config.settings import SECTIONS
+from fastkv.errors import ConfigError
 
 
 @click.group()
@@ -33,9 +34,10 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
     """Validate and print the settings that `fastkv serve` would use.
 
     Prints each setting with its value and source, without starting a node. Reports the same errors as `fastkv serve`
-    would with the same options, environment and file.
+    would with the same options, environment and file. Also fails if other nodes would reject this node's certificate,
+    and warns if a certificate expires soon.
 
-    Exit status: 0 valid, 1 the node's data is in another directory, 2 invalid setting.
+    Exit status: 0 valid, 1 the node's data is in another directory, 2 invalid setting or certificate.
 
     \b
     Example:
@@ -44,13 +46,19 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
     """
     require_server()
     from fastkv.offline.bootstrap_check import check_first_start
+    from fastkv.server.certificates import load_tls
 
     with exit_on_error(as_json=as_json):
         node_config, origins = load_with_origins(config, os.environ, flags)
+        tls = load_tls(node_config)
+        if tls is not None and tls.errors:
+            raise ConfigError("tls: other nodes will reject this node: " + "; ".join(tls.errors))
         try:
             first = check_first_start(node_config)
         except OSError as error:
             fail(f"cannot start: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
+    for warning in tls.warnings if tls else ():
+        click.echo(f"warning: {warning}", err=True)
     settings = _settings(node_config)
     sources = {name: _source(name, node_config, origins) for name in settings}
     if as_json:

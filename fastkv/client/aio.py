@@ -15,6 +15,7 @@ from fastkv.client.bulk_writes import BulkWriter, WriteTally, delete_individuall
 from fastkv.client.cluster import Cluster
 from fastkv.client.coalescing import SMALL_BYTES, RequestCoalescer, unwrap_item, unwrap_revision
 from fastkv.client.connection import Reply
+from fastkv.client.environment import credentials_from_env, endpoints_from_env, tls_from_env
 from fastkv.client.leases import LeaseMixin
 from fastkv.client.marshalling import (
     check_if_revision,
@@ -34,7 +35,7 @@ from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Wr
 from fastkv.client.scan import Scan, scan_request
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
-from fastkv.client.tls import ClientCert, TlsOption, create_tls_context, encode_credentials
+from fastkv.client.tls import ClientCert, ClientTls, TlsOption, create_client_tls, encode_credentials
 from fastkv.client.transaction import (
     AsyncTransaction,
     Transaction,
@@ -66,6 +67,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
 
     Args:
         endpoints: Binary protocol addresses, as `"h1:9001,h2:9001"` or a list. One reachable node is enough.
+            The default is `"localhost:9001"`.
         timeout: The default time limit of a call in seconds, including retries. It starts when the call gets an
             in-flight slot; a queued call times out only if no request is answered for this long. A method's own
             `timeout` argument covers the whole call, including queueing.
@@ -76,12 +78,15 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         credentials: A raw HTTP `Authorization` value. It takes precedence over `user`, `password` and `token`.
         tls: True to use TLS with the system trust store, the path of a CA bundle or directory, or an `SSLContext`.
         cert: The client certificate: one file that includes the key, or a `(certificate, key)` pair of files.
+            New connections use the current contents of the `tls` and `cert` files.
         user: The user name, for password authentication.
         password: The password of `user`.
         token: An access token, instead of `user` and `password`.
         follow_leader: If False, use only the given endpoints. This is for tools that inspect one node.
         exactly_once: If True, open a session before the first write, so that a write whose response is lost can be
             resent and is applied only once. If False, such a write raises `OutcomeUnknown`.
+        from_env: If True, take the endpoints, `tls`, `cert` and the credentials from the command line's `FASTKV_…`
+            environment variables, unless they are given as arguments.
 
     Raises:
         ValueError: An argument is invalid, or two arguments conflict.
@@ -94,28 +99,35 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
 
     def __init__(
         self,
-        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
+        endpoints: str | Iterable[str] | None = None,
         *,
         timeout: float = 5.0,
         connect_timeout: float = 1.0,
         max_in_flight: int = 4096,
         cluster: str = "",
         credentials: Text = b"",
-        tls: TlsOption = False,
+        tls: TlsOption | ClientTls = False,
         cert: ClientCert | None = None,
         user: str = "",
         password: str = "",
         token: str = "",
         follow_leader: bool = True,
         exactly_once: bool = True,
+        from_env: bool = False,
     ) -> None:
+        if endpoints is None:
+            endpoints = (from_env and endpoints_from_env()) or DEFAULT_ENDPOINT
+        if from_env:
+            tls, cert = tls_from_env(tls, cert)
+            if not (credentials or user or password or token):
+                credentials = credentials_from_env()
         settings = Settings(
             timeout_s=timeout,
             connect_timeout_s=connect_timeout,
             max_in_flight=max_in_flight,
             cluster=cluster,
             credentials=text_bytes(credentials, "credentials") or encode_credentials(user, password, token),
-            tls=create_tls_context(tls, cert),
+            tls=create_client_tls(tls, cert),
             follow_leader=follow_leader,
         )
         self._cluster = Cluster(parse_endpoints(endpoints), settings)

@@ -175,7 +175,7 @@ def _reconnect_with_tls(peer_address: tuple[str, int], host: str, settings: Sett
     assert settings.tls is not None
     connected = socket.create_connection(peer_address, timeout=settings.connect_timeout_s)
     try:
-        encrypted = settings.tls.wrap_socket(connected, server_hostname=host)
+        encrypted = settings.tls.context().wrap_socket(connected, server_hostname=host)
         hello = encode_hello_body(CLIENT_ROLE, "", settings.cluster, settings.credentials)
         encrypted.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, hello))
         reader = FrameReader(ANSWER_LIMIT_BYTES)

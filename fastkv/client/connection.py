@@ -22,10 +22,10 @@ from fastkv.client.keepalive import Keepalive
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
 from fastkv.client.timer import Timer
-from fastkv.client.tls import describe_tls_error
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, dispatch_responses, encode_frame
 from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
+from fastkv.net.certificates import describe_tls_error
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
 HELLO_LIMIT_BYTES = 64 * 1024
@@ -136,13 +136,14 @@ class Connection(asyncio.BufferedProtocol):
         Unsupported, WrongCluster, Unauthenticated, Unavailable or Overloaded if it rejects the client.
         """
         connection: Connection | None = None
+        context = settings.tls.context() if settings.tls else None
         loop = asyncio.get_running_loop()
         begun, limit_s = loop.time(), settings.connect_timeout_s
         try:
             async with asyncio.timeout_at(begun + limit_s) as limit:
                 _, connection = await loop.create_connection(
                     lambda: cls(address, settings, on_lost, on_silent), numeric or address.host, address.port,
-                    ssl=settings.tls, server_hostname=address.host if settings.tls else None,
+                    ssl=context, server_hostname=address.host if context else None,
                 )  # fmt: skip
                 limit_s = settings.hello_timeout_s
                 limit.reschedule(begun + limit_s)

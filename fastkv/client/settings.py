@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import ssl
 from dataclasses import dataclass, field
+
+from fastkv.client.tls import ClientTls
 
 PASSWORD_CHECK_S = 4.0
 """Extra time for a handshake with a password. Hashing is deliberately slow, and much slower on a busy node."""
@@ -28,8 +29,8 @@ class Settings:
     cluster: str = ""
     """The expected cluster name, which prevents writing to the wrong cluster. Empty accepts any."""
     credentials: bytes = field(default=b"", repr=False)
-    tls: ssl.SSLContext | None = None
-    """The TLS context, or None for plaintext."""
+    tls: ClientTls | None = None
+    """The source of TLS contexts, or None for plaintext."""
     follow_leader: bool = True
     """Whether to switch to the leader. If False, only the endpoints are used, and followers forward requests."""
 

@@ -17,7 +17,6 @@ from collections.abc import Callable, Coroutine, Iterable
 from types import TracebackType
 from typing import Any, Self, SupportsIndex, TypeVar
 
-from fastkv.client.addresses import DEFAULT_ENDPOINT
 from fastkv.client.aio import AsyncClient
 from fastkv.client.loop_thread import LoopThread
 from fastkv.client.recipes.blocking import BlockingRecipesMixin
@@ -50,7 +49,7 @@ class Client(BlockingRecipesMixin):
     """
 
     @init_signature_from(AsyncClient.__init__)
-    def __init__(self, endpoints: str | Iterable[str] = DEFAULT_ENDPOINT, **options: Any) -> None:
+    def __init__(self, endpoints: str | Iterable[str] | None = None, **options: Any) -> None:
         self._make: Callable[[], AsyncClient] = lambda: AsyncClient(endpoints, **options)
         self._watches: weakref.WeakSet[SyncWatch] = weakref.WeakSet()
         self._begin()
@@ -388,7 +387,7 @@ if hasattr(os, "register_at_fork"):  # Windows does not fork
 
 
 @signature_from(Client)
-def connect(endpoints: str | Iterable[str] = DEFAULT_ENDPOINT, **options: Any) -> Client:
+def connect(endpoints: str | Iterable[str] | None = None, **options: Any) -> Client:
     """Create a synchronous client and connect it. The arguments are those of `AsyncClient`.
 
     Returns:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import ssl
 from base64 import b64encode
+from collections.abc import Callable
+
+log = logging.getLogger(__name__)
 
 TlsOption = bool | str | os.PathLike[str] | ssl.SSLContext
 """False for plaintext, True for the system trust store, a CA bundle or directory, or a ready `SSLContext`."""
@@ -12,28 +16,65 @@ ClientCert = str | os.PathLike[str] | tuple[str | os.PathLike[str], str | os.Pat
 """One file with a certificate and its key, or a (certificate, key) pair of files."""
 
 
-def create_tls_context(tls: TlsOption, cert: ClientCert | None) -> ssl.SSLContext | None:
-    """Return the TLS context, or None for plaintext. Raises OSError if a file cannot be loaded."""
-    if isinstance(tls, ssl.SSLContext):
-        if cert is not None:
-            raise ValueError("`cert` cannot be combined with an SSLContext: load the certificate into the context")
+class ClientTls:
+    """A client's TLS context, which is rebuilt when its files change. The constructor raises OSError for bad files."""
+
+    def __init__(self, tls: TlsOption, cert: ClientCert | None) -> None:
+        # Absolute paths, because the program may change its directory later.
+        self._ca = None if isinstance(tls, bool | ssl.SSLContext) else os.fspath(tls) and os.path.abspath(tls)
+        pair = () if cert is None else cert if isinstance(cert, tuple) else (cert,)
+        self._cert = [os.path.abspath(path) for path in pair if path is not None]
+        system = ssl.get_default_verify_paths().cafile if tls is True else None
+        paths = [path for path in (self._ca or system, *self._cert) if path]
+        rereadable = all(os.path.isfile(path) or os.path.isdir(path) for path in paths)     # a pipe is not
+        self._watched = paths if rereadable else []
+        self._loaded = self._signature()
+        self._last_error = ""
+        self._context = tls if isinstance(tls, ssl.SSLContext) else self._load(None)
+
+    def context(self) -> ssl.SSLContext:
+        """Return the context for a new connection.
+
+        If changed files cannot be loaded, return the previous context, because a renewal may be only partly written.
+        """
+        try:
+            if (found := self._signature()) != self._loaded:
+                self._context = self._load(lambda: "")      # never prompt for a key's password in the background
+                self._loaded = found
+            self._last_error = ""
+        except OSError as error:        # includes ssl.SSLError
+            if str(error) != self._last_error:
+                self._last_error = str(error)
+                log.warning("cannot reload %s, keeping the previous certificates: %s", ", ".join(self._watched), error)
+        return self._context
+
+    def _signature(self) -> list[tuple[int, int, int]]:
+        return [(stat.st_ino, stat.st_mtime_ns, stat.st_size) for stat in map(os.stat, self._watched)]
+
+    def _load(self, password: Callable[[], str] | None) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN      # the CA may be an intermediate
+        if self._ca is None:
+            context.load_default_certs()
+        elif os.path.isdir(self._ca):
+            context.load_verify_locations(capath=self._ca)
+        else:
+            context.load_verify_locations(cafile=self._ca)
+        if self._cert:
+            context.load_cert_chain(self._cert[0], self._cert[-1], password)
+        return context
+
+
+def create_client_tls(tls: TlsOption | ClientTls, cert: ClientCert | None) -> ClientTls | None:
+    """Return the TLS settings, or None for plaintext. Raises OSError if a file cannot be loaded."""
+    if isinstance(tls, ClientTls):
         return tls
-    if tls is False:
-        if cert is not None:
-            raise ValueError("`cert` requires `tls`: pass a CA bundle, or True for the system trust store")
-        return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    if tls is True:
-        context.load_default_certs()
-    elif os.path.isdir(tls):
-        context.load_verify_locations(capath=tls)
-    else:
-        context.load_verify_locations(cafile=tls)
-    if cert is not None:
-        files = cert if isinstance(cert, tuple) else (cert, None)
-        context.load_cert_chain(*files)
-    return context
+    if cert is not None and isinstance(tls, ssl.SSLContext):
+        raise ValueError("`cert` cannot be combined with an SSLContext: load the certificate into the context")
+    if cert is not None and tls is False:
+        raise ValueError("`cert` requires `tls`: pass a CA bundle, or True for the system trust store")
+    return None if tls is False else ClientTls(tls, cert)
 
 
 def encode_credentials(user: str, password: str, token: str) -> bytes:
@@ -47,12 +88,3 @@ def encode_credentials(user: str, password: str, token: str) -> bytes:
     if user and not password:
         raise ValueError("`user` requires `password`")
     return b"Basic " + b64encode(f"{user}:{password}".encode()) if user else b""
-
-
-def describe_tls_error(error: ssl.SSLError) -> str:
-    """Return a human-readable reason for a failed TLS handshake."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"certificate verification failed: {error.verify_message}"
-    if error.reason == "WRONG_VERSION_NUMBER":
-        return "the server does not use TLS"
-    return f"TLS handshake failed: {(error.reason or str(error)).lower().replace('_', ' ')}"

@@ -33,7 +33,7 @@ class LoadTls:
 
 def _load_openssl() -> ctypes.CDLL:
     found = ctypes.CDLL(_ssl.__file__)
-    for name in ("TLS_client_method", "SSL_CTX_new", "SSL_new"):
+    for name in ("TLS_client_method", "SSL_CTX_new", "SSL_CTX_get0_param", "SSL_new"):
         getattr(found, name).restype = ctypes.c_void_p
     used = (found.SSL_write, found.SSL_read, found.SSL_get_error, found.SSL_has_pending)
     openssl.set_functions(*(ctypes.cast(function, ctypes.c_void_p).value or 0 for function in used))
@@ -52,6 +52,8 @@ class TlsSocket:
         if tls.cert:
             files.append(lib.SSL_CTX_use_certificate_chain_file(context, tls.cert.encode()))
             files.append(lib.SSL_CTX_use_PrivateKey_file(context, (tls.key or tls.cert).encode(), PEM))
+        parameters = ctypes.c_void_p(lib.SSL_CTX_get0_param(context))
+        lib.X509_VERIFY_PARAM_set_flags(parameters, ctypes.c_ulong(ssl.VERIFY_X509_PARTIAL_CHAIN))
         lib.SSL_CTX_set_verify(context, VERIFY_PEER, None)
         self._handle = ctypes.c_void_p(lib.SSL_new(context))
         lib.SSL_CTX_free(context)

@@ -17,6 +17,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from fastkv.net.certificates import WILDCARD_NODE, node_uri
+from fastkv.net.chain import is_issuer
+
+_PublicKey = ec.EllipticCurvePublicKey
 
 CA_CERT, CA_KEY = "ca.crt", "ca.key"
 LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
@@ -24,6 +27,8 @@ SHARED_CERT_NAME = "nodes"
 """The base file name of the `WILDCARD_NODE` certificate; a shell would expand `*`."""
 BACKDATE = timedelta(hours=1)
 """Certificates are backdated by this much, for machines whose clocks are behind."""
+LONGEST_SERVER_VALIDITY = timedelta(days=825)
+"""Safari, and other programs that use Apple's TLS library, reject a server certificate that is valid for longer."""
 
 
 class CertificateAuthority:
@@ -44,23 +49,26 @@ class CertificateAuthority:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
         builder = (
-            _certificate_builder(subject, subject, key, days)
+            _certificate_builder(subject, subject, key.public_key(), days)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_usage(signs=True), critical=True)
         )
         authority = cls(directory, builder.sign(key, hashes.SHA256()), key)
-        _write(directory / CA_KEY, _key_pem(key), 0o600)
-        _write(directory / CA_CERT, authority._certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+        write_atomically(directory / CA_KEY, _key_pem(key), 0o600)
+        write_atomically(directory / CA_CERT, authority._certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return authority
 
     @classmethod
     def open(cls, directory: Path) -> CertificateAuthority:
         """Load the CA in a directory. Raise OSError if its files are missing, and ValueError if they are invalid."""
-        certificate = x509.load_pem_x509_certificate((directory / CA_CERT).read_bytes())
+        bundle = x509.load_pem_x509_certificates((directory / CA_CERT).read_bytes())
         key = serialization.load_pem_private_key((directory / CA_KEY).read_bytes(), password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ValueError(f"{directory / CA_KEY} is not an EC private key; create a CA with `fastkv cert ca`")
-        return cls(directory, certificate, key)
+        own = [each for each in bundle if each.public_key() == key.public_key()]    # during a rotation, there are two
+        if not own:
+            raise ValueError(f"{directory / CA_KEY} is not the key of any certificate in {directory / CA_CERT}")
+        return cls(directory, own[0], key)
 
     def node(self, cluster: str, node_id: str, hosts: Iterable[str], days: int) -> Path:
         """Issue a node certificate for the host names and addresses that clients use, and return its path."""
@@ -73,13 +81,37 @@ class CertificateAuthority:
         """Issue a client certificate and return its path."""
         return self._issue(name, [], [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
+    def renew(self, name: str, days: int, *, if_needed: bool = False) -> bool:
+        """Reissue NAME.crt with the same key and names, and return whether it was reissued.
+
+        With `if_needed`, do so only if half of its validity has passed, or if it is valid for longer than both `days`
+        and `LONGEST_SERVER_VALIDITY`. Raise ValueError if there is no such certificate from this CA.
+        """
+        path = self._directory / f"{name}.crt"
+        if not path.exists():
+            raise ValueError(f"{path} not found: create it with `fastkv cert node` or `fastkv cert client`")
+        old = x509.load_pem_x509_certificate(path.read_bytes())
+        key = old.public_key()
+        if path.name == CA_CERT or not is_issuer(self._certificate, old) or not isinstance(key, _PublicKey):
+            raise ValueError(f"{path} is not a node or client certificate from the CA in {self._directory}")
+        validity = old.not_valid_after_utc - old.not_valid_before_utc
+        too_long = validity > max(LONGEST_SERVER_VALIDITY, timedelta(days=days) + BACKDATE)
+        if if_needed and not too_long and datetime.now(UTC) < old.not_valid_before_utc + validity / 2:
+            return False
+        builder = _certificate_builder(old.subject, old.issuer, key, days)
+        for extension in old.extensions:
+            if not isinstance(extension.value, x509.SubjectKeyIdentifier):
+                builder = builder.add_extension(extension.value, extension.critical)
+        write_atomically(path, builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM), 0o644)
+        return True
+
     def _issue(
         self, name: str, names: list[x509.GeneralName], uses: list[x509.ObjectIdentifier], days: int
     ) -> Path:
         """Generate a key, sign its certificate, and write both files, replacing each atomically."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
-            _certificate_builder(_name(name), self._certificate.subject, key, days)
+            _certificate_builder(_name(name), self._certificate.subject, key.public_key(), days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
@@ -91,24 +123,24 @@ class CertificateAuthority:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self._key, hashes.SHA256())
         path = self._directory / f"{name}.crt"
-        _write(path.with_name(f"{name}.key"), _key_pem(key), 0o600)
-        _write(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+        write_atomically(path.with_name(f"{name}.key"), _key_pem(key), 0o600)
+        write_atomically(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return path
 
 
 def _certificate_builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, days: int
+    subject: x509.Name, issuer: x509.Name, key: _PublicKey, days: int
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
-        .public_key(key.public_key())
+        .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - BACKDATE)
         .not_valid_after(now + timedelta(days=days))
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
@@ -136,7 +168,7 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     )
 
 
-def _write(path: Path, content: bytes, mode: int) -> None:
+def write_atomically(path: Path, content: bytes, mode: int) -> None:
     """Write a file atomically. It is created with `mode`, so a key never has wider permissions."""
     new = path.with_name(f".{path.name}.new")
     new.unlink(missing_ok=True)

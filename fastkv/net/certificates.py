@@ -10,13 +10,13 @@ certificate that they started with.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import ssl
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
@@ -27,6 +27,8 @@ RELOAD_INTERVAL_S = 1.0
 PEER_SERVER_NAME = "node.fastkv.internal"
 """The TLS server name (SNI) that nodes request from each other. It makes a port present its peer certificate."""
 WILDCARD_NODE = "*"
+EXPIRY_WARNING_DAYS = 14
+"""How long before an expiry a node reports it. The alert FastkvCertificateExpires has the same threshold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,17 +52,37 @@ class Certificates:
     """
 
     def __init__(self, files: CertificateFiles, nodes: Certificates | None = None) -> None:
-        self._files = files
+        self.files = files
         self._nodes = nodes
         self._loaded_signature = self._signature()
         self._last_error = ""
         self._last_check = float("-inf")
         self._contexts = self._create_contexts()
+        self.verification_error = self._verify_own()
+        """Why a node with the same CA bundle would reject this certificate; empty if it would accept it."""
 
     @property
     def expires_at(self) -> float:
-        """The earliest expiry time of the presented certificates, as a Unix timestamp."""
-        return min(self._expires_at, self._nodes.expires_at if self._nodes else self._expires_at)
+        """The earliest expiry time of the presented certificates and their CAs, as a Unix timestamp."""
+        own = self._chain.expiry.at
+        return min(own, self._nodes.expires_at) if self._nodes else own
+
+    @property
+    def uris(self) -> list[str]:
+        """The URIs in the presented certificate."""
+        return self._chain.uris
+
+    @property
+    def warnings(self) -> list[str]:
+        """Descriptions of a failed reload, and of an expiry that is near or past."""
+        expiry, found = self._chain.expiry, []
+        left_s = expiry.at - time.time()
+        if left_s < EXPIRY_WARNING_DAYS * 86_400:
+            when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expiry.at))
+            found.append(f"{expiry.what} {'expires' if left_s > 0 else 'expired'} on {when}: replace it")
+        if self._last_error:
+            found.append(f"cannot reload certificate {self.files.cert}, keeping the previous one: {self._last_error}")
+        return found
 
     @property
     def days_left(self) -> float:
@@ -71,6 +93,15 @@ class Certificates:
     def server(self) -> ssl.SSLContext:
         """The context for incoming connections. It verifies a client certificate if one is presented."""
         return self._contexts[0]
+
+    def server_for(self, client_hello: bytes) -> ssl.SSLContext:
+        """Return the context for an incoming connection that starts with these bytes.
+
+        OpenSSL requests a certificate only if the first context of a connection does, so `_select_context` is too late
+        for a node that connects to a port without a client CA.
+        """
+        is_peer = PEER_SERVER_NAME.encode() in client_hello
+        return self._nodes.server if is_peer and self._nodes is not None else self.server
 
     @property
     def client(self) -> ssl.SSLContext:
@@ -93,29 +124,50 @@ class Certificates:
         try:
             found = self._signature()
             if found == self._loaded_signature:
+                self._last_error = ""
+                if self.verification_error:     # the certificate may have become valid since
+                    self.verification_error = self._verify_own()
                 return
             self._contexts = self._create_contexts()
         except OSError as error:        # includes ssl.SSLError
             if str(error) != self._last_error:
                 self._last_error = str(error)
-                log.error("cannot reload certificate %s, keeping the previous one: %s", self._files.cert, error)
+                log.error("cannot reload certificate %s, keeping the previous one: %s", self.files.cert, error)
             return
         self._loaded_signature, self._last_error = found, ""
-        log.info("reloaded certificate %s", self._files.cert)
+        self.verification_error = self._verify_own()
+        log.info("reloaded certificate %s", self.files.cert)
+
+    def _verify_own(self) -> str:
+        """Connect the two contexts in memory, as two nodes would, and return why the handshake fails, if it does."""
+        if self._nodes is not None:
+            return ""
+        sent, received = ssl.MemoryBIO(), ssl.MemoryBIO()
+        sides = self.client.wrap_bio(received, sent), self.server.wrap_bio(sent, received, server_side=True)
+        try:
+            for side in sides * 3:
+                with contextlib.suppress(ssl.SSLWantReadError):
+                    side.do_handshake()
+        except ssl.SSLError as error:
+            return describe_tls_error(error)
+        return ""
 
     def _signature(self) -> list[tuple[int, int, int]]:
-        files = self._files
+        files = self.files
         stats = [os.stat(path) for path in (files.cert, files.key, files.ca) if path]
         return [(stat.st_ino, stat.st_mtime_ns, stat.st_size) for stat in stats]
 
     def _create_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        files = self._files
-        expires_at = _expiry(files.cert)
+        from fastkv.net.chain import Chain  # imported only if TLS is used, because the import is slow
+
+        files = self.files
+        chain = Chain(files.cert, files.ca)
         kind = ssl.SSLContext if self._nodes else PeerContext
         server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
         client.check_hostname = False       # peers are identified by the URI in their certificate
         for context in (server, client):
             context.minimum_version = ssl.TLSVersion.TLSv1_2
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN      # the CA may be an intermediate
             context.load_cert_chain(files.cert, files.key or None, password=_no_password)
             if files.ca:
                 context.load_verify_locations(files.ca)
@@ -123,7 +175,7 @@ class Certificates:
             server.verify_mode = ssl.CERT_OPTIONAL
         if self._nodes is not None:
             server.sni_callback = self._select_context
-        self._expires_at = expires_at       # set last: after a failure above, the previous certificate remains
+        self._chain = chain     # set last: after a failure above, the previous certificate remains
         return server, client
 
     def _select_context(self, connection: ssl.SSLObject, server_name: str | None, context: ssl.SSLContext) -> None:
@@ -131,14 +183,14 @@ class Certificates:
             connection.context = self._nodes.server
 
 
-def _expiry(path: str) -> float:
-    from cryptography import x509  # imported only if TLS is used, because the import is slow
-
-    try:
-        certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
-    except ValueError:
-        raise ssl.SSLError(f"{path} is not a valid PEM certificate") from None
-    return min(certificate.not_valid_after_utc.timestamp() for certificate in certificates)
+def describe_tls_error(error: ssl.SSLError) -> str:
+    """Return a human-readable reason for a failed TLS handshake."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"certificate verification failed: {error.verify_message}"
+    reason = getattr(error, "reason", None) or str(error)
+    if reason == "WRONG_VERSION_NUMBER":
+        return "the server does not use TLS"
+    return f"TLS handshake failed: {reason.lower().replace('_', ' ')}"
 
 
 def _no_password() -> str:
@@ -157,9 +209,14 @@ def is_node(connection: ssl.SSLObject, cluster: str, node_id: str) -> bool:
 
 def is_any_node(connection: ssl.SSLObject, cluster: str) -> bool:
     """Return whether the other side of a peer connection has authenticated as any node of this cluster."""
-    certificate: Mapping[str, Any] = connection.getpeercert() or {}
-    names = [name for kind, name in certificate.get("subjectAltName", ()) if kind == "URI"]
+    names = peer_uris(connection)
     return _verified_by_peer_ca(connection) and any(name.startswith(node_uri(cluster, "")) for name in names)
+
+
+def peer_uris(connection: ssl.SSLObject) -> list[str]:
+    """Return the URIs in the other side's certificate."""
+    certificate: Mapping[str, Any] = connection.getpeercert() or {}
+    return [name for kind, name in certificate.get("subjectAltName", ()) if kind == "URI"]
 
 
 def _verified_by_peer_ca(connection: ssl.SSLObject) -> bool:

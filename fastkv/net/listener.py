@@ -19,6 +19,8 @@ log = logging.getLogger(__name__)
 BACKLOG = 1024
 HANDSHAKE = b"\x16"
 """The first byte of a TLS connection: the record type "handshake"."""
+PEEK_BYTES = 2048
+"""Enough for the server name, which is within the first TCP segment of a node's ClientHello."""
 HANDSHAKE_TIMEOUT_S = 5.0
 """The timeout for a connection's first byte, and then for its TLS handshake."""
 MAX_PENDING_CONNECTIONS = 1024
@@ -137,11 +139,12 @@ class TlsListener:
         """Detect TLS and attach the matching protocol, which then owns the socket."""
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-                first = await self._first_byte(accepted)
-            if first == HANDSHAKE:
+                first = await self._first_bytes(accepted)
+            if first.startswith(HANDSHAKE):
                 await self._certificates.reload_if_changed()
+                context = self._certificates.server_for(first)
                 await self._loop.connect_accepted_socket(
-                    self._factory, accepted, ssl=self._certificates.server, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
+                    self._factory, accepted, ssl=context, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
                 )
             elif first and self._plaintext is not None:
                 await self._loop.connect_accepted_socket(self._plaintext, accepted)
@@ -156,15 +159,15 @@ class TlsListener:
         finally:
             self._pending_slots.release()
 
-    async def _first_byte(self, accepted: socket.socket) -> bytes:
-        """Return the first byte without consuming it, or empty bytes if the other side has closed the connection."""
+    async def _first_bytes(self, accepted: socket.socket) -> bytes:
+        """Return the first bytes without consuming them; empty if the other side has closed the connection."""
         readable = asyncio.Event()
         self._loop.add_reader(accepted, readable.set)
         try:
             await readable.wait()
         finally:
             self._loop.remove_reader(accepted)
-        return accepted.recv(1, socket.MSG_PEEK)
+        return accepted.recv(PEEK_BYTES, socket.MSG_PEEK)
 
     def _refuse(self, accepted: socket.socket, first: bytes) -> None:
         with accepted:

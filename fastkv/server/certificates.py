@@ -19,7 +19,8 @@ def load_tls(config: NodeConfig) -> NodeTls | None:
     cert, key = (tls.cert, tls.key) if tls.peers.cert == OFF else (tls.peers.cert, tls.peers.key)
     between = _files(cert, key, tls.ca if tls.peers.ca == OFF else tls.peers.ca)
     nodes = _read(between)
-    return NodeTls(_read(own, nodes), nodes, allow_plaintext=not tls.required, cluster=config.cluster.name)
+    member = config.node_id if len(config.cluster.nodes) > 1 or config.cluster.join else ""
+    return NodeTls(_read(own, nodes), nodes, not tls.required, config.cluster.name, member)
 
 
 def _files(*paths: str) -> CertificateFiles:
@@ -31,6 +32,8 @@ def _read(files: CertificateFiles, nodes: Certificates | None = None) -> Certifi
         return Certificates(files, nodes)
     except ssl.SSLError as error:
         both = f"{files.cert} with the key in {files.key}" if files.key else files.cert
-        raise ConfigError(f"tls: the certificate in {both} cannot be used: {error.reason or error}") from None
+        both += f" and the CA in {files.ca}" if files.ca else ""
+        reason = getattr(error, "reason", None) or error        # only OpenSSL's own errors have a reason
+        raise ConfigError(f"tls: the certificate in {both} cannot be used: {reason}") from None
     except OSError as error:
         raise ConfigError(f"tls: cannot read {error.filename or files.cert}: {error.strerror}") from None

@@ -15,13 +15,17 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Generic, Protocol, TypeVar, cast
 
-from fastkv.net.certificates import PEER_SERVER_NAME
+from fastkv.net.certificates import PEER_SERVER_NAME, describe_tls_error
 from fastkv.net.happy_eyeballs import AllFailed, race
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 
 TIMEOUT_S = 2.0
 """The timeout for each step: DNS lookup, handshake, and HELLO response."""
+
+
+class TlsError(OSError):
+    """A peer is reachable, but the TLS handshake with it failed."""
 
 
 class Link(Protocol):
@@ -48,7 +52,8 @@ class Dialer:
         """Return a link to the first address that accepts a HELLO. Attempts start in list order.
 
         `factory(address)` creates the link. If connections succeed but no HELLO is accepted, return the last rejected
-        link, which is closed and holds the reason. Raise OSError if no address is reachable.
+        link, which is closed and holds the reason. Raise TlsError if a TLS handshake failed, and OSError if no
+        address is reachable.
         """
         handshakes: _Handshakes[L] = _Handshakes(factory, self._encryption)
 
@@ -61,7 +66,7 @@ class Dialer:
             return await race([partial(try_address, address) for address in addresses], _drop)
         except AllFailed as failed:
             if handshakes.refused is None:
-                raise OSError(str(failed)) from None
+                raise handshakes.tls_error or OSError(str(failed)) from None
             return handshakes.refused
 
 
@@ -71,6 +76,7 @@ class _Handshakes(Generic[L]):
     def __init__(self, factory: Callable[[str], L], encryption: NodeTls | None) -> None:
         self.refused: L | None = None
         """The last link that was rejected."""
+        self.tls_error: TlsError | None = None
         self._factory = factory
         self._encryption = encryption
         self._lock = asyncio.Lock()
@@ -88,7 +94,8 @@ class _Handshakes(Generic[L]):
             link = await self._send_hello(partial(self._factory, address), connected)
         except ssl.SSLError as error:
             if self._encryption is None or not self._encryption.allow_plaintext:
-                raise ConnectionError(f"{address}: TLS handshake failed: {error.reason or error}") from None
+                self.tls_error = TlsError(f"{address}: {describe_tls_error(error)}")
+                raise self.tls_error from None
             link = await self._send_hello(
                 partial(self._factory, address), await _connect_socket(numeric, port), plaintext=True
             )

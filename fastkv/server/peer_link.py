@@ -36,7 +36,7 @@ from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
 from fastkv.server.busy_signal import BusySignal
-from fastkv.server.dialer import Dialer
+from fastkv.server.dialer import Dialer, TlsError
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
@@ -85,6 +85,8 @@ class PeerLink(asyncio.Protocol):
         """The peer's IP address and port."""
         self.secured: ssl.SSLObject | None = None
         """The TLS state, or None for a plaintext connection."""
+        self.aborted = False
+        """Whether this node closed the connection."""
         self.urgent = self
         """The connection for urgent frames: this one, until a second is attached."""
         self._hello = hello
@@ -196,6 +198,7 @@ class PeerLink(asyncio.Protocol):
         """Close the connection immediately."""
         self.ready = False
         if self._transport is not None:
+            self.aborted = True
             self._transport.abort()
 
 
@@ -210,6 +213,8 @@ class _Peer:
         """The candidate addresses at the time that the link was established."""
         self.version = 0
         """The version to dial with after the peer rejected the newest, otherwise 0."""
+        self.tls_problem = ""
+        """Why TLS prevented the latest attempt to connect; empty if it did not."""
         self.nudge = asyncio.Event()
         self.link: PeerLink | None = None
         self.task: asyncio.Task[None] | None = None
@@ -357,6 +362,11 @@ class PeerLinks:
         return {name: peer.addresses for name, peer in self._peers.items() if not self.linked(name)}
 
     @property
+    def tls_problems(self) -> dict[str, str]:
+        """The reason for each peer that is reachable, but has no link because of TLS."""
+        return {name: peer.tls_problem for name, peer in self._peers.items() if peer.tls_problem}
+
+    @property
     def round_trips_s(self) -> dict[str, float]:
         """The latest round-trip time to each linked peer, in seconds."""
         up = {name: peer.link.urgent for name, peer in self._peers.items() if peer.link and peer.link.ready}
@@ -401,7 +411,7 @@ class PeerLinks:
                     log.info("link to %s lost", name)
                 if link.refusal is not None:
                     status, text = link.refusal
-                    if text != last_logged:
+                    if text != last_logged and not peer.tls_problem:
                         last_logged = text
                         log.error("peer %s refused the connection: %s", name, text)
                     self._on_refused(name, status, text)
@@ -421,13 +431,18 @@ class PeerLinks:
         if peer.tried == candidates:
             # Try the last working address first: any other node that gets a HELLO drops its link from this node.
             addresses = tuple(sorted(addresses, key=lambda address: address != peer.connected_address))
+        problem = ""
 
         def answered(address: str, link: PeerLink, reply: HelloReply) -> bool:
+            nonlocal problem
             if reply.version < self._cluster_version():
                 log.warning("peer %s supports protocol version %d, older than the cluster's", name, reply.version)
                 return False
-            if not self._has_certificate(link, name):
-                log.error("peer %s at %s presented no certificate for that node ID", name, address)
+            if self._encryption is not None and not self._has_certificate(link, name):
+                if reply.node_id == name:
+                    problem = f"{address}: {self._encryption.describe_rejection(link.secured, name)}"
+                else:
+                    log.warning("node %s at %s is not the expected cluster member", reply.node_id, address)
                 return False
             if reply.node_id != name or not self._on_linked(name, reply.disk):
                 log.warning("node %s at %s is not the expected cluster member", reply.node_id, address)
@@ -439,10 +454,35 @@ class PeerLinks:
 
         hello = self._hello(PEER_ROLE, peer.version or self._newest)
         try:
-            return await self._dialer.connect(addresses, lambda address: PeerLink(hello, partial(answered, address)))
+            link = await self._dialer.connect(addresses, lambda address: PeerLink(hello, partial(answered, address)))
         except OSError as error:
             log.debug("cannot reach %s at %s: %s", name, ", ".join(addresses) or "no address", error)
+            self._set_tls_problem(name, peer, str(error) if isinstance(error, TlsError) else "")
             return None
+        self._set_tls_problem(name, peer, "" if link.accepted else problem or self._tls_rejection(link))
+        return link
+
+    def _tls_rejection(self, link: PeerLink) -> str:
+        """Return how a peer rejected this node's certificate; empty if the link failed for another reason."""
+        if link.refusal is not None:
+            if link.refusal[0] != Status.UNAUTHENTICATED:
+                return ""
+            if link.secured is None:
+                return "it requires TLS: set tls.cert on this node, and a CA that verifies the peer's certificate"
+            return f"it rejected this node: {link.refusal[1]}"
+        if link.secured is not None and not link.aborted:
+            # In TLS 1.3, the server verifies the client's certificate after the client has completed the handshake.
+            return (
+                "it closed the connection after the TLS handshake, probably because it cannot verify this node's "
+                "certificate; its log has the reason"
+            )
+        return ""
+
+    def _set_tls_problem(self, name: str, peer: _Peer, reason: str) -> None:
+        problem = reason and f"TLS with {name} failed: {reason}"
+        if problem and problem != peer.tls_problem:
+            log.error("%s", problem)
+        peer.tls_problem = problem
 
     def _has_certificate(self, link: PeerLink, name: str) -> bool:
         return self._encryption is None or self._encryption.is_node(link.secured, name)

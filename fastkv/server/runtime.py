@@ -178,6 +178,7 @@ class Runtime:
             parts.archive,
             encryption,
             self.links.offer,
+            tls_problems=lambda: self.links.tls_problems,
         )
         self.redis = RedisServer(
             config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
@@ -225,6 +226,9 @@ class Runtime:
             config.data_dir,
         )
         self._log_auth_mode()
+        if self._encryption is not None:
+            for problem in (*self._encryption.errors, *self._encryption.warnings):
+                log.warning("%s", problem)
 
     async def _listen(self, what: str, start: Callable[..., object], host: str, port: int) -> None:
         try:

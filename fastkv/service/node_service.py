@@ -61,12 +61,14 @@ class NodeService:
         archive: LogArchive | None = None,
         encryption: NodeTls | None = None,
         offer: Callable[[bytes], object] = lambda frame: None,
+        tls_problems: Callable[[], dict[str, str]] = dict,
     ) -> None:
         self.config = config
         self._node = node
         self._metrics = metrics
         self._overview = overview
         self._missing = missing
+        self._tls_problems = tls_problems
         self._archive = archive
         self._offer = offer
         self._encryption = encryption
@@ -438,7 +440,13 @@ class NodeService:
     def _problems(self, node: NodeStatus) -> list[str]:
         archive = self._archive.problem if self._archive is not None else ""
         storage_problems = [node.fetch_problem, archive, node.store_away]
-        return [node.alarm, node.refusal, *node.identity_warnings, *self._unreachable_peers(node), *storage_problems]
+        tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
+        peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
+        return [node.alarm, *peer_problems, *storage_problems]
+
+    def tls_failures(self) -> list[str]:
+        """Describe what is wrong with this node's certificate, and each link that TLS prevents."""
+        return [*(self._encryption.errors if self._encryption else ()), *self._tls_problems().values()]
 
     def _unreachable_peers(self, node: NodeStatus) -> list[str]:
         """Describe the unreachable peers and the addresses tried, if there is no leader."""
@@ -447,6 +455,7 @@ class NodeService:
         return [
             f"no leader, and {node_id} is unreachable at {' or '.join(addresses) or 'any address'}"
             for node_id, addresses in self._missing().items()
+            if node_id not in self._tls_problems()
         ]
 
     def log(self, first: int, limit: int) -> dict[str, Any]:

@@ -36,7 +36,7 @@ class Echo(asyncio.Protocol):
 
 @pytest.fixture
 def authority(tmp_path):
-    return CertificateAuthority.create(tmp_path, "an authority", days=2)
+    return CertificateAuthority.create(tmp_path, "an authority", days=60)
 
 
 def certificates(tmp_path, name="node-1"):

@@ -28,7 +28,7 @@ from fastkv.net.listener import Listener, listen
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
-from fastkv.service.authentication import RETRYABLE_FAILURES
+from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.wire.client import (
@@ -236,7 +236,10 @@ class BinaryServer:
                 if connection.role != Role.UNKNOWN:
                     return          # closed, or accepted by another HELLO meanwhile
                 if caller is None:
-                    connection.close_with_error(RETRYABLE_FAILURES.get(reason, Status.UNAUTHENTICATED), reason)
+                    # A node that cannot link never loads the users, so no client could read the cause in its status.
+                    causes = self._service.tls_failures() if reason == USERS_NOT_LOADED else []
+                    status = RETRYABLE_FAILURES.get(reason, Status.UNAUTHENTICATED)
+                    connection.close_with_error(status, "; ".join([reason, *causes[:1]]))
                 else:
                     self._accept_hello(connection, request_id, hello, version, caller)
 
@@ -288,7 +291,7 @@ class BinaryServer:
         if hello.role in PEER_ROLES:
             if encryption is None or encryption.is_node(secured, hello.id):
                 return ""
-            return f"no valid certificate presented for node {hello.id} in cluster {self._config.cluster.name!r}"
+            return encryption.describe_rejection(secured, hello.id)
         if self._config.tls.verify_clients and not (secured and secured.getpeercert()):
             return "client certificate required: pass one as `cert` or --cert"
         return ""

@@ -1,0 +1,52 @@
+"""Reads the connection settings that the command line takes from the environment, for `from_env=True`."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from pathlib import Path
+
+from fastkv.client.tls import ClientCert, ClientTls, TlsOption, encode_credentials
+
+SYSTEM_CA = "system"
+"""The value of FASTKV_CA or `--ca` that selects the system trust store."""
+
+
+def endpoints_from_env() -> str:
+    """Return FASTKV_ENDPOINTS, or an empty string."""
+    return os.environ.get("FASTKV_ENDPOINTS", "")
+
+
+def tls_from_env(
+    tls: TlsOption | ClientTls, cert: ClientCert | None
+) -> tuple[TlsOption | ClientTls, ClientCert | None]:
+    """Return the `tls` and `cert` arguments, with FASTKV_CA, FASTKV_CERT and FASTKV_CERT_KEY for those not given."""
+    ca, cert_file, key_file = (os.environ.get(f"FASTKV_{name}", "") for name in ("CA", "CERT", "CERT_KEY"))
+    if tls is False and ca:
+        tls = True if ca == SYSTEM_CA else ca
+    if cert is None and not isinstance(tls, ssl.SSLContext) and (cert_file or key_file):
+        if not cert_file:
+            raise ValueError("FASTKV_CERT_KEY requires FASTKV_CERT")
+        if tls is False:
+            raise ValueError("FASTKV_CERT requires FASTKV_CA to verify the nodes")
+        cert = (cert_file, key_file) if key_file else cert_file
+    return tls, cert
+
+
+def credentials_from_env() -> bytes:
+    """Return the credentials in FASTKV_USER and FASTKV_PASSWORD, or in FASTKV_ACCESS_TOKEN; empty without any."""
+    user, password, token = os.environ.get("FASTKV_USER", ""), _secret("PASSWORD"), _secret("ACCESS_TOKEN")
+    try:
+        return encode_credentials(user, password, token)
+    except ValueError as error:
+        raise ValueError(f"FASTKV_USER, FASTKV_PASSWORD, FASTKV_ACCESS_TOKEN: {error}") from None
+
+
+def _secret(name: str) -> str:
+    """Return the contents of the file named by FASTKV_<name>_FILE if that is set, otherwise FASTKV_<name>."""
+    if file := os.environ.get(f"FASTKV_{name}_FILE"):
+        try:
+            return Path(file).read_text(encoding="utf-8").rstrip("\r\n")
+        except UnicodeDecodeError:      # its message quotes a byte of the secret
+            raise ValueError(f"FASTKV_{name}_FILE: {file} is not valid UTF-8") from None
+    return os.environ.get(f"FASTKV_{name}", "")
