@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from fastkv.cli.local_cluster.plan import (
     check_ports,
     clean,
     clean_postgres,
+    create_credentials,
     make_plan,
 )
 from fastkv.cli.local_cluster.processes import running_nodes
@@ -63,6 +65,10 @@ def cluster() -> None:
     help="Mirror each node's store to its own schema in this PostgreSQL database: postgresql://USER@HOST/DB. "
     "Pass the password in KV_DB_PASSWORD, because other users can see arguments.",
 )
+@click.option(
+    "--secure", is_flag=True,
+    help="Enable TLS and authentication, with a generated CA and the user `admin`. Both are kept in DATA_DIR/certs.",
+)  # fmt: skip
 @click.option("--clean", "clean_first", is_flag=True, help="Delete any existing cluster data first.")
 @click.option("--detach", is_flag=True, help="Run in the background. Stop it with `fastkv cluster stop`.")
 @click.option(
@@ -79,6 +85,7 @@ def up(
     base_http_port: int | None,
     base_raft_port: int | None,
     postgres: str | None,
+    secure: bool,
     clean_first: bool,
     detach: bool,
     deadline_s: float,
@@ -94,6 +101,7 @@ def up(
     \b
     Example:
       fastkv cluster up --config config/multi-node-cluster.yaml
+      fastkv cluster up --secure
       fastkv cluster up --nodes 5 --base-http-port 8181 --base-raft-port 9101 --data-dir /tmp/five --detach
     """
     require_server()
@@ -112,6 +120,7 @@ def up(
             base_http_port=base_http_port,
             base_raft_port=base_raft_port,
             postgres=postgres,
+            secure=secure,
             serve_options=serve_options,
         )
         detached.check_not_running(plan.data_dir)
@@ -121,6 +130,7 @@ def up(
                 if not as_json:
                     _announce(f"removed {removed}")
         check_members(plan)
+        create_credentials(plan)
         if not detach:
             status = supervise(
                 plan, announce=_announce, ready=lambda leader: _print_addresses(plan, leader), deadline_s=deadline_s
@@ -144,7 +154,8 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
     if as_json:
         nodes = next(iter(plan.nodes.values())).cluster.nodes
         addresses = {name: {"raft": str(node.raft), "http": str(node.http)} for name, node in nodes.items()}
-        print_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir)})
+        access = {"environment": plan.secure.environment(_endpoints(plan))} if plan.secure else {}
+        print_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir), **access})
         return
     _print_addresses(plan, leader)
     _announce(f"running in the background, with logs in {plan.data_dir}; to stop it:")
@@ -280,14 +291,28 @@ def _announce(line: str) -> None:
     sys.stdout.flush()
 
 
+def _endpoints(plan: ClusterPlan) -> str:
+    return ",".join(str(node.cluster.nodes[name].raft) for name, node in plan.nodes.items())
+
+
 def _print_addresses(plan: ClusterPlan, leader: str) -> None:
-    """Print the addresses of a new cluster, and three commands to try."""
+    """Print the addresses of a new cluster, and commands to try."""
     first = next(iter(plan.nodes.values()))
     addresses = first.cluster.nodes
     _announce(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} is the leader. Data in {plan.data_dir}")
+    scheme = "https" if plan.secure else "http"
     for name, address in addresses.items():
-        _announce(f"  {name}   http://{address.http}   binary protocol {address.raft}")
+        _announce(f"  {name}   {scheme}://{address.http}   binary protocol {address.raft}")
     one, other = addresses[first.node_id].http, list(addresses.values())[-1].http
+    if plan.secure is not None:
+        _announce("to connect as the administrator:")
+        for name, value in plan.secure.environment(_endpoints(plan)).items():
+            _announce(f"  export {name}={shlex.quote(value)}")
+        _announce("  fastkv put greeting hello")
+        login = '--cacert "$FASTKV_CA" -u "$FASTKV_USER:$(cat "$FASTKV_PASSWORD_FILE")"'
+        _announce(f"  curl {login} https://{other}/kv/greeting")
+        _announce("in Python, with the same variables: fastkv.connect(from_env=True)")
+        return
     _announce("try:")
     _announce(f"  curl http://{one}/cluster/status")
     _announce(f"  curl -X PUT http://{one}/kv/greeting -d 'hello world'")

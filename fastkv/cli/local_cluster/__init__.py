@@ -5,5 +5,6 @@
 * `supervisor`: runs the nodes in the foreground
 * `detached`: runs the nodes in the background, and records them so that they can be stopped
 * `processes`: finds and signals node processes, safely against PID reuse
+* `secure`: the certificates and the administrator for `--secure`
 * `postgres`: converts `--postgres` to settings
 """

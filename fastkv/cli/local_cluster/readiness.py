@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import http.client
 import json
+import ssl
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
+from fastkv.cli.local_cluster.secure import SecureFiles
 from fastkv.config import HostPort
 
 PROBE_TIMEOUT_S = 1.0
@@ -55,3 +58,32 @@ def agreed_leader(statuses: Mapping[str, Status | None]) -> str | None:
     leader = leader_of(statuses.values())
     knows = all(status and status["nodes"].get(leader, {}).get("is_leader") for status in statuses.values())
     return leader if leader is not None and knows else None
+
+
+def find_leader(addresses: Mapping[str, HostPort], secure: SecureFiles | None) -> str | None:
+    """Poll the nodes once, and return the leader if every node can serve requests."""
+    if secure is None:
+        return agreed_leader(fetch_all(addresses))
+    probe = partial(_leader_of_secure_node, ssl.create_default_context(cafile=secure.ca))
+    with ThreadPoolExecutor(len(addresses)) as pool:
+        leaders = set(pool.map(probe, addresses.values()))
+    leader = leaders.pop() if len(leaders) == 1 else None
+    return leader if leader in addresses else None
+
+
+def _leader_of_secure_node(context: ssl.SSLContext, address: HostPort) -> str | None:
+    """Return the leader that a node knows, once the node has users.
+
+    The probe sends no password, because the administrator may have changed it since the first start.
+    """
+    connection = http.client.HTTPSConnection(address.host, address.port, timeout=PROBE_TIMEOUT_S, context=context)
+    try:
+        connection.request("GET", "/health")
+        leader: str | None = json.loads(connection.getresponse().read()).get("leader")
+        connection.request("GET", "/cluster/status")
+        has_users = b"authentication required" in connection.getresponse().read()
+    except (OSError, http.client.HTTPException, ValueError):
+        return None
+    finally:
+        connection.close()
+    return leader if has_users else None

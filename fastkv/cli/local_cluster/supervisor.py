@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from fastkv.cli.local_cluster.plan import ClusterPlan, node_environment
-from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
+from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, find_leader
 from fastkv.cli.output import Exit
 from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.server.signals import stop_signals
@@ -122,7 +122,7 @@ class Supervisor:
             if len(alive) < self._plan.quorum:
                 return None
             addresses = {name: self._plan.nodes[name].cluster.nodes[name].http for name in alive}
-            leader = agreed_leader(await asyncio.to_thread(fetch_all, addresses))
+            leader = await asyncio.to_thread(find_leader, addresses, self._plan.secure)
             if leader is not None:
                 return leader
             with contextlib.suppress(TimeoutError):

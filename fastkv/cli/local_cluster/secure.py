@@ -1,0 +1,68 @@
+"""The certificates and the administrator of `fastkv cluster up --secure`, which are kept in the data directory."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+USER = "admin"
+CA_DAYS = 3650
+NODE_DAYS = 365
+
+
+@dataclass(frozen=True)
+class SecureFiles:
+    """The paths of a secure local cluster's certificates and password."""
+
+    directory: Path
+
+    @property
+    def ca(self) -> Path:
+        """The CA certificate."""
+        return self.directory / "ca.crt"
+
+    @property
+    def password(self) -> Path:
+        """The file with the administrator's password."""
+        return self.directory / "admin.password"
+
+    @property
+    def _admin_file(self) -> Path:
+        return self.directory / "first-user"
+
+    def settings(self) -> dict[str, Any]:
+        """Return the `tls` and `auth` sections of the configuration."""
+        cert, key = (str(self.directory / f"nodes.{kind}") for kind in ("crt", "key"))
+        return {
+            "tls": {"ca": str(self.ca), "cert": cert, "key": key},
+            "auth": {"enabled": True, "admin_file": str(self._admin_file)},
+        }
+
+    def environment(self, endpoints: str) -> dict[str, str]:
+        """Return the variables with which a client connects as the administrator."""
+        return {
+            "FASTKV_ENDPOINTS": endpoints,
+            "FASTKV_CA": str(self.ca),
+            "FASTKV_USER": USER,
+            "FASTKV_PASSWORD_FILE": str(self.password),
+        }
+
+    def create(self, cluster: str, hosts: Iterable[str]) -> None:
+        """Issue the nodes' certificate. Create the CA and the password, unless an earlier start has done so.
+
+        Raises OSError if a file cannot be written, and ValueError if the existing CA is invalid.
+        """
+        from fastkv.net.ca import CertificateAuthority, write_atomically
+        from fastkv.net.certificates import WILDCARD_NODE
+
+        if self.ca.exists():
+            authority = CertificateAuthority.open(self.directory)
+        else:
+            authority = CertificateAuthority.create(self.directory, "fastkv local cluster", CA_DAYS)
+        authority.node(cluster, WILDCARD_NODE, hosts, NODE_DAYS)
+        if not self.password.exists():
+            write_atomically(self.password, f"{secrets.token_hex(16)}\n".encode(), 0o600)
+        write_atomically(self._admin_file, f"{USER}:".encode() + self.password.read_bytes(), 0o600)
