@@ -5,7 +5,8 @@ version, the leader proposes it in a membership entry. The version is thus in ev
 decreases. A version's features, such as a new entry kind or field, are used only after that entry is committed, when
 every member is known to support them.
 
-An unreachable member may run any release, so the version is not raised while a member is down.
+An unreachable member may run any release, so the version is not raised while a member is down. The exception is a
+member that has never connected: like any node that joins later, it must support the cluster's version (docs/adr/0056).
 """
 
 from __future__ import annotations
@@ -43,6 +44,9 @@ class VersionTracker:
         self._raft = raft
         self._gossip = gossip
         self._members = members
+        self._term = 0
+        self._leader_since = 0
+        """The tick at which this node first tried to raise the version in `_term`."""
 
     @property
     def newest(self) -> int:
@@ -67,11 +71,18 @@ class VersionTracker:
         raft, newest = self._raft, self.newest
         if raft.role != LEADER or raft.membership.version >= newest or raft.history.index > raft.commit_index:
             return
-        for peer in raft.membership.peers_of(raft.node_id):
-            status = self._gossip.status_of(peer, now)
-            if status is None:
+        if self._term != raft.term:
+            self._term, self._leader_since = raft.term, now
+        # Members that start together get time to connect. Requests that wait for the version must not time out.
+        is_starting = now - self._leader_since < self._parameters.leader_wait_ticks // 3
+        for member in raft.membership.members:
+            if member.node_id == raft.node_id:
+                continue
+            status = self._gossip.status_of(member.node_id, now)
+            if status is not None:
+                newest = min(newest, status.protocol)
+            elif member.disk or is_starting:        # a member's disk ID is recorded when it first connects
                 return
-            newest = min(newest, status.protocol)
         if newest > raft.membership.version:
             try:
                 raft.change(RaiseVersion(newest))

@@ -87,6 +87,19 @@ def test_not_raised_on_an_outdated_status(leader: Bench) -> None:
     assert leader.node.versions.in_log == 1
 
 
+@pytest.mark.parametrize(("disk", "version"), [(0, 2), (3, 1)], ids=["never connected", "down"])
+def test_only_a_member_that_has_connected_holds_the_version_back(leader: Bench, disk: int, version: int) -> None:
+    raft = leader.node.raft
+    raft.membership = raft.membership.with_member(Member("node-3", disk=disk))
+    receive_status(leader, "node-2", protocol=2)
+    leader.ticks(1)
+    assert leader.node.versions.in_log == 1, "node-3 may be starting"
+    for _ in range(leader.node.parameters.leader_wait_ticks // 2):
+        leader.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=1))
+        leader.ticks(1)
+    assert leader.node.versions.in_log == version
+
+
 def test_a_learner_counts_too(leader: Bench) -> None:
     raft = leader.node.raft
     raft.membership = raft.membership.with_member(Member("node-4", "x:1", disk=9))
