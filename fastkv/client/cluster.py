@@ -2,7 +2,7 @@
 
 One connection carries all requests. Any node will do, because followers forward requests, but the leader is fastest.
 While the current node is not known to be the leader, a background task searches for the leader and switches to it.
-Requests in flight finish on the old connection.
+Requests in flight finish on the old connection. Only a delayed keep-alive opens a second one; see `request_urgently`.
 
 This module alone decides what is retried until the deadline:
 
@@ -35,6 +35,7 @@ from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, De
 from fastkv.codec import Batch, FrameFlag, Opcode, Status
 from fastkv.errors import (
     FastKVError,
+    OutcomeUnknown,
     ProtocolError,
     Timeout,
     TooLarge,
@@ -49,6 +50,8 @@ from fastkv.wire.client import encode_get
 
 FOLLOW_UP_LINGER_S = 1.0
 """How long a connection opened by `follow_up` stays available for further follow-ups."""
+HEDGE_AFTER_S = 0.25
+"""How long an urgent request waits for its response before it is also sent on a second connection."""
 # Statuses after which the client switches nodes, because another node may not have the problem.
 _FAILOVER_STATUSES = (RETRYABLE_STATUSES - {Status.OVERLOADED}) | {Status.OUTCOME_UNKNOWN}
 # Handshake errors that a retry would only repeat.
@@ -77,6 +80,7 @@ class Cluster:
         self._dial_backoff = Backoff(self._rng)
         self._unreachable: Unavailable | None = None  # why the last attempt to reach any node failed
         self._leader_search: asyncio.Task[None] | None = None
+        self._bypass: Cluster | None = None  # carries only urgent requests
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -95,6 +99,48 @@ class Cluster:
             return await self.request_with_retries(deadline, opcode, body, RetryState(writes=writes))
         finally:
             self.release_slot(deadline)
+
+    async def request_urgently(self, opcode: int, body: bytes, timeout_s: float | None) -> Reply:
+        """Execute a small idempotent write that must not wait for other requests. Raises as `request` does.
+
+        It needs no slot. If its response is late, perhaps because bulk data fills the connection in either direction,
+        it is also sent on a second connection, and the first response is returned.
+        """
+        deadline = self.deadline(timeout_s)
+
+        def send(cluster: Cluster) -> asyncio.Task[Reply]:
+            retry = RetryState(writes=True, idempotent=True)
+            return asyncio.create_task(cluster.request_with_retries(deadline, opcode, body, retry))
+
+        attempts = [send(self)]
+        try:
+            left_s = deadline - asyncio.get_running_loop().time()
+            done, _ = await asyncio.wait(attempts, timeout=min(HEDGE_AFTER_S, left_s / 4))
+            if not done and not self._closed:
+                attempts.append(send(self._prepare_bypass()))
+            errors: list[FastKVError] = []
+            while waiting := [attempt for attempt in attempts if not attempt.done()]:
+                if any(attempt.done() and attempt.exception() is None for attempt in attempts):
+                    break
+                await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            for attempt in attempts:
+                try:
+                    if attempt.done():
+                        return attempt.result()
+                except FastKVError as error:
+                    errors.append(error)
+            raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
+        finally:
+            for attempt in attempts:
+                attempt.cancel()
+            await asyncio.gather(*attempts, return_exceptions=True)
+
+    def _prepare_bypass(self) -> Cluster:
+        """Return the router of the second connection, updated with the nodes that this one knows."""
+        bypass = self._bypass = self._bypass or Cluster(self._endpoints, self._settings)
+        bypass._learned = self._learned or bypass._learned
+        bypass._leader_address = self._leader_address
+        return bypass
 
     async def follow_up(self, before: Connection, opcode: int, body: bytes, *, timeout_s: float | None = None) -> Reply:
         """Send a read that only the node behind connection `before` can serve. Raises Unavailable if it is down."""
@@ -431,6 +477,8 @@ class Cluster:
         connections = list(self._connections)
         for connection in connections:
             connection.lose(ClientClosed())
+        if self._bypass is not None:
+            await self._bypass.close()
         if tasks:
             await asyncio.wait(tasks)
         if connections:

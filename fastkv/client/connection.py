@@ -27,6 +27,7 @@ from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, S
 from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
 from fastkv.net.certificates import describe_tls_error
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body
+from fastkv.wire.watches import MORE_PARTS
 
 HELLO_LIMIT_BYTES = 64 * 1024
 """The largest frame accepted from a server before the handshake is complete."""
@@ -34,6 +35,8 @@ HTTP_RESPONSE_MARKER = f"frame of {int.from_bytes(b'HTTP', 'little')} bytes"
 """Appears in the FrameTooLarge message if an HTTP response is parsed as a frame header."""
 STALL_THRESHOLD_S = 0.1
 """If a timer fires or a request is sent this late, this process itself was stalled."""
+SLOW_LINK_BYTES_PER_S = 1 << 20
+"""The upload rate at which a large request must not make a node look unresponsive."""
 
 
 class Reply(NamedTuple):
@@ -112,9 +115,10 @@ class Connection(asyncio.BufferedProtocol):
             is_waiting=lambda: bool(self._pending or self._subscriptions),
             ping=self._ping,
             gone=self._gone,
+            extra_s=self._upload_s,
         )
         self._request_watchdog = RequestWatchdog(
-            limit_s=settings.answer_limit_s, oldest=self._oldest, give_up=self._give_up
+            limit_s=settings.answer_limit_s, oldest=self._oldest, give_up=self._give_up, extra_s=self._upload_s
         )
 
     @classmethod
@@ -378,6 +382,12 @@ class Connection(asyncio.BufferedProtocol):
         """Return the start time of the oldest pending request, or None."""
         return next((pending.began for pending in self._pending.values()), None)
 
+    def _upload_s(self) -> int:
+        """Return the whole seconds for which the largest pending request may block a slow link, and so any response."""
+        batched = {pending: batch.max_body_bytes for batch, pending in self._batches}
+        sizes = (batched.get(pending, len(pending.frame)) for pending in self._pending.values())
+        return max(sizes, default=0) // SLOW_LINK_BYTES_PER_S
+
     def _give_up(self) -> None:
         if not self._on_silent(self):
             self._request_watchdog.wake()
@@ -453,6 +463,8 @@ class Connection(asyncio.BufferedProtocol):
             return
         on_reply = self._subscriptions.get(request_id)
         if on_reply is not None:
+            if flags & MORE_PARTS:
+                self._request_watchdog.answered()       # other responses are queued after this large one
             on_reply(Reply(status, flags, body, self))
             return
         pending = self._pending.get(request_id)

@@ -16,6 +16,7 @@ class Keepalive:
     """Monitors one connection while `is_waiting()` is true.
 
     It calls `ping()` after `ping_after_s` of silence. After `silence_limit_s` it calls `gone(seconds)` and stops.
+    `extra_s()` extends that limit while a large request is being uploaded.
     """
 
     def __init__(
@@ -26,6 +27,7 @@ class Keepalive:
         is_waiting: Callable[[], bool],
         ping: Callable[[], None],
         gone: Callable[[float], None],
+        extra_s: Callable[[], float] = lambda: 0,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._ping_after_s = ping_after_s
@@ -33,6 +35,7 @@ class Keepalive:
         self._is_waiting = is_waiting
         self._ping = ping
         self._gone = gone
+        self._extra_s = extra_s
         self._last_activity = 0.0
         self._pinged = False
         self._timer = Timer(self._check)
@@ -61,7 +64,8 @@ class Keepalive:
             self._last_activity = now - self._ping_after_s
             self._pinged = False
         silent_s = now - self._last_activity
-        if silent_s >= self._silence_limit_s:
+        limit_s = self._silence_limit_s + (self._extra_s() if silent_s >= self._silence_limit_s else 0)
+        if silent_s >= limit_s:
             self._gone(silent_s)
             return
         next_s = self._ping_after_s
@@ -69,5 +73,5 @@ class Keepalive:
             if not self._pinged:
                 self._pinged = True
                 self._ping()
-            next_s = self._silence_limit_s
+            next_s = limit_s
         self._timer.set(self._last_activity + next_s)

@@ -13,7 +13,6 @@ from fastkv.client.connection import Reply
 from fastkv.client.marshalling import error_from_reply
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
-from fastkv.client.retry import RetryState
 from fastkv.client.transaction import lease_id, ttl_to_ms
 from fastkv.codec import Kind, LeaseOp, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
@@ -173,10 +172,9 @@ class LeaseMixin:
         Example:
             await kv.keep_alive(lease_id)
         """
-        # Idempotent, so it needs no session. It bypasses the concurrency limit: the lease could expire in the queue.
+        # Idempotent, so it needs no session. The lease could expire while it waits for other requests.
         command = encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id(lease)))
-        retry = RetryState(writes=True, idempotent=True)
-        reply = await self._cluster.request_with_retries(self._cluster.deadline(timeout), Opcode.LEASE, command, retry)
+        reply = await self._cluster.request_urgently(Opcode.LEASE, command, timeout)
         return int.from_bytes(_payload(reply), "little") / 1000
 
     async def revoke(self: Writer, lease: SupportsIndex, *, timeout: float | None = None) -> None:  # noqa: ASYNC109

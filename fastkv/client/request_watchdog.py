@@ -17,16 +17,22 @@ class RequestWatchdog:
     """Monitors one connection while requests are pending.
 
     `oldest()` returns the start of the oldest pending request in loop time, or None. `give_up()` is called each time
-    the limit is reached.
+    the limit is reached. `extra_s()` extends the limit while a large request is being uploaded.
     """
 
     def __init__(
-        self, *, limit_s: float, oldest: Callable[[], float | None], give_up: Callable[[], None]
+        self,
+        *,
+        limit_s: float,
+        oldest: Callable[[], float | None],
+        give_up: Callable[[], None],
+        extra_s: Callable[[], float] = lambda: 0,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._limit_s = limit_s
         self._oldest = oldest
         self._give_up = give_up
+        self._extra_s = extra_s
         self._since = 0.0
         self._timer = Timer(self._check)
 
@@ -51,8 +57,9 @@ class RequestWatchdog:
         if late_s > self._limit_s:
             self._since = now       # this process was stalled and may have unread responses
         waited_since = max(oldest, self._since)
-        if now - waited_since >= self._limit_s:
+        limit_s = self._limit_s + (self._extra_s() if now - waited_since >= self._limit_s else 0)
+        if now - waited_since >= limit_s:
             self._since = now
             self._give_up()
             return
-        self._timer.set(waited_since + self._limit_s)
+        self._timer.set(waited_since + limit_s)

@@ -9,8 +9,11 @@ from typing import NamedTuple
 from fastkv.codec import Cause
 from fastkv.wire.client import Record, decode_record
 
-FROM_REVISION, ONE_KEY, WITH_PREV, CANCEL = 1, 2, 4, 8
+FROM_REVISION, ONE_KEY, WITH_PREV, CANCEL, IN_PARTS = 1, 2, 4, 8, 16
 """Flags of WATCH."""
+MORE_PARTS = 0x10
+"""The frame flag of a WATCH response whose body continues in the next response."""
+PART_BYTES = 1 << 20
 ALL_CAUSES = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
 
 _WATCH = struct.Struct("<BBHHHQ")
@@ -30,14 +33,15 @@ class WatchRequest(NamedTuple):
     causes: int = ALL_CAUSES
 
 
-def encode_watch(request: WatchRequest) -> bytes:
-    """Encode a WATCH body.
+def encode_watch(request: WatchRequest, *, in_parts: bool = False) -> bytes:
+    """Encode a WATCH body. With `in_parts`, the node splits large responses.
 
     `u8 flags | u8 causes | u16 start length | u16 end length | u16 0 | u64 after | start | end`
     """
     flags = FROM_REVISION if request.after is not None else 0
     flags |= ONE_KEY if request.end is None else 0
     flags |= WITH_PREV if request.with_prev else 0
+    flags |= IN_PARTS if in_parts else 0
     end = request.end or b""
     return _WATCH.pack(flags, request.causes, len(request.start), len(end), 0, request.after or 0) + request.start + end
 
@@ -53,7 +57,7 @@ def decode_watch(body: bytes) -> WatchRequest | int:
         raise ValueError(f"truncated WATCH body: expected at least {_WATCH.size} bytes, got {len(body)}")
     flags, causes, start_len, end_len, reserved, after = _WATCH.unpack_from(body)
     start, end = body[_WATCH.size :][:start_len], body[_WATCH.size + start_len :]
-    if len(start) != start_len or len(end) != end_len or reserved or flags > 15:
+    if len(start) != start_len or len(end) != end_len or reserved or flags > 31:
         raise ValueError("invalid WATCH body: wrong lengths, or reserved bits are set")
     if flags & CANCEL:
         return int(after)
@@ -66,6 +70,11 @@ def decode_watch(body: bytes) -> WatchRequest | int:
         bool(flags & WITH_PREV),
         causes,
     )
+
+
+def accepts_parts(body: bytes) -> bool:
+    """Return whether a valid WATCH body allows responses to be split."""
+    return bool(body[0] & IN_PARTS)
 
 
 class Event(NamedTuple):

@@ -20,3 +20,19 @@ async def test_a_keep_alive_waits_for_no_other_call() -> None:
         assert await kv.keep_alive(7, timeout=5) == 10
         held[0].serve()
         await writing
+
+
+async def test_a_delayed_keep_alive_is_also_sent_on_a_second_connection() -> None:
+    async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
+        uploads: list[Request] = []
+
+        def renew(request: Request) -> None:
+            if request.link is not uploads[0].link:     # on that connection, it is queued after the upload
+                request.reply(Status.OK, struct.pack("<QQ", 1, 10_000))
+
+        node.on[Opcode.PUT], node.on[Opcode.LEASE] = uploads.append, renew
+        writing = asyncio.create_task(kv.put("k", "v", timeout=50))
+        await node.until_received(Opcode.PUT)
+        assert await kv.keep_alive(7, timeout=20) == 10
+        uploads[0].serve()
+        await writing

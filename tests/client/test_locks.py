@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import threading
 
 import pytest
 
 import fastkv
 from tests.client.test_fork_safety import ended
+from tests.e2e.cluster import eventually
 
 
 def test_a_forked_child_has_no_lock_of_its_parent_s(address: str) -> None:
@@ -74,3 +77,24 @@ async def test_lock_names_do_not_overlap(address: str) -> None:
             kv.lock("")
         with pytest.raises(ValueError, match="places must be at least 1"):
             kv.semaphore("a", 0)
+
+
+def test_ctrl_c_on_entering_a_block_leaves_the_queue(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.recipes.blocking.CLEANUP_TIMEOUT_S", 60)
+    main, queue = threading.get_ident(), "fastkv/lock/interrupted#line/"
+    with fastkv.connect(address) as holder, holder.lock("interrupted", ttl=60):
+
+        def interrupt() -> None:
+            eventually(lambda: list(holder.scan(prefix=queue)), within_s=60, what="a waiter")
+            signal.pthread_kill(main, signal.SIGINT)
+
+        before = signal.signal(signal.SIGINT, signal.default_int_handler)
+        interrupter = threading.Thread(target=interrupt)
+        interrupter.start()
+        try:
+            with pytest.raises(KeyboardInterrupt), fastkv.connect(address) as kv, kv.lock("interrupted", ttl=60):
+                pytest.fail("the lock is held by another client")
+        finally:
+            interrupter.join()
+            signal.signal(signal.SIGINT, before)
+        assert not list(holder.scan(prefix=queue))

@@ -164,6 +164,16 @@ class Watched:
         self.watchdog.wake()
 
 
+def test_an_upload_extends_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    watched = Watched(monkeypatch)
+    watched.watchdog = RequestWatchdog(limit_s=1, oldest=lambda: 100.0, give_up=watched._end, extra_s=lambda: 4)
+    watched.ask()
+    watched.clock.pass_(4.9)
+    assert watched.ends == 0
+    watched.clock.pass_(0.2)
+    assert watched.ends == 1
+
+
 def test_a_request_that_waits_for_the_limit_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
     watched = Watched(monkeypatch)
     watched.ask()

@@ -43,6 +43,23 @@ class Host(Protocol):
     def _thread(self) -> Runner: ...
 
 
+def _wait_in_queue(host: Host, wait: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    """Run `wait` on the client's thread. After Ctrl-C, let it leave the queue, so that no other client is delayed."""
+    settled = threading.Event()
+
+    async def run() -> T:
+        try:
+            return await wait()
+        finally:
+            settled.set()
+
+    try:
+        return host._thread.call(run)
+    except KeyboardInterrupt:
+        settled.wait(CLEANUP_TIMEOUT_S)
+        raise
+
+
 class Blocking(Generic[H]):
     """A lock, leadership term or queue item, held in a `with` block or between `acquire` and `release`.
 
@@ -84,19 +101,7 @@ class Blocking(Generic[H]):
             if lock.acquire():
                 lock.release()
         """
-        settled = threading.Event()
-
-        async def acquire() -> bool:
-            try:
-                return await self._held.acquire()
-            finally:
-                settled.set()
-
-        try:
-            return self._host._thread.call(acquire)
-        except KeyboardInterrupt:
-            settled.wait(CLEANUP_TIMEOUT_S)       # leave the queue, so that the next waiter is not delayed
-            raise
+        return _wait_in_queue(self._host, self._held.acquire)
 
     def release(self) -> None:
         """Release ownership. Raises LockLost if it was already lost or is not held. See `Lock.release`.
@@ -107,7 +112,7 @@ class Blocking(Generic[H]):
         self._host._thread.call(self._held.release)
 
     def __enter__(self) -> Self:
-        self._host._thread.call(self._held.begin)
+        _wait_in_queue(self._host, self._held.begin)
         return self
 
     def __exit__(
@@ -173,7 +178,7 @@ class BlockingBarrier:
         Example:
             kv.barrier("ready", 3).wait()
         """
-        return self._host._thread.call(self._barrier.wait)
+        return _wait_in_queue(self._host, self._barrier.wait)
 
 
 class BlockingJob(Blocking[Job]):
