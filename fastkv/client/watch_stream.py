@@ -21,7 +21,7 @@ from fastkv.client.transport_errors import ConnectionLostError
 from fastkv.codec import Cause, Opcode, Status
 from fastkv.errors import FastKVError, NotDone, ProtocolError, Timeout
 from fastkv.wire.client import decode_write_result, encode_get
-from fastkv.wire.watches import WatchRequest, decode_events, encode_cancel, encode_watch
+from fastkv.wire.watches import MORE_PARTS, WatchRequest, decode_events, encode_cancel, encode_watch
 
 UNREAD_BYTES = 4 << 20
 """The watch pauses once this much is buffered, and resumes when the buffer has been drained."""
@@ -201,24 +201,32 @@ class ChangeFeed:
                 return refused
             await asyncio.sleep(backoff.next_s())
 
-    async def _listen(self, connection: Connection, until: int | None = None) -> Reply | None:
+    async def _listen(self, connection: Connection, until: int | None = None, *, in_parts: bool = True) -> Reply | None:
         """Stream changes from one node. Return the reply with which the node rejects or ends the watch, if it matters.
 
         Returns None if the watch can simply resume: the connection was lost, the node ended the watch, the revision
         `until` was reached, or the buffer is full.
         """
         ended: asyncio.Future[Reply | FastKVError | None] = asyncio.get_running_loop().create_future()
+        parts: list[bytes] = []
 
         def on_reply(reply: Reply | Exception) -> None:
             if ended.done():
                 return                          # the next node resends these changes
             if isinstance(reply, Exception):
                 ended.set_result(self._lost(reply))
-            elif reply.status != Status.OK:
-                ended.set_result(None if reply.status == Status.WATCH_ENDED else reply)
+            elif reply.status == Status.WATCH_ENDED and not in_parts:
+                ended.set_result(None)          # 0.2.0 may report a revision after events that it has not sent
+            elif reply.status not in (Status.OK, Status.WATCH_ENDED):
+                ended.set_result(reply)
+            elif reply.flags & MORE_PARTS:
+                parts.append(reply.body)
             else:
+                whole = b"".join([*parts, reply.body])
+                parts.clear()
                 try:
-                    keep_listening = self._enqueue(reply.body)
+                    # WATCH_ENDED is a last progress notification. A restarted node may have no earlier history.
+                    keep_listening = self._enqueue(whole) and reply.status == Status.OK
                 except ValueError as error:
                     ended.set_result(ProtocolError(f"invalid watch events from the server: {error}"))
                 else:
@@ -226,7 +234,7 @@ class ChangeFeed:
                     if not keep_listening or (until is not None and received is not None and received >= until):
                         ended.set_result(None)
 
-        body = encode_watch(self._request._replace(after=self._received_revision))
+        body = encode_watch(self._request._replace(after=self._received_revision), in_parts=in_parts)
         try:
             request_id = connection.subscribe(Opcode.WATCH, body, on_reply)
         except ConnectionLostError:
@@ -237,12 +245,14 @@ class ChangeFeed:
             connection.unsubscribe(request_id, Opcode.WATCH, encode_cancel(request_id))
         if isinstance(outcome, FastKVError):
             raise outcome
+        if in_parts and outcome is not None and outcome.status == Status.INVALID_REQUEST:
+            return await self._listen(connection, until, in_parts=False)        # 0.2.0 rejects the flag
         return outcome
 
     def _lost(self, error: Exception) -> ProtocolError | None:
         """Return the error to give up with if the response after the same revision has broken the connection twice.
 
-        A response may exceed the client's frame limit. Requesting it repeatedly would keep breaking the connection for
+        A response of 0.2.0 may exceed the frame limit. Requesting it repeatedly would keep breaking the connection for
         all other requests.
         """
         reason = error.reason if isinstance(error, ConnectionLostError) else error

@@ -362,7 +362,10 @@ class Limits:
 class HistorySettings:
     """The in-memory history of changes, used for historical reads and for watches from a past revision."""
 
-    bytes: int = integer(64 * MIB, "bytes", 0, 64 * GIB, "The maximum size of the history, including previous values.")
+    bytes: int = integer(
+        64 * MIB, "bytes", 0, 64 * GIB,
+        "The maximum size of the history, including previous values. One large revision may exceed it.",
+    )
     age_s: int = integer(
         600, "s", 1, 86_400 * 30, "How long a change is kept, unless `history.bytes` is reached first."
     )

@@ -59,6 +59,8 @@ class Watch:
     """The revision up to which all events were delivered. For a synced watch, this is a lower bound."""
     notified_tick: int
     """The tick of the last notification."""
+    allowance_bytes: int = 0
+    """The unread bytes of one notification that exceeded the limit by itself. They do not count against the limit."""
 
 
 @dataclass(slots=True, eq=False)
@@ -222,12 +224,18 @@ class WatchRegistry:
     def _notify(self, watch: Watch, revision: int, events: bytes) -> None:
         if watch not in self._all:
             return                  # an earlier notification's callback cancelled this watch
-        if watch.unread() > self._unread_limit:
+        unread = watch.unread()
+        if unread <= self._unread_limit:
+            watch.allowance_bytes = 0
+        elif unread > self._unread_limit + watch.allowance_bytes:
             self.dropped_count += 1
             self._terminate(watch)
             return
         watch.notified_tick = self._now
+        watch.delivered_revision = revision
         watch.notify(Status.OK, revision, events)
+        if len(events) > self._unread_limit and not watch.allowance_bytes:
+            watch.allowance_bytes = watch.unread()
 
     def _catch_up_all(self) -> None:
         """Catch up the watches one at a time, so that a watch with a short backlog is not slowed by all others."""
@@ -252,9 +260,11 @@ class WatchRegistry:
         past = WatchGroup(
             watch_filter.start, watch_filter.end, with_prev=watch_filter.with_prev, causes=watch_filter.causes
         )
-        watch.delivered_revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
+        revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
         if events := past.take():
-            self._notify(watch, watch.delivered_revision, events)
+            self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
+        else:
+            watch.delivered_revision = revision
         return True
 
     def _join(self, watch: Watch) -> None:
@@ -282,6 +292,15 @@ class WatchRegistry:
             if idle:
                 self._enqueue(Delivery(None, idle, self._synced_revision, self._synced_revision, b""))
                 self._send_queued()
+
+    def send_progress(self) -> None:
+        """Send the current revision to all synced watches before a shutdown.
+
+        After a restart, the history begins at the last checkpoint, which may be after a quiet watch's last event.
+        """
+        for watch in list(self._all):
+            if watch.delivered_revision < self._synced_revision and watch not in self._catching_up:
+                self._notify(watch, self._synced_revision, b"")
 
     def restart(self) -> None:
         """Close all watches after a snapshot has replaced the state, because the changes in between are unknown."""

@@ -308,6 +308,7 @@ class Runtime:
         await drained.wait()
         self.binary.stop_reading()
         self.redis.stop_reading()
+        self.node.watches.send_progress()
         await self.http.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):

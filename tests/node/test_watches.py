@@ -187,6 +187,26 @@ def test_a_blocked_watcher_that_is_catching_up_causes_no_iterations(monkeypatch:
     assert len(watcher.events) == 20
 
 
+def test_a_watch_that_is_dropped_while_catching_up_resumes_before_the_unsent_events() -> None:
+    node = Node(unread_limit=100)
+    node.put(b"k")
+    watcher = Watcher(node, after=0)
+    watcher.unread = 101
+    node.watches.advance()
+    assert watcher.answers == [(Status.OK, 0), (Status.WATCH_ENDED, 0)]
+
+
+def test_one_large_revision_does_not_count_against_the_unread_limit() -> None:
+    node = Node(unread_limit=150)
+    watcher = Watcher(node)
+    watcher.reads = False
+    node.watches.advance()
+    for size in 1000, 1, 1000, 1:
+        node.put(b"k", value=b"v" * size)
+        node.watches.advance()
+    assert (watcher.status, len(watcher.events)) == (Status.WATCH_ENDED, 3)
+
+
 def test_progress_notifications_are_timely_and_follow_all_events() -> None:
     node = Node(progress_ticks=10)
     watcher = Watcher(node, WatchFilter(b"mine"))

@@ -108,9 +108,21 @@ cdef class History:
             free(block.data)
 
     def trim(self, Py_ssize_t limit_bytes, uint64_t before):
-        """Discard the oldest blocks while the size exceeds `limit_bytes` or they were last written before `before`."""
+        """Discard the oldest blocks while the size exceeds `limit_bytes` or they were last written before `before`.
+
+        A revision that is larger than a block is kept until `limit_bytes` of changes follow it. Otherwise one that is
+        larger than the limit would be gone before a watcher could resume.
+        """
+        cdef Py_ssize_t count, nbytes
         while self.count and (self.nbytes > limit_bytes or self.blocks[0].last_write < before):
-            self.drop_first()
+            count = nbytes = 0
+            while count < self.count and self.blocks[count].last_revision == self.blocks[0].last_revision:
+                nbytes += self.blocks[count].length
+                count += 1
+            if nbytes > BLOCK_BYTES and self.nbytes - nbytes < limit_bytes and self.blocks[0].last_write >= before:
+                return
+            for _ in range(count):
+                self.drop_first()
 
     # -- reading -----------------------------------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.frontend.replies import status_message
 from fastkv.node.watches import WatchFilter
 from fastkv.service.interface import Service
-from fastkv.wire.watches import decode_watch
+from fastkv.wire.watches import MORE_PARTS, PART_BYTES, accepts_parts, decode_watch
 
 _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})
 
@@ -40,7 +40,7 @@ class BinaryWatches:
 
         if (previous := watches.pop(request_id, None)) is not None:
             previous()                # its responses would be indistinguishable from those of the new watch
-        ended = False
+        ended, in_parts = False, accepts_parts(body)
 
         def on_events(status: int, revision: int, events: bytes) -> None:
             nonlocal ended
@@ -51,7 +51,11 @@ class BinaryWatches:
                 payload = revision.to_bytes(8, "little") + events
             else:
                 payload = events or status_message(status)
-            connection.reply(request_id, Opcode.WATCH, status, 0, payload)
+            at = 0
+            while in_parts and len(payload) - at > PART_BYTES:
+                connection.reply(request_id, Opcode.WATCH, status, MORE_PARTS, payload[at : at + PART_BYTES])
+                at += PART_BYTES
+            connection.reply(request_id, Opcode.WATCH, status, 0, payload[at:])
             self._flush()
 
         wanted = WatchFilter(request.start, request.end, request.with_prev, request.causes)
