@@ -239,13 +239,14 @@ def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: boo
 def _cluster_view(endpoints: str, timeout_s: float) -> dict[str, Any]:
     """Return each member's own status and the leader that the members report."""
     # Imported here because `up` and `stop` do not need the client.
-    from fastkv.cli.node_status import leader_among, member_statuses, own_state
+    from fastkv.cli.node_status import leader_among, member_statuses, own_state, unreachable_ids
 
     results = member_statuses(endpoints, timeout_s)
+    ids = unreachable_ids(results)
     nodes: dict[str, dict[str, Any]] = {}
     for endpoint, result in results.items():
         if isinstance(result, FastKVError):
-            unreachable = {"id": None, "address": endpoint, "state": "Unreachable", "term": None}
+            unreachable = {"id": ids.get(endpoint), "address": endpoint, "state": "Unreachable", "term": None}
             nodes[endpoint] = {**unreachable, "error": str(result)}
         else:
             state, term = own_state(result)
@@ -268,7 +269,7 @@ def _show(view: dict[str, Any]) -> None:
     rows = []
     for node in view["nodes"]:
         style = {"Leader": "green", "Unreachable": "red"}.get(node["state"])
-        cells = [node["id"] or "?", node["address"], node["state"], *(str(node.get(name) or "") for name in (
+        cells = [node["id"] or "-", node["address"], node["state"], *(str(node.get(name) or "") for name in (
             "term", "release", "protocol_version",
         ))]  # fmt: skip
         rows.append((cells, style))

@@ -14,6 +14,8 @@ from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.errors import FastKVError, Unavailable
 
 Result = TypeVar("Result")
+Statuses = dict[str, dict[str, Any] | FastKVError]
+"""Each address's status, or the error from requesting it."""
 
 MIN_CONNECT_TIMEOUT_S = 2.0
 CONNECT_TIMEOUT_FRACTION = 0.2
@@ -78,31 +80,64 @@ def endpoint_statuses(endpoints: str, timeout_s: float) -> dict[str, dict[str, A
     return query_endpoints(endpoints, timeout_s, AsyncClient.status)
 
 
-def member_statuses(endpoints: str, timeout_s: float) -> dict[str, dict[str, Any] | FastKVError]:
+def member_statuses(endpoints: str, timeout_s: float) -> Statuses:
     """Return the status of every member, including those not among the endpoints."""
     results = endpoint_statuses(endpoints, timeout_s)
     others = _unlisted_members(results)
-    return {**results, **endpoint_statuses(",".join(others), timeout_s)} if others else results
+    return _merge(results, endpoint_statuses(",".join(others), timeout_s)) if others else results
 
 
 async def member_addresses(endpoints: str, timeout_s: float) -> list[Address]:
     """Return the endpoints, followed by the addresses of the other members."""
-    named = parse_endpoints(endpoints)
-    return [*named, *map(Address.parse, _unlisted_members(await fetch_statuses(named, timeout_s)))]
+    results = await fetch_statuses(parse_endpoints(endpoints), timeout_s)
+    others = await fetch_statuses([*map(Address.parse, _unlisted_members(results))], timeout_s)
+    return [*map(Address.parse, _merge(results, others))]
 
 
-def _unlisted_members(results: dict[str, dict[str, Any] | FastKVError]) -> list[str]:
-    """Return the addresses of members that are not among the endpoints.
+def unreachable_ids(results: Statuses) -> dict[str, str]:
+    """Return the member ID of each address that did not respond, if the other nodes' statuses reveal it."""
+    silent = _silent_members(results)
+    by_address = {_canonical(address): name for name, address in silent.items()}
+    failed = [address for address, result in results.items() if isinstance(result, FastKVError)]
+    ids = {address: by_address[_canonical(address)] for address in failed if _canonical(address) in by_address}
+    if not ids and len(failed) == len(silent) == 1 and _uses_other_addresses(results):
+        return {failed[0]: next(iter(silent))}
+    return ids
 
-    An unreachable member may be listed in the endpoints under another address, so return addresses only if there are
-    more members than endpoints.
-    """
+
+def _silent_members(results: Statuses) -> dict[str, str]:
+    """Return the address of each member whose own status is not among the results, by member ID."""
     statuses = [result for result in results.values() if not isinstance(result, FastKVError)]
     responded = {status["local_node_id"] for status in statuses}
     members = {name: node["address"] for status in statuses for name, node in status["nodes"].items()}
-    if len(members) <= len(results):
-        return []
-    return [address for name, address in members.items() if name not in responded and address not in results]
+    return {name: address for name, address in members.items() if name not in responded}
+
+
+def _unlisted_members(results: Statuses) -> list[str]:
+    """Return the addresses of the members that have not been queried."""
+    queried = {*map(_canonical, results)}
+    return [address for address in _silent_members(results).values() if _canonical(address) not in queried]
+
+
+def _merge(results: Statuses, others: Statuses) -> Statuses:
+    """Add the results of the unlisted members, except for a dead member that an endpoint already stands for."""
+    merged = {**results, **{address: other for address, other in others.items() if not isinstance(other, FastKVError)}}
+    silent = _silent_members(merged)
+    listed = {silent[name] for name in unreachable_ids(merged).values()}
+    return {**results, **{address: other for address, other in others.items() if address not in listed}}
+
+
+def _uses_other_addresses(results: Statuses) -> bool:
+    """Return whether a node responded at another address than its own, for example through a port mapping."""
+    for address, result in results.items():
+        own = None if isinstance(result, FastKVError) else result["nodes"].get(result["local_node_id"])
+        if own and _canonical(own["address"]) != _canonical(address):
+            return True
+    return False
+
+
+def _canonical(address: str) -> str:
+    return address.lower().replace("localhost:", "127.0.0.1:")
 
 
 def own_state(status: dict[str, Any]) -> tuple[str, int]:

@@ -101,3 +101,30 @@ def test_members_missing_from_the_endpoints_are_queried_too(monkeypatch: pytest.
     assert asked == ["x:1", "b:1,c:1"]
     assert run("cluster", "status", "--endpoints", "x:1,b:1,c:1").exit_code == 0
     assert asked[2:] == ["x:1,b:1,c:1"]
+
+
+@pytest.mark.parametrize(
+    ("members", "endpoints", "expected"),
+    [
+        ("abd", "a:1,b:1,c:1", [("a", "a:1"), ("b", "b:1"), (None, "c:1"), ("d", "d:1")]),
+        ("abe", "a:1,b:1,c:1", [("a", "a:1"), ("b", "b:1"), (None, "c:1"), ("e", "e:1")]),
+        ("abc", "a:1,b:1,c:1", [("a", "a:1"), ("b", "b:1"), ("c", "c:1")]),
+        ("abc", "a:2,b:2,c:2", [("a", "a:2"), ("b", "b:2"), ("c", "c:2")]),
+        ("abd", "a:2,b:2,c:2", [("a", "a:2"), ("b", "b:2"), (None, "c:2"), ("d", "d:1")]),
+    ],
+    ids=["replaced", "replaced by a dead node", "dead", "dead behind a port mapping", "replaced behind a port mapping"],
+)
+def test_every_member_is_listed_once_by_name(
+    members: str, endpoints: str, expected: list[tuple[str | None, str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes = {name: said(name, "Follower", "a")["nodes"][name] for name in members}
+
+    def ask(endpoints: str, timeout_s: float) -> dict[str, Any]:
+        return {
+            at: {**said(at[0], "Follower", "a"), "nodes": nodes} if at[0] in "abd" else Unavailable("refused")
+            for at in endpoints.split(",")
+        }
+
+    monkeypatch.setattr(fastkv.cli.node_status, "endpoint_statuses", ask)
+    view = json.loads(run("cluster", "status", "--endpoints", endpoints, "--json").stdout)
+    assert [(node["id"], node["address"]) for node in view["nodes"]] == expected

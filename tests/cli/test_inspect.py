@@ -136,7 +136,7 @@ def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
 
         status, view = asked(cluster, "status")
         assert (status, view["leader"]) == (1, leader.node_id)
-        down = next(node for node in view["nodes"] if node["id"] is None)
+        down = next(node for node in view["nodes"] if node["health"] == "unreachable")
         assert (down["address"], down["state"], down["health"]) == (victim.endpoint, "Unreachable", "unreachable")
         status, view = asked(cluster, "raft")
         assert (status, sum("error" in log for log in view["logs"])) == (4, 1)

@@ -35,7 +35,7 @@ def raft(
 ) -> None:
     """Show each node's Raft log: index, term, kind, size and key.
 
-    Exit status 4 if a node is unreachable.
+    With a single endpoint, only that node is shown. Exit status 4 if a node is unreachable.
 
     \b
     Example:
@@ -59,8 +59,10 @@ def raft(
 
 
 def _online(endpoints: str, timeout_s: float, first: int, limit: int) -> list[dict[str, Any]]:
-    from fastkv.cli.node_status import query_endpoints
+    from fastkv.cli.node_status import member_statuses, query_endpoints
 
+    if "," in endpoints:
+        endpoints = ",".join(member_statuses(endpoints, timeout_s))
     results = query_endpoints(endpoints, timeout_s, lambda client: client.log(first, limit))
     return [
         {"address": endpoint, "error": str(result), "code": result.code}

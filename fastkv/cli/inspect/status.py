@@ -46,17 +46,18 @@ def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: boo
 
 def cluster_health(endpoints: str, timeout_s: float) -> dict[str, Any]:
     """Return each member's own health report and the leader that the members report."""
-    from fastkv.cli.node_status import leader_among, member_statuses
+    from fastkv.cli.node_status import leader_among, member_statuses, unreachable_ids
 
     results = member_statuses(endpoints, timeout_s)
-    nodes = [_node(endpoint, result) for endpoint, result in results.items()]
+    ids = unreachable_ids(results)
+    nodes = [_node(endpoint, result, ids.get(endpoint)) for endpoint, result in results.items()]
     return {"leader": leader_among(results.values()), "nodes": nodes}
 
 
-def _node(endpoint: str, result: dict[str, Any] | FastKVError) -> dict[str, Any]:
+def _node(endpoint: str, result: dict[str, Any] | FastKVError, known_id: str | None) -> dict[str, Any]:
     if isinstance(result, FastKVError):
         nothing = dict.fromkeys(("term", "commit_index", "applied_index", "revision", "keys", "log_bytes", "engine"))
-        unreachable = {"id": None, "address": endpoint, "state": "Unreachable", **nothing}
+        unreachable = {"id": known_id, "address": endpoint, "state": "Unreachable", **nothing}
         return {**unreachable, "health": "unreachable", "problems": [str(result)]}
     from fastkv.cli.node_status import own_state
 
@@ -79,7 +80,7 @@ def _show(view: dict[str, Any]) -> None:
     for node in view["nodes"]:
         numbers = [node[name] for name in ("term", "commit_index", "applied_index", "revision", "keys")]
         log = "" if node["log_bytes"] is None else f"{node['log_bytes'] / (1 << 20):,.0f} MiB"
-        cells = [node["id"] or "?", node["address"], node["state"], *("" if n is None else f"{n:,}" for n in numbers)]
+        cells = [node["id"] or "-", node["address"], node["state"], *("" if n is None else f"{n:,}" for n in numbers)]
         style = "green" if node["state"] == "Leader" else None
         rows.append(([*cells, log, node["engine"] or "", node["health"]], style if node["health"] == "ok" else "red"))
     print_table(HEADINGS, rows)
