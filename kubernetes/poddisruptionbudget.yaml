@@ -6,5 +6,7 @@ metadata:
   labels: {app.kubernetes.io/name: kvstore}
 spec:
   maxUnavailable: 1
+  # Without a leader no pod is ready, and the default policy would then block every drain. Needs Kubernetes 1.27.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app.kubernetes.io/name: kvstore}

@@ -22,7 +22,12 @@ ALERTS = [
     if "alert" in rule
 ]
 STATUSES = [status for status in Status if status not in (Status.OK, Status.KEY_NOT_FOUND)]
-CODES = sorted({*HINTS, *(code for _, code in raised()), *(status.name for status in STATUSES)})
+CLI_CODES = {
+    code
+    for path in (Path(__file__).parents[1] / "fastkv/cli").rglob("*.py")
+    for code in re.findall(r'"([A-Z_]+)", Exit\.', path.read_text())
+}
+CODES = sorted({*HINTS, *CLI_CODES, *(code for _, code in raised()), *(status.name for status in STATUSES)})
 
 
 def rows(name: str) -> list[list[str]]:

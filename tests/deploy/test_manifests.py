@@ -204,6 +204,7 @@ def test_services_and_budget_find_the_pods() -> None:
     ):
         assert selector.items() <= labels.items()
     assert resource("PodDisruptionBudget")["spec"]["maxUnavailable"] == 1
+    assert resource("PodDisruptionBudget")["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
 
 
 def test_other_services_put_nothing_into_a_pod_s_environment() -> None:
@@ -219,6 +220,10 @@ def test_probes_use_the_right_endpoints() -> None:
 
 
 # -- systemd -----------------------------------------------------------------------------------------------------------
+
+
+def test_the_unit_allows_mincore_which_no_system_call_group_of_a_service_has() -> None:
+    assert "SystemCallFilter=@system-service mincore" in UNIT.read_text().splitlines()
 
 
 @pytest.mark.needs("systemd-analyze")
