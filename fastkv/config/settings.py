@@ -111,6 +111,11 @@ class ServerSettings:
         0, "port", 0, 65_535,
         "An additional port for Redis clients, such as 6379. The binary protocol port also serves them. 0: none.",
     )
+    sentinel_port: int = integer(
+        0, "port", 0, 65_535,
+        "An additional port on which the node identifies itself as a Redis Sentinel, such as 26379. "
+        "StackExchange.Redis [needs it](redis.md#failover). 0: none.",
+    )
     redis_reads: str = setting(
         "linearizable",
         Rule(
@@ -350,6 +355,10 @@ class Limits:
     watch_bytes: int = integer(
         1 * MIB, "bytes", 4 * KIB, 1 * GIB,
         "The maximum size of changes buffered for a watcher that is not reading. Beyond it, the watch is cancelled.",
+    )
+    subscriber_bytes: int = integer(
+        32 * MIB, "bytes", 4 * KIB, 1 * GIB,
+        "The maximum size of messages buffered for a Redis subscriber. Beyond it, the subscriber is disconnected.",
     )
     pipeline_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,

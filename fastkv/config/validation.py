@@ -102,6 +102,9 @@ def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
     if server.redis_port in (server.raft_port, server.http_port):
         location = origins.location("server.redis_port")
         raise ConfigError(f"{location}: server.redis_port: {config.node_id} already uses port {server.redis_port}")
+    if (port := server.sentinel_port) and port in (server.raft_port, server.http_port, server.redis_port):
+        location = origins.location("server.sentinel_port")
+        raise ConfigError(f"{location}: server.sentinel_port: {config.node_id} already uses port {port}")
     if not is_loopback(host) and not config.security.insecure and not (
         config.tls.enforced and (config.tls.verify_clients or config.auth.enabled)
     ):

@@ -138,8 +138,15 @@ class TlsListener:
     async def _attach_protocol(self, accepted: socket.socket) -> None:
         """Detect TLS and attach the matching protocol, which then owns the socket."""
         try:
-            async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-                first = await self._first_bytes(accepted)
+            try:
+                async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+                    first = await self._first_bytes(accepted)
+            except TimeoutError:
+                if self._plaintext is None:
+                    raise
+                # A TLS client starts its handshake immediately, but a Redis client may stay silent.
+                await self._loop.connect_accepted_socket(self._plaintext, accepted)
+                return
             if first.startswith(HANDSHAKE):
                 await self._certificates.reload_if_changed()
                 context = self._certificates.server_for(first)

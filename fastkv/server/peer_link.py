@@ -55,6 +55,8 @@ OFFERED_BYTES = 4 << 20
 """Best-effort frames are dropped while more than this is queued for a peer."""
 BUSY_MIN_VERSION = 6
 """Older nodes ignore BUSY, so they get no connection for it."""
+BACKPRESSURE_S = 1.0
+"""How long publishers wait for a peer that has half of OFFERED_BYTES queued, before it counts as stuck."""
 PING_INTERVAL_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
 _OPCODE_AT: Final = 4
@@ -103,6 +105,8 @@ class PeerLink(asyncio.Protocol):
         self.answered: asyncio.Future[bool] = loop.create_future()
         """Resolves to True once the connection is ready, or to False when it never will be."""
         self.closed: asyncio.Future[None] = loop.create_future()
+        self._backlog_since: float | None = None
+        self._dropping = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)      # uvloop's transports do not subclass asyncio's
@@ -157,7 +161,23 @@ class PeerLink(asyncio.Protocol):
         """Count `offered_bytes` of best-effort frames and return whether they fit. Raft traffic has priority."""
         assert self._transport is not None, "called only on a ready link"
         self._offered_bytes += offered_bytes
-        return self._offered_bytes + self._transport.get_write_buffer_size() <= OFFERED_BYTES
+        queued_bytes = self._offered_bytes + self._transport.get_write_buffer_size()
+        if queued_bytes > OFFERED_BYTES and not self._dropping:
+            self._dropping = True
+            log.warning("dropping pub/sub messages for the peer at %s: its link is congested", self.remote_address)
+        elif queued_bytes <= OFFERED_BYTES // 2:
+            self._dropping = False
+        return queued_bytes <= OFFERED_BYTES
+
+    def is_draining(self) -> bool:
+        """Return whether senders of best-effort frames should wait, because a backlog has recently built up."""
+        queued_bytes = 0 if self._transport is None else self._offered_bytes + self._transport.get_write_buffer_size()
+        if queued_bytes <= OFFERED_BYTES // 2:
+            self._backlog_since = None
+            return False
+        if self._backlog_since is None:
+            self._backlog_since = time.monotonic()
+        return time.monotonic() - self._backlog_since < BACKPRESSURE_S
 
     def flush(self, limit_bytes: int) -> None:
         """Write the queued frames. If more than `limit_bytes` are still unsent, drop the link: the peer is stuck."""
@@ -323,6 +343,10 @@ class PeerLinks:
             link = peer.link
             if link is not None and link.ready and link.has_capacity(len(frame)) and link.queue(frame):
                 self._dirty.append(link)
+
+    def is_draining(self) -> bool:
+        """Return whether to wait before the next `offer`, so that a burst is not dropped."""
+        return sum(peer.link.is_draining() for peer in self._peers.values() if peer.link is not None) > 0
 
     def flush(self) -> None:
         """Send the queued frames, with one write per connection."""

@@ -179,6 +179,7 @@ class Runtime:
             encryption,
             self.links.offer,
             tls_problems=lambda: self.links.tls_problems,
+            is_draining=self.links.is_draining,
         )
         self.redis = RedisServer(
             config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
@@ -214,6 +215,8 @@ class Runtime:
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
         if config.server.redis_port:
             await self._listen("Redis clients", self.redis.start, config.server.host, config.server.redis_port)
+        if config.server.sentinel_port:
+            await self._listen("Sentinel clients", self.redis.start, config.server.host, config.server.sentinel_port)
         self.links.start()
         self._bootstrap_if_linked()
         self._scheduler.start()

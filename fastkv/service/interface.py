@@ -97,6 +97,9 @@ class Service(Protocol):
     def publish(self, channel: bytes, message: bytes) -> None:
         """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested."""
 
+    def should_delay_publish(self) -> bool:
+        """Return whether a link is working off a burst of messages. A publisher that waits avoids losing the next."""
+
     def watch(
         self,
         caller: Caller,

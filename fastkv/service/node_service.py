@@ -21,13 +21,13 @@ from fastkv.node.log_inspect import PAGE_BYTES, describe_entries, page_start_ind
 from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
-from fastkv.service.authentication import AuthCallback, Authenticator
+from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
 from fastkv.service.chunked import map_in_chunks
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.interface import Deliver
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
-from fastkv.service.scan_forwarding import ScanForwarder, split_cursor, tag_cursor
+from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
@@ -62,6 +62,7 @@ class NodeService:
         encryption: NodeTls | None = None,
         offer: Callable[[bytes], object] = lambda frame: None,
         tls_problems: Callable[[], dict[str, str]] = dict,
+        is_draining: Callable[[], bool] = lambda: False,
     ) -> None:
         self.config = config
         self._node = node
@@ -71,6 +72,7 @@ class NodeService:
         self._tls_problems = tls_problems
         self._archive = archive
         self._offer = offer
+        self._is_draining = is_draining
         self._encryption = encryption
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
         self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
@@ -95,7 +97,27 @@ class NodeService:
         self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
     ) -> None:
         """Authenticate a client; see `Service.authenticate`."""
-        self.authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+        authenticator = self.authenticator
+        access = authenticator.access
+
+        def checked(caller: Caller | None, reason: str) -> None:
+            def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
+                if status != Status.OK:
+                    on_result(None, USERS_NOT_LOADED)
+                elif authenticator.access is access:
+                    on_result(caller, reason)
+                else:
+                    authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+
+            known = caller is not None and bool(caller.name or not authenticator.enabled)
+            if known or reason in RETRYABLE_FAILURES or not (credentials or certificate_name):
+                on_result(caller, reason)
+            elif self._node.leader:     # this node may lag behind the change that makes the credentials valid
+                self.confirm_permissions(confirmed)
+            else:
+                on_result(caller, reason and USERS_NOT_LOADED)
+
+        authenticator.authenticate(credentials, certificate_name, checked, is_local=is_local)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -129,6 +151,10 @@ class NodeService:
         if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
             self._offer(encode_publish(channel, message))
             self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
+
+    def should_delay_publish(self) -> bool:
+        """Return whether a link is working off a burst of messages; see `Service.should_delay_publish`."""
+        return self._is_draining()
 
     def receive_published(self, channel: bytes, message: bytes) -> None:
         """Pass a message from another node to `on_published`, once this node has the current permissions."""
@@ -275,6 +301,7 @@ class NodeService:
             except CursorExpired as error:
                 deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
                 return
+            deliver = self._resuming_if_expired(request, cursor, deliver)
             if owner != self.config.node_id:
                 self._forward_scan(owner, body, deliver)
                 return
@@ -285,6 +312,24 @@ class NodeService:
             self._serve_scan(request, deliver)      # a cursor's view was confirmed when it was opened
         else:
             self._after_read_index(lambda: self._serve_scan(request, deliver), deliver)
+
+    def _resuming_if_expired(self, request: ScanRequest, cursor: bytes, deliver: Deliver) -> Deliver:
+        """Wrap `deliver`: if the cursor's view is gone, read the page from this node's history of the same revision."""
+
+        def first(status: int, flags: int, revision: int, payload: bytes) -> None:
+            def second(second_status: int, *result: Any) -> None:
+                if second_status in (Status.COMPACTED, Status.FUTURE_REVISION):
+                    deliver(status, flags, revision, payload)
+                else:
+                    deliver(second_status, *result)
+
+            rest = remaining_scan(request, cursor) if status == Status.CURSOR_EXPIRED else None
+            if rest is None:
+                deliver(status, flags, revision, payload)
+            else:
+                self._after_read_index(lambda: self._serve_scan(rest, second), deliver)
+
+        return first
 
     def _forward_scan(self, owner: str, body: bytes, deliver: Deliver) -> None:
         member = self._node.member(owner)

@@ -9,17 +9,19 @@ from __future__ import annotations
 import asyncio
 import ssl
 import struct
+from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import CursorExpired
+from fastkv.kv.scan_views import Cursor
 from fastkv.net.certificates import PEER_SERVER_NAME
 from fastkv.net.happy_eyeballs import AllFailed, race
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Deliver
-from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, decode_hello_reply, encode_hello_body
+from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, ScanRequest, decode_hello_reply, encode_hello_body
 
 TIMEOUT_S = 5.0
 _HEADER = struct.Struct("<IBBHQ")
@@ -40,6 +42,18 @@ def split_cursor(cursor: bytes) -> tuple[str, bytes]:
         return cursor[1:name_end].decode(), cursor[name_end:]
     except UnicodeDecodeError:
         raise CursorExpired("invalid scan cursor for this cluster; restart the scan without it") from None
+
+
+def remaining_scan(request: ScanRequest, cursor: bytes) -> ScanRequest | None:
+    """Return a request for the rest of a scan that needs no view, or None if the local `cursor` is invalid."""
+    try:
+        _, revision, _, last = Cursor.decode(cursor)
+    except CursorExpired:
+        return None
+    if last < request.start or (request.end and last >= request.end):
+        return None
+    start, end = (request.start, last) if request.reverse else (last + b"\0", request.end)
+    return replace(request, start=start, end=end, cursor=b"", revision=revision)
 
 
 class ScanForwarder:

@@ -101,7 +101,13 @@ def test_pages_may_be_requested_from_any_node(cluster: Cluster) -> None:
         heard = written
 
     begun, *others = cluster.followers()
-    _, page = begun.request("GET", "/kv?limit=1")
+    pages = [begun.request("GET", f"/kv?prefix=k&limit=1&reverse={order}")[1] for order in ("false", "true")]
     begun.stop()
-    status, answer = others[0].request("GET", f"/kv?cursor={quote(page['cursor'])}")
-    assert (status, answer["code"]) == (410, "CURSOR_EXPIRED")
+    leader.put("k0001", "after the first page")
+    leader.request("DELETE", "/kv/k3498")
+    for page, expected in zip(pages, ("k0001", "k3498"), strict=True):
+        status, answer = others[0].request("GET", f"/kv?cursor={quote(page['cursor'])}&limit=1")
+        assert status == 200, answer
+        assert (answer["revision"], answer["items"][0]["key"], answer["items"][0]["value"]) == (
+            page["revision"], expected, "v"
+        )  # fmt: skip

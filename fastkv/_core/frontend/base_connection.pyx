@@ -8,6 +8,7 @@ the connection is closing. The transport would otherwise wait for it forever.
 """
 
 import gc
+import logging
 from asyncio import get_running_loop
 
 from libc.errno cimport EAGAIN, EINTR, errno
@@ -21,6 +22,8 @@ cdef extern from "<sys/socket.h>" nogil:
     ssize_t c_send "send"(int fd, const void* data, size_t nbytes, int flags)
     int MSG_DONTWAIT
     int MSG_NOSIGNAL
+
+log = logging.getLogger(__name__)
 
 STALL_TIMEOUT_S = 30.0
 STALL_CHECK_S = 1.0
@@ -175,6 +178,9 @@ cdef class BaseConnection(Sink):
         elif self.on_stall():
             self.stalled_checks += 1
             if self.stalled_checks * STALL_CHECK_S >= STALL_TIMEOUT_S:
+                log.warning(
+                    "disconnecting the client at %s: it has read none of %d bytes for %g s",
+                    self.get_extra_info("peername"), held_bytes, STALL_TIMEOUT_S)
                 self.abort()
 
     cdef bint on_stall(self) except -1:

@@ -30,6 +30,7 @@ def is_resp(data: bytes) -> bool: ...
 class BinaryConnection(BaseConnection, asyncio.BufferedProtocol):
     role: int
     peer_id: str
+    silent: bool
     def __init__(
         self, outbox: Outbox, ingress: Ingress, owner: Owner, *, hello_limit_bytes: int, output_limit_bytes: int
     ) -> None: ...

@@ -43,11 +43,11 @@ cpdef enum Role:
 
 
 cdef inline bint starts_with_resp(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
-    """Return whether the first bytes are from a Redis client: a RESP array or an inline command.
+    """Return whether the first bytes are from a Redis client: a RESP array, an inline command or an empty line.
 
     A frame starts with its length, which is at most 64 KiB before HELLO. So its third byte is 0 if its first is not.
     """
-    return nbytes >= 3 and data[2] != 0 and (data[0] == b"*" or b"a" <= data[0] | 0x20 <= b"z")
+    return nbytes >= 3 and data[2] != 0 and (data[0] in b"*\r\n \t" or b"a" <= data[0] | 0x20 <= b"z")
 
 
 def is_resp(const uint8_t[::1] data not None):
@@ -71,6 +71,7 @@ cdef class BinaryConnection(BaseConnection):
     cdef object owner
     cdef readonly int role
     cdef readonly str peer_id
+    cdef readonly bint silent       # too little has arrived to tell the protocol
 
     def __init__(
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
@@ -82,6 +83,7 @@ cdef class BinaryConnection(BaseConnection):
         self.owner = owner
         self.role = UNKNOWN
         self.peer_id = ""
+        self.silent = True
 
     # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
@@ -103,9 +105,11 @@ cdef class BinaryConnection(BaseConnection):
             self.ingress.clock_read = True
             read_clock(&self.stats.counts)
         self.reader.received(nbytes)
-        if self.role == UNKNOWN and starts_with_resp(self.reader.data, self.reader.end):
-            self.owner.resp_detected(self, (<char*>self.reader.data)[:self.reader.end])
-            return
+        if self.role == UNKNOWN and self.reader.end >= 3:
+            self.silent = False
+            if starts_with_resp(self.reader.data, self.reader.end):
+                self.owner.resp_detected(self, (<char*>self.reader.data)[:self.reader.end])
+                return
         try:
             while self.role < CLOSING and self.reader.next(&frame):
                 self.handle_frame(&frame)

@@ -482,14 +482,18 @@ cdef class RedisConnection(BaseConnection):
             self.out.put(<const uint8_t*><char*>message, len(message))
             self.send()
 
-    def finish(self):
-        """Stop dispatching commands, and close once all that were received have their replies."""
+    def finish(self, bytes rejection=None):
+        """Stop dispatching commands, and close once all that were received have their replies.
+
+        `rejection` is the reply to the commands that have not started; by default, that the node is shutting down.
+        """
         if self.draining:
             return
         if not self.closing and (self.has_backlog() or self.may_be_sending()):
             # Without these replies, a client would resend the part of its pipeline that was executed. They are held
             # back while it sends, or a client that sends one pipeline after another would never be quiet.
-            self.rejection, self.draining, self.awaiting_quiet = self.rejection or SHUTTING_DOWN, True, True
+            self.rejection = self.rejection or rejection or SHUTTING_DOWN
+            self.draining = self.awaiting_quiet = True
             get_running_loop().call_later(QUIET_S, self._check_quiet, self.burst_bytes)
             self.process_commands()
             return

@@ -50,6 +50,9 @@ _TRACE = int(Opcode.TRACE)
 _PUBLISH = int(Opcode.PUBLISH)
 
 HELLO_TIMEOUT_S = 5.0
+REFUSAL_WAIT_S = 1.0
+"""How long a connection beyond `limits.connections` may take to show which protocol its error must use."""
+MAX_REFUSALS_WAITING = 64
 REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
 """The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
 TLS_REQUIRED_FRAME = encode_frame(
@@ -67,6 +70,10 @@ class BatchTracing(Protocol):
 
 def _tls_required_error(received: bytes) -> bytes:
     return TLS_REQUIRED_REPLY if is_resp(received) else TLS_REQUIRED_FRAME
+
+
+def _refuse_over_limit(connection: BinaryConnection) -> None:
+    connection.close_with_error(Status.OVERLOADED, "too many connections to this node (limits.connections)")
 
 
 class BinaryServer:
@@ -103,6 +110,8 @@ class BinaryServer:
         self._encryption = encryption
         self._server: Listener | None = None
         self._hello_timers: dict[BinaryConnection, asyncio.TimerHandle] = {}
+        self._refused: set[BinaryConnection] = set()
+        """Connections beyond the limit whose protocol is not known yet."""
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service, node.ingress.request_wake)
@@ -139,7 +148,7 @@ class BinaryServer:
     async def close(self) -> None:
         """Stop listening, notify clients that their unanswered requests were not done, and close every connection."""
         self.stop_accepting()
-        for connection in list(self.connections):
+        for connection in [*self.connections, *self._refused]:
             connection.send_goodbye()
         if self._server is not None:
             await self._server.wait_closed()
@@ -167,17 +176,27 @@ class BinaryServer:
         if self._closing:       # accepted just before we stopped listening
             connection.abort()
             return
-        if len(self.connections) + len(self._redis.connections) > self._config.limits.connections:
-            connection.close_with_error(
-                Status.OVERLOADED, "too many connections to this node (limits.connections)"
-            )
-            return
         loop = asyncio.get_running_loop()
-        self._hello_timers[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
+        count = len(self.connections) + len(self._redis.connections)
+        if count <= self._config.limits.connections or self._redis.idle.evict():
+            self._hello_timers[connection] = loop.call_later(HELLO_TIMEOUT_S, self._on_hello_timeout, connection)
+        elif len(self._refused) < MAX_REFUSALS_WAITING:
+            self.connections.remove(connection)
+            self._refused.add(connection)
+            self._hello_timers[connection] = loop.call_later(REFUSAL_WAIT_S, _refuse_over_limit, connection)
+        else:
+            _refuse_over_limit(connection)
+
+    def _on_hello_timeout(self, connection: BinaryConnection) -> None:
+        if connection.silent:       # possibly a Redis client, which need not send anything
+            self._redis.idle.add(connection)
+        else:
+            connection.abort()
 
     def connection_lost(self, connection: BinaryConnection) -> None:
         """Release the backups, watches and timer of a closed connection."""
         self.connections.discard(connection)
+        self._refused.discard(connection)
         self._disks.pop(connection, None)
         self._backups.on_disconnect(connection)
         self._watches.on_disconnect(connection)
@@ -195,6 +214,9 @@ class BinaryServer:
 
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         """Handle the first frame: authenticate the client or peer, and accept or reject it."""
+        if connection in self._refused:
+            _refuse_over_limit(connection)
+            return
         try:
             hello = decode_hello(body)
         except ValueError as error:
@@ -417,4 +439,5 @@ class BinaryServer:
     def _cancel_hello_timer(self, connection: BinaryConnection) -> None:
         timer = self._hello_timers.pop(connection, None)
         if timer is not None:
+            self._redis.idle.discard(connection)
             timer.cancel()

@@ -10,6 +10,9 @@ from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 
+NOTIFICATIONS = "notify-keyspace-events"
+EVENT_CLASSES = b"Ag$lshzxeKEtmdn"
+
 
 def _values(session: Session) -> Mapping[str, object]:
     """Return the settings. Every write is synced to disk before its reply, and keys are never evicted."""
@@ -21,6 +24,7 @@ def _values(session: Session) -> Mapping[str, object]:
         "maxclients": limits.connections,
         "maxmemory": 0,
         "maxmemory-policy": "noeviction",
+        NOTIFICATIONS: "AKE",
         "proto-max-bulk-len": limits.value_bytes,
         "save": "",
         "timeout": 0,
@@ -45,7 +49,13 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
         if shown not in values:
             original = printable(name)
             raise CommandError(f"ERR Unknown option or number of arguments for CONFIG SET - '{original}'")
-        if value.lower() != str(values[shown]).encode():
+        if shown == NOTIFICATIONS:      # always on, so any selection of events is already in effect
+            if value.translate(None, EVENT_CLASSES):
+                raise CommandError(
+                    f"ERR CONFIG SET failed (possibly related to argument '{shown}') - Invalid event class character. "
+                    f"Use '{EVENT_CLASSES.decode()}'."
+                )
+        elif value.lower() != str(values[shown]).encode():
             raise CommandError(
                 f"ERR CONFIG SET failed (possibly related to argument '{shown}') - can't set immutable config"
             )

@@ -48,6 +48,17 @@ async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
     raise error
 
 
+async def authenticate_by_certificate(session: Session) -> None:
+    """Retry the certificate of an anonymous session, whose user this node may have loaded since the client connected.
+
+    Raise CommandError if the node cannot tell yet whether the user exists.
+    """
+    if session.caller is ANONYMOUS and session.certificate:
+        reason = await session.authenticate()
+        if reason in RETRYABLE_FAILURES:
+            raise error_for_status(RETRYABLE_FAILURES[reason], reason.encode())
+
+
 async def auth(session: Session, arguments: Sequence[bytes]) -> Reply:
     """AUTH [user] password."""
     if len(arguments) > 2:
@@ -68,6 +79,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     login, name = _hello_options(arguments[1:])
     if login is not None:
         await authenticate(session, *login)
+    await authenticate_by_certificate(session)
     if session.caller is ANONYMOUS:
         raise CommandError(HELLO_FIRST)
     if name is not None:
@@ -78,7 +90,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
         b"version": REDIS_VERSION.encode(),
         b"proto": protocol,
         b"id": session.id,
-        b"mode": b"standalone",
+        b"mode": b"sentinel" if session.on_sentinel_port else b"standalone",
         b"role": b"master",
         b"modules": (),
     }

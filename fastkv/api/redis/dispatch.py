@@ -48,6 +48,8 @@ COMMANDS |= {command.name.encode(): command for command in command_info.build_co
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
+SCRIPT_NAMES = {"evalsha": slice(1, 2), "evalsha_ro": slice(1, 2), "script|exists": slice(2, None)}
+"""The arguments that are SHA-1s of scripts, by command."""
 
 
 async def dispatch(session: Session, arguments: Sequence[bytes], over_limit: CommandError | None = None) -> Reply:
@@ -67,7 +69,12 @@ async def _execute(session: Session, arguments: Sequence[bytes], over_limit: Com
     try:
         if over_limit is not None and arguments[0].lower() not in NEVER_LIMITED:
             raise over_limit
-        command = _lookup(session, arguments)
+        command = find(COMMANDS, arguments)
+        if session.caller is ANONYMOUS and command.requires_auth:
+            await connection_commands.authenticate_by_certificate(session)
+        _check_allowed(session, command)
+        if command.name in SCRIPT_NAMES and session.clients.fetch_scripts is not None:
+            await session.clients.fetch_scripts(arguments[SCRIPT_NAMES[command.name]])
         bound = _bind(session, command, arguments)
         if session.queue is not None and command.queueable:
             return multi.queue(session, bound, arguments)
@@ -86,16 +93,14 @@ async def _execute(session: Session, arguments: Sequence[bytes], over_limit: Com
     return reply
 
 
-def _lookup(session: Session, arguments: Sequence[bytes]) -> Command:
-    """Look up a command. Raise CommandError if it is not allowed in the session's current state."""
-    command = find(COMMANDS, arguments)
+def _check_allowed(session: Session, command: Command) -> None:
+    """Raise CommandError if the command is not allowed in the session's current state."""
     if session.caller is ANONYMOUS and command.requires_auth:
         raise CommandError("NOAUTH Authentication required.", "UNAUTHENTICATED")
     if session.subscriber_mode and not command.while_subscribed:
         raise CommandError(f"ERR Can't execute '{command.name}': {SUBSCRIBER_MODE_ERROR}")
     if session.queue is not None and command.no_multi:
         raise CommandError("ERR Command not allowed inside a transaction")
-    return command
 
 
 def _bind(session: Session, command: Command, arguments: Sequence[bytes]) -> BoundCommand:

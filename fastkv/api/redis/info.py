@@ -24,7 +24,7 @@ def _server(session: Session) -> Fields:
     system = os.uname()
     return {
         "redis_version": REDIS_VERSION,
-        "redis_mode": "standalone",
+        "redis_mode": "sentinel" if session.on_sentinel_port else "standalone",
         "fastkv_version": __version__,
         "fastkv_node": session.service.config.node_id,
         "os": f"{system.sysname} {system.release} {system.machine}",

@@ -64,12 +64,13 @@ class KeyspaceSubscription:
             if not started.done():
                 started.set_result((status, events))
             elif status != Status.OK:
-                self._session.connection.abort()
+                self._session.drop_subscriber(f"its keyspace notifications ended with {Status(status).name}")
             elif self._active:
                 self._notify(events)
 
         session = self._session
-        self.end = session.service.watch(session.caller, wanted, None, on_events, lambda: session.connection.unread)
+        # Report nothing as unread: `push_message` applies the limit for subscribers, which is higher than a watch's.
+        self.end = session.service.watch(session.caller, wanted, None, on_events, lambda: 0)
         status, message = await started
         if status != Status.OK:
             raise error_for_status(status, message)

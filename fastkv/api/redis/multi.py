@@ -115,7 +115,7 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     except CommandError:
         _record_failed_watch(session, arguments)
         raise
-    session.failed_watches.difference_update(arguments)
+    session.failed_watches.difference_update(key for key in arguments if key != UNKNOWN_KEY)
     session.watched = seen | session.watched
     if absent := [key for key in seen if not seen[key]]:
         session.watched_absent = dict.fromkeys(absent, session.service.status().revision) | session.watched_absent

@@ -20,11 +20,13 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watch_filter_for
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Push, Reply, ReplySequence, encode
+from fastkv.api.redis.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.session import Session
 from fastkv.service.chunked import CHUNK_ITEMS, CHUNK_STEPS
 
 REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
 """Redis's own text, which clients may match."""
+BACKPRESSURE_POLL_S = 0.005
 
 
 def _check_permission(session: Session, access: int, start: bytes, end: bytes) -> None:
@@ -46,11 +48,21 @@ def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
     return grants.covers(KeyAccess.READS, start, end)
 
 
+async def _wait_for_links(session: Session) -> None:
+    async with session.timeout(Status.TIMEOUT):
+        # Transports have no callback for a shrinking buffer.
+        while session.service.should_delay_publish():  # noqa: ASYNC110
+            await asyncio.sleep(BACKPRESSURE_POLL_S)
+
+
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBLISH channel message: send a message to all nodes. Return the number of receivers on this node."""
     channel, message = arguments
     if not session.in_exec:     # EXEC confirms once for all its commands
-        await session.confirm_permissions()
+        with session.shared_deadline():
+            if session.service.should_delay_publish():
+                await _wait_for_links(session)
+            await session.confirm_permissions()
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     return session.clients.channels.publish(channel, message)
 
@@ -79,7 +91,7 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
                 undo.callback(prepared[name].end)
             elif by_pattern:
                 _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
-            else:
+            elif name not in EVENT_CHANNELS:
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if session.id not in session.clients.sessions:
             raise CommandError("ERR the connection was closed while subscribing")

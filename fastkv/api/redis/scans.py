@@ -4,7 +4,7 @@ A user needs read permission for every key that the pattern can match.
 
 Keys are ordered, so a scan resumes after the last key that it returned, and a key that exists throughout is returned
 exactly once. Redis clients expect the cursor to be a number of at most 53 bits, so it is a hash of that last key. The
-node that issued the cursor remembers the key. Another node, or a restarted one, has to search for it.
+node that issues a cursor sends the key to its peers. A node that has missed it, or has restarted, searches for it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 
-from fastkv._core.codes import Consistency, Status
+from fastkv._core.codes import MAX_KEY_BYTES, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
@@ -26,7 +26,7 @@ from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, EncodedReply, Reply, encode
 from fastkv.api.redis.server_commands import FIRST_KEY, read_page
-from fastkv.api.redis.session import Session
+from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.wire.client import ScanRequest
 
 EXACT_BITS = 53
@@ -36,12 +36,20 @@ DEFAULT_COUNT = 10
 RANDOMKEY_SAMPLE = 100
 """The number of keys that RANDOMKEY chooses from."""
 MAX_CURSOR = (1 << 64) - 1
+CHANNEL = b"\0scan-cursors"
+"""The internal channel on which nodes share the keys of their cursors."""
 
 
 def cursor_for(key: bytes) -> int:
     """Return the cursor for the position after `key`. It is never 0, which marks the start and the end of a scan."""
     digest = hashlib.blake2b(key, digest_size=8).digest()
     return int.from_bytes(digest, "little") >> (64 - EXACT_BITS) or 1
+
+
+def remember_cursor(clients: ClientRegistry, key: bytes) -> None:
+    """Remember the key of a cursor, so that a scan resumes without a search, even if the key has been deleted."""
+    if len(key) <= MAX_KEY_BYTES:
+        clients.scan_cursors.put(cursor_for(key), key)
 
 
 def _range_of(pattern: bytes) -> ScanRequest:
@@ -68,13 +76,10 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR invalid cursor")
     pattern, count, is_of_type = _scan_options(arguments[1:])
     request = replace(_range_of(pattern), limit=count)
-    cursors = session.clients.scan_cursors
     if cursor:
-        after = cursors.get(cursor)
+        after = session.clients.scan_cursors.get(cursor)
         if after is None:
             after = await _find(session, request, cursor)
-        else:       # this node served the previous page, so its state is at least as recent as that page
-            request = replace(request, consistency=Consistency.STALE_READ)
         request = replace(request, start=max(request.start, after + b"\0"))
     if request.end and request.start >= request.end:
         return [b"0", []]
@@ -92,7 +97,8 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     if not page.cursor:
         return [b"0", found]
     last = page.items[-1][0]
-    cursors.put(cursor_for(last), last)
+    remember_cursor(session.clients, last)
+    session.clients.share(CHANNEL, last)
     return [b"%d" % cursor_for(last), found]
 
 

@@ -1,7 +1,8 @@
 """EVAL, EVALSHA and SCRIPT. Like any key handler, a script runs on a `TxnBuffer` as one transaction.
 
 A node caches the scripts that it has received since it started, including those that SCRIPT LOAD sent to other nodes.
-For any other script, EVALSHA returns NOSCRIPT, as Redis does after a restart, and the client then sends the source.
+It fetches other scripts from its peers (`script_sharing`). If no node has a script, EVALSHA returns NOSCRIPT, as Redis
+does after a restart, and the client then sends the source.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ MAX_SCRIPT_BYTES = 32 << 20
 """The limit on the total source size. Beyond either limit, the least recently used script is evicted."""
 CHANNEL = b"\0scripts"
 """The internal channel on which nodes share loaded scripts."""
+FLUSH_CHANNEL = b"\0script-flush"
 
 _SHEBANG = re.compile(rb"#!([^ \n]*)([^\n]*)")
 
@@ -76,6 +78,10 @@ class ScriptCache:
     def contains(self, name: bytes) -> bool:
         """Return whether the script with this SHA-1 is cached."""
         return name.lower() in self._texts
+
+    def source(self, name: bytes) -> bytes:
+        """Return the source of the script with this SHA-1, or empty bytes if it is not cached."""
+        return self._texts.get(name, b"")
 
     def flush(self) -> None:
         """Evict all scripts."""
@@ -182,6 +188,7 @@ def build_commands(scripts: ScriptCache) -> Sequence[Command]:
         if not is_flush_mode(arguments):
             raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
         scripts.flush()
+        session.clients.share(FLUSH_CHANNEL, b"")
         return OK
 
     async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:

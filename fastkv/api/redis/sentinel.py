@@ -1,40 +1,65 @@
 """The SENTINEL command, which lets clients fail over to a live node.
 
 Redis clients query a list of sentinels for the address of a named master, and query again when they lose it. In fastkv
-every node accepts writes, so each node is a sentinel that reports itself as the master. A client configured with all
-nodes fails over to the next one. The master's name is the cluster name.
+every node accepts writes, so each node is a sentinel that reports itself as the master while it can serve. The master's
+name is the cluster name. `failover` makes clients query again.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.replies import NULL_ARRAY, CommandError, Reply
 from fastkv.api.redis.session import Session
+from fastkv.config import NodeConfig
+from fastkv.node import NodeStatus
+
+SWITCH_MASTER = b"+switch-master"
+EVENT_CHANNELS = frozenset({SWITCH_MASTER, b"+sentinel", b"+replica-reconf-done", b"+slave-reconf-done"})
+"""The channels that Sentinel clients subscribe to. That needs no permission."""
+NO_MASTER = "ERR this node cannot serve and knows no node that can; query another sentinel"
+ELECTION_WAIT_S = 0.5
+"""How long a query waits for a leader, so that it does not fail during an ordinary election."""
+POLL_S = 0.05
 
 
-def _addresses(session: Session) -> Mapping[str, tuple[bytes, bytes]]:
-    """Return the host and port of each member, as recorded in the membership."""
-    nodes = session.service.cluster_status()["nodes"]
-    split = {node_id: node["address"].rpartition(":") for node_id, node in nodes.items()}
-    return {node_id: (host.strip("[]").encode(), port.encode()) for node_id, (host, _, port) in split.items()}
+def serving_nodes(status: NodeStatus) -> list[str]:
+    """Return the members that have a leader and free disk space, as far as this node knows. This node comes first."""
+    own = [status.node_id] if status.leader and status.log_has_space and not status.alarm else []
+    peers = ((member.node_id, status.peers.get(member.node_id)) for member in status.membership.members)
+    return own + [node_id for node_id, peer in peers if peer is not None and peer.leader and peer.has_space]
 
 
-def _own_address(session: Session) -> tuple[bytes, bytes]:
-    config = session.service.config
-    own = config.cluster.nodes[config.node_id].raft
-    return _addresses(session).get(config.node_id, (own.host.encode(), b"%d" % own.port))
+def choose_master(status: NodeStatus) -> str | None:
+    """Return the node that clients should use, or None if they should query another sentinel."""
+    if not status.leader:
+        return None         # the peers' last statuses may predate the failure
+    return next(iter(serving_nodes(status)), None if status.alarm else status.node_id)
 
 
-def _instance_info(name: bytes, address: tuple[bytes, bytes], flags: bytes, others: int) -> Mapping[bytes, Reply]:
-    host, port = address
-    return {b"name": name, b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": b"%d" % others}
+def address_of(config: NodeConfig, status: NodeStatus, node_id: str) -> tuple[bytes, bytes]:
+    """Return the host and port of a member or of this node, preferably as recorded in the membership."""
+    recorded = next((member.raft for member in status.membership.members if member.node_id == node_id), None)
+    host, _, port = (str(config.cluster.nodes[node_id].raft) if recorded is None else recorded).rpartition(":")
+    return host.strip("[]").encode(), port.encode()
 
 
-def _master(session: Session) -> Mapping[bytes, Reply]:
-    name = session.service.config.cluster.name.encode()
-    return _instance_info(name, _own_address(session), b"master", len(_addresses(session)) - 1)
+async def _find_master(session: Session) -> tuple[NodeStatus, str | None]:
+    session.used_sentinel = True
+    for _ in range(round(ELECTION_WAIT_S / POLL_S)):
+        if session.service.status().leader or session.in_exec:
+            break
+        await asyncio.sleep(POLL_S)
+    status = session.service.status()
+    return status, choose_master(status)
+
+
+def _describe(session: Session, status: NodeStatus, node_id: str, name: str, flags: bytes) -> Mapping[bytes, Reply]:
+    host, port = address_of(session.service.config, status, node_id)
+    others = b"%d" % max(0, len(status.membership.members) - 1)
+    return {b"name": name.encode(), b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": others}
 
 
 def _check(session: Session, name: bytes) -> None:
@@ -44,27 +69,38 @@ def _check(session: Session, name: bytes) -> None:
 
 async def masters(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL MASTERS."""
-    return [_master(session)]
+    status, chosen = await _find_master(session)
+    flags = b"master" if chosen else b"s_down,master"       # older versions of redis-py stop at an error
+    return [_describe(session, status, chosen or status.node_id, session.service.config.cluster.name, flags)]
 
 
 async def master(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL MASTER name."""
     _check(session, arguments[0])
-    return _master(session)
+    status, chosen = await _find_master(session)
+    if chosen is None:
+        raise CommandError(NO_MASTER, "NO_LEADER")
+    return _describe(session, status, chosen, session.service.config.cluster.name, b"master")
 
 
 async def address(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL GET-MASTER-ADDR-BY-NAME name."""
     if arguments[0] != session.service.config.cluster.name.encode():
         return NULL_ARRAY
-    return _own_address(session)
+    status, chosen = await _find_master(session)
+    if chosen is None:
+        raise CommandError(NO_MASTER, "NO_LEADER")
+    return address_of(session.service.config, status, chosen)
 
 
 async def sentinels(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL SENTINELS name: list the other nodes."""
     _check(session, arguments[0])
-    others = {name: where for name, where in _addresses(session).items() if name != session.service.config.node_id}
-    return [_instance_info(name.encode(), where, b"sentinel", len(others)) for name, where in others.items()]
+    if session.on_sentinel_port:
+        return []       # their Sentinel ports are unknown, and their other ports do not identify as sentinels
+    status = session.service.status()
+    others = [member.node_id for member in status.membership.members if member.node_id != status.node_id]
+    return [_describe(session, status, node_id, node_id, b"sentinel") for node_id in others]
 
 
 async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -1,4 +1,4 @@
-"""Accepts Redis connections on the binary protocol port, detected by their first bytes, and on a dedicated port."""
+"""Accepts Redis connections on the binary protocol port, detected by their first bytes, and on dedicated ports."""
 
 from __future__ import annotations
 
@@ -6,14 +6,18 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
-from fastkv.api.redis import multi, scripts
+from fastkv.api.idle_connections import IdleConnections
+from fastkv.api.redis import multi, scans, scripts
 from fastkv.api.redis.dispatch import COMMANDS, SCRIPTS, dispatch
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
+from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.replies import CommandError, encode
+from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.listener import Listener, listen
@@ -26,11 +30,12 @@ from fastkv.service.request_metrics import OTHER, RequestMetrics
 log = logging.getLogger(__name__)
 
 AUTH_TIMEOUT_S = 5.0
-"""How long a connection may stay unauthenticated if authentication is required."""
+"""How long a connection may stay unauthenticated before a new connection can take its place."""
 CLOSE_POLL_S = 0.01
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
+CANNOT_SERVE_REPLY = b"-NOTDONE this node cannot serve; try another node\r\n"
 TLS_REQUIRED_REPLY = b"-ERR this node requires TLS: connect with the cluster's CA certificate (--tls --cacert)\r\n"
 
 OPS = {name: f"redis_{name.decode()}" for name in COMMANDS if b"|" not in name}
@@ -59,9 +64,16 @@ class RedisServer:
         self._service = service
         self._clients = ClientRegistry(service)
         self._clients.internal_channels[scripts.CHANNEL] = SCRIPTS.add
+        self._clients.internal_channels[scans.CHANNEL] = partial(scans.remember_cursor, self._clients)
+        self._clients.fetch_scripts = ScriptSharing(self._clients, SCRIPTS).fetch
+        self._failover = FailoverMonitor(
+            service, self._clients.sessions.values(), lambda session: session.connection.finish(CANNOT_SERVE_REPLY)
+        )
+        self.idle = IdleConnections()
+        """The connections that have not identified themselves, including those of the binary protocol port."""
         self._others = others
         self._encryption = encryption
-        self._listening: Listener | None = None
+        self._listeners: list[Listener] = []
         self._closing = False
         self._ticking = False
         self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
@@ -73,11 +85,12 @@ class RedisServer:
     async def start(self, host: str, port: int) -> None:
         """Listen on a dedicated port. Raise OSError if it is in use."""
         encryption = self._encryption
-        self._listening = await listen(
+        listener = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
             refusal=lambda _: TLS_REQUIRED_REPLY,
         )  # fmt: skip
+        self._listeners.append(listener)
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:
         """Take over a connection from the binary protocol port. `received` is the data read from it so far."""
@@ -89,8 +102,9 @@ class RedisServer:
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node."""
         self._closing = True
-        if self._listening is not None:
-            self._listening.close()
+        self._failover.stop()
+        for listener in self._listeners:
+            listener.close()
 
     def stop_reading(self) -> None:
         """Stop accepting commands. Each connection closes after the replies to its accepted commands."""
@@ -110,8 +124,8 @@ class RedisServer:
             task.cancel()
         for connection in list(self.connections):
             connection.close()
-        if self._listening is not None:
-            await self._listening.wait_closed()
+        for listener in self._listeners:
+            await listener.wait_closed()
 
     def _create_connection(self) -> RedisConnection:
         limits = self._config.limits
@@ -133,19 +147,23 @@ class RedisServer:
             self._tick()
         if self._closing:
             connection.abort()
-        elif len(self.connections) + self._others() > self._config.limits.connections:
+        elif len(self.connections) + self._others() > self._config.limits.connections and not self.idle.evict():
             self._reject(connection, MAX_CLIENTS_ERROR)
         elif self._config.tls.verify_clients and not session.certificate:
             self._reject(connection, NO_CERTIFICATE)
         else:
 
             def on_result(caller: Caller | None, _: str) -> None:
-                session.set_caller(caller or ANONYMOUS)
-                self._sync_session(connection, session)
+                if connecting:      # a later result could undo an AUTH; the next command retries the certificate
+                    session.set_caller(caller or ANONYMOUS)
 
+            self._failover.start()
             loop = asyncio.get_running_loop()
-            self._auth_timers[connection] = loop.call_later(AUTH_TIMEOUT_S, connection.abort)
+            self._auth_timers[connection] = loop.call_later(AUTH_TIMEOUT_S, self.idle.add, connection)
+            connecting = True
             session.identify("", on_result)
+            connecting = False
+            self._sync_session(connection, session)
 
     def connection_lost(self, connection: RedisConnection) -> None:
         """Release the session of a closed connection."""
@@ -224,6 +242,7 @@ class RedisServer:
     def _cancel_auth_timer(self, connection: RedisConnection) -> None:
         timer = self._auth_timers.pop(connection, None)
         if timer is not None:
+            self.idle.discard(connection)
             timer.cancel()
 
 

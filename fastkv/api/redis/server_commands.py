@@ -100,6 +100,8 @@ async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def role(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ROLE: report master, because every node accepts writes."""
+    if session.on_sentinel_port:
+        return [b"sentinel", [session.service.config.cluster.name.encode()]]
     return [b"master", 0, []]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
@@ -21,13 +22,18 @@ from fastkv.api.redis.txn_buffer import TxnBuffer
 from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
-from fastkv.service.authentication import AuthCallback
+from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.chunked import run_in_chunks
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 
+log = logging.getLogger(__name__)
+
 T = TypeVar("T")
 Cleanup = Callable[[], None] | None
+
+SHARING_MIN_VERSION = 6
+"""Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
 
 
 class Connection(Protocol):
@@ -46,6 +52,9 @@ class Connection(Protocol):
 
     def push(self, message: bytes) -> None:
         """Send an out-of-band message. May be called at any time."""
+
+    def finish(self, rejection: bytes) -> None:
+        """Close the connection once all commands have a reply. Those that have not started get `rejection`."""
 
     def close(self) -> None:
         """Close the connection after flushing its output."""
@@ -70,7 +79,7 @@ class ScanCursors:
             self._keys.popitem(last=False)
 
     def get(self, cursor: int) -> bytes | None:
-        """Return the cursor's key, or None if this node did not issue the cursor or has evicted it."""
+        """Return the cursor's key, or None if this node has not received the cursor or has evicted it."""
         return self._keys.get(cursor)
 
 
@@ -95,6 +104,8 @@ class ClientRegistry:
         self.channels = PubSubRegistry(service.publish)
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use."""
+        self.fetch_scripts: Callable[[Sequence[bytes]], Awaitable[None]] | None = None
+        """Fetches the scripts with these SHA-1s from other nodes; see `script_sharing`."""
         service.on_published = self._on_published
         self.total_connections = 0
         self.coalescer = WriteCoalescer()
@@ -106,6 +117,11 @@ class ClientRegistry:
             handler(message)
         else:
             self.channels.deliver_local(channel, message)
+
+    def share(self, channel: bytes, message: bytes) -> None:
+        """Send a message on an internal channel, if all nodes understand it. It may be lost."""
+        if self.service.protocol_version >= SHARING_MIN_VERSION:
+            self.service.publish(channel, message)
 
     def add_session(self, connection: Connection) -> Session:
         """Create the session of a new connection."""
@@ -130,6 +146,11 @@ class Session:
         self.address = self.service.addresses.of(network_of(connection.get_extra_info))
         """The rate limiter for the client's address."""
         self.started_at = time.monotonic()
+        local = connection.get_extra_info("sockname")
+        self.on_sentinel_port = isinstance(local, tuple) and local[1] == self.service.config.server.sentinel_port
+        self.used_sentinel = False
+        """Whether the client has queried the master's address on this connection."""
+        self._dropped = False
         self.close_after_reply = False
         self.in_exec = False
         """Whether EXEC is running the queued session commands."""
@@ -282,10 +303,19 @@ class Session:
 
     def push_message(self, message: bytes) -> None:
         """Send a pub/sub message. As in Redis, disconnect a slow client before its output exhausts the memory."""
-        if self.connection.unread > self.service.config.limits.watch_bytes:
-            self.connection.abort()
+        limit_bytes = self.service.config.limits.subscriber_bytes
+        if self.connection.unread > limit_bytes:
+            self.drop_subscriber(f"its unread messages exceed limits.subscriber_bytes ({limit_bytes})")
         else:
             self.connection.push(message)
+
+    def drop_subscriber(self, reason: str) -> None:
+        """Log why the subscriber will miss messages, and close its connection."""
+        if not self._dropped:
+            self._dropped = True
+            address = self.connection.get_extra_info("peername")
+            log.warning("disconnecting Redis subscriber %d at %s: %s", self.id, address, reason)
+            self.connection.abort()
 
     # -- authentication ----------------------------------------------------------------------------------------------
 
@@ -299,7 +329,14 @@ class Session:
         """Pass `on_result` the caller named by `credentials` (as in HTTP `Authorization`) or by the certificate."""
         certificate_name = common_name(self.certificate) if self.certificate else ""
         is_local = is_local_client(self.connection.get_extra_info)
-        self.service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+
+        def on_identified(caller: Caller | None, reason: str) -> None:
+            if certificate_name and caller is not None and caller.grants is not None and not caller.name:
+                # This caller may only create the first user. Keeping it would deny everything once the users exist.
+                caller, reason = None, USERS_NOT_LOADED
+            on_result(caller, reason)
+
+        self.service.authenticate(credentials, certificate_name, on_identified, is_local=is_local)
 
     async def authenticate(self, credentials: str = "") -> str:
         """Switch to the caller that `identify` finds and return "". On failure, keep the caller and return the reason.

@@ -109,12 +109,12 @@ class TxnBuffer:
     def get_many(self, keys: Iterable[bytes]) -> list[Value | None]:
         """Return the values of several keys. Raise KeysNotLoaded with all keys that still have to be read."""
         keys = list(keys)
-        missing = [key for key in keys if key not in self.changes and key not in self._found]
+        missing = [key for key in keys if key not in self.changes and key not in self._found and key]
         if missing:
             for key in missing:
                 check_key(key)
             raise KeysNotLoaded(missing)
-        return [self._read(key) for key in keys]
+        return [self._read(key) if key else None for key in keys]       # the empty key never exists
 
     def _read(self, key: bytes) -> Value | None:
         if key in self.changes:

@@ -9,6 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from fastkv._core.codes import Status
+from fastkv.api.redis.session import Session
+from fastkv.kv.auth import AuthDocument
 from fastkv.service import authentication
 from tests.api.redis.conftest import Client
 from tests.api.redis.test_server import run, serving
@@ -158,3 +161,33 @@ def test_exec_has_one_deadline_for_permissions_and_commit(anonymous: Client, mon
         monkeypatch.setattr(anonymous.service, name, slow(getattr(anonymous.service, name)))
     assert str(anonymous("exec")).startswith("UNCERTAIN")
     assert anonymous("set web:a 2") == "OK", "the next command has its own deadline"
+
+
+def test_a_certificate_is_retried_until_the_users_are_loaded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Session, "certificate", {"subject": ((("commonName", "alice"),),)})
+    conn.service.authenticator = made(AuthDocument())
+    early = conn.another()
+    for command in ("ping", "hello 3"):
+        assert str(early(command)) == f"LOADING {authentication.USERS_NOT_LOADED}"
+    conn.service.authenticator = made(known_users())
+    assert early("acl whoami") == b"alice"
+
+
+def test_a_lagging_node_catches_up_before_it_refuses(anonymous: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    authenticator = anonymous.service.authenticator
+    current, authenticator.access = authenticator.access, known_users()
+    monkeypatch.setattr(anonymous.service, "confirm", lambda deliver: deliver(Status.TIMEOUT, 0, 0, b""))
+    assert str(anonymous("auth t1.s3cret")).startswith("LOADING")
+
+    def catch_up(deliver: Callable[..., None]) -> None:
+        authenticator.access = current
+        deliver(Status.OK, 0, 0, b"")
+
+    monkeypatch.setattr(anonymous.service, "confirm", catch_up)
+    assert anonymous("auth t1.s3cret") == "OK"
+
+
+def test_sentinel_events_need_no_permission(anonymous: Client) -> None:
+    anonymous("auth t1.s3cret")
+    assert str(anonymous("publish +switch-master elsewhere")).startswith("NOPERM")
+    assert str(anonymous("subscribe +switch-master")).startswith("((b'subscribe', b'+switch-master', 1)")

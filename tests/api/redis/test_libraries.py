@@ -26,8 +26,7 @@ return {redis.call('incrby', KEYS[1], ARGV[1]), redis.call('pttl', KEYS[1])}
 
 @asynccontextmanager
 async def connected(served: Served) -> AsyncIterator[Redis]:
-    assert served.server._listening is not None
-    port = served.server._listening.sockets[0].getsockname()[1]
+    port = served.port
     async with Redis(host="127.0.0.1", port=port) as client:
         yield client
 

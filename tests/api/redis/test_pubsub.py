@@ -61,12 +61,25 @@ def test_a_client_may_do_everything_else_in_resp3(conn: Client) -> None:
     assert conn("publish a hi") == 1
 
 
-def test_a_subscriber_that_does_not_read_is_disconnected(conn: Client) -> None:
+def test_a_subscriber_that_does_not_read_is_disconnected(conn: Client, caplog) -> None:
     slow = conn.another()
     slow("subscribe a")
-    slow.connection.unread = conn.service.config.limits.watch_bytes + 1
+    slow.connection.unread = conn.service.config.limits.subscriber_bytes + 1
+    conn("publish a hi")
     conn("publish a hi")
     assert slow.connection.closed
+    assert caplog.text.count("limits.subscriber_bytes") == 1
+
+
+def test_a_subscriber_may_lag_further_than_a_watcher(conn: Client) -> None:
+    slow = conn.another()
+    slow("subscribe a __keyspace@0__:k")
+    slow.connection.unread = 30 << 20
+    conn("publish a hi")
+    conn("set k v")
+    conn.settle()
+    assert not slow.connection.closed
+    assert slow.connection.pushed.count(b"message") == 2
 
 
 def test_messages_published_on_other_nodes_are_delivered(conn: Client) -> None:

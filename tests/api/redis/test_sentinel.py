@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
+import time
+from dataclasses import replace
+
+import pytest
+
+from fastkv.api.redis import sentinel
+from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.replies import NULL_ARRAY
+from fastkv.api.redis.session import Session
 from tests.api.redis.conftest import Client
 
 
@@ -19,3 +27,27 @@ def test_each_node_names_itself_under_the_name_of_its_cluster(conn: Client) -> N
 def test_another_name_is_not_known(conn: Client) -> None:
     assert conn("sentinel get-master-addr-by-name mymaster") is NULL_ARRAY
     assert str(conn("sentinel sentinels mymaster")) == "ERR No such master with that name"
+
+
+def test_a_node_without_a_leader_names_no_master(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    status = replace(conn.service.status(), leader="")
+    monkeypatch.setattr(conn.service, "status", lambda: status)
+    monkeypatch.setattr(sentinel, "ELECTION_WAIT_S", 0)
+    assert conn("sentinel masters")[0][b"flags"] == b"s_down,master"
+    for command in ("master", "get-master-addr-by-name"):
+        assert str(conn("sentinel", command, conn.service.config.cluster.name)) == sentinel.NO_MASTER
+
+
+def test_only_a_long_outage_closes_connections(conn: Client) -> None:
+    stale, listener = conn.another(), conn.another()
+    stale("readonly")
+    listener("subscribe +switch-master")
+    closed: list[Session] = []
+    monitor = FailoverMonitor(conn.service, conn.session.clients.sessions.values(), closed.append)
+    healthy, now = conn.service.status(), time.monotonic()
+    cut_off = replace(healthy, leader="")
+    for status, elapsed_s in ((cut_off, 0), (cut_off, 2), (healthy, 3), (cut_off, 4), (cut_off, 6)):
+        monitor.check(status, now + elapsed_s)
+    assert closed == []
+    monitor.check(cut_off, now + 8)
+    assert closed == [conn.session]

@@ -70,8 +70,8 @@ class Served:
 
     @property
     def port(self) -> int:
-        assert self.server._listening is not None
-        return int(self.server._listening.sockets[0].getsockname()[1])
+        assert self.server._listeners
+        return int(self.server._listeners[0].sockets[0].getsockname()[1])
 
     async def connect(self) -> Conversation:
         return Conversation(*await asyncio.open_connection("127.0.0.1", self.port))
@@ -211,16 +211,23 @@ def test_a_client_that_does_not_read_is_not_read(monkeypatch):
     run(scenario)
 
 
-def test_unauthenticated_clients_are_dropped(monkeypatch):
+def test_unauthenticated_clients_give_way_at_the_connection_limit(monkeypatch):
     monkeypatch.setattr(module, "AUTH_TIMEOUT_S", 0.05)
 
     async def scenario():
-        async with serving() as served:
+        async with serving(Limits(connections=1)) as served:
             monkeypatch.setattr(
                 served.service, "authenticate", lambda _, __, known, **___: known(None, "say who you are")
             )
             silent = await served.connect()
+            while not served.server.idle._connections:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            silent.send("PING")
+            assert str(await silent.answer()).startswith("NOAUTH")
+            new = await served.connect()
             assert await silent.ended()
+            new.send("PING")
+            assert str(await new.answer()).startswith("NOAUTH")
 
     run(scenario)
 

@@ -1,0 +1,77 @@
+"""Fetches scripts from other nodes, so that a SHA-1 stays valid when a client moves or its node restarts."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from fastkv.api.redis.scripts import FLUSH_CHANNEL, ScriptCache
+from fastkv.api.redis.session import SHARING_MIN_VERSION, ClientRegistry
+
+REQUEST_CHANNEL = b"\0script-request"
+"""Carries a SHA-1."""
+RESPONSE_CHANNEL = b"\0script-response"
+"""Carries the SHA-1, followed by the script's source if the sender has it."""
+SHA_BYTES = 40
+FETCH_TIMEOUT_S = 0.5
+MAX_FETCHES = 64
+"""The maximum number of scripts that one command fetches."""
+
+
+@dataclass(slots=True)
+class _Fetch:
+    missing_responses: int
+    done: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class ScriptSharing:
+    """Requests scripts from the peers, and answers their requests."""
+
+    def __init__(self, clients: ClientRegistry, scripts: ScriptCache) -> None:
+        self._service = clients.service
+        self._scripts = scripts
+        self._fetches: dict[bytes, _Fetch] = {}
+        clients.internal_channels[REQUEST_CHANNEL] = self._on_request
+        clients.internal_channels[RESPONSE_CHANNEL] = self._on_response
+        clients.internal_channels[FLUSH_CHANNEL] = lambda _: scripts.flush()
+
+    async def fetch(self, names: Sequence[bytes]) -> None:
+        """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""
+        missing = {name.lower() for name in names[:MAX_FETCHES] if not self._scripts.contains(name)}
+        if missing and self._service.protocol_version >= SHARING_MIN_VERSION:
+            status = self._service.status()
+            # A node that has just started may know its leader before it has received any status.
+            if peers := len({*status.peers, status.leader} - {"", status.node_id}):
+                await asyncio.gather(*(self._fetch_one(name, peers) for name in missing if len(name) == SHA_BYTES))
+
+    async def _fetch_one(self, name: bytes, peers: int) -> None:
+        fetch = self._fetches.get(name)
+        if fetch is not None:
+            await fetch.done.wait()
+            return
+        fetch = self._fetches[name] = _Fetch(peers)
+        timer = asyncio.get_running_loop().call_later(FETCH_TIMEOUT_S, fetch.done.set)
+        try:
+            self._service.publish(REQUEST_CHANNEL, name)
+            await fetch.done.wait()
+        finally:
+            timer.cancel()
+            self._fetches.pop(name).done.set()
+
+    def _on_request(self, name: bytes) -> None:
+        if len(name) == SHA_BYTES:
+            self._service.publish(RESPONSE_CHANNEL, name + self._scripts.source(name))
+
+    def _on_response(self, message: bytes) -> None:
+        name, text = message[:SHA_BYTES], message[SHA_BYTES:]
+        fetch = self._fetches.get(name)
+        if fetch is None:
+            return
+        fetch.missing_responses -= 1
+        if hashlib.sha1(text).hexdigest().encode() == name:
+            self._scripts.add(text)
+            fetch.done.set()
+        elif fetch.missing_responses <= 0:
+            fetch.done.set()

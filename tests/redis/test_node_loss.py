@@ -1,0 +1,149 @@
+"""Redis clients move to another node when theirs is lost, and what they hold stays valid there."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import socket
+from pathlib import Path
+
+import pytest
+import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+from fastkv.chaos.cluster import Cluster as ChaosCluster
+from fastkv.chaos.network import ProxyNetwork
+from fastkv.chaos.ports import free_ports
+from fastkv.chaos.proxy import Rule
+from tests.e2e.cluster import Cluster, eventually, running_cluster
+
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
+
+PATIENCE_S = 60
+
+
+def test_sentinel_clients_leave_a_node_that_is_cut_off(tmp_path: Path, modules: Path) -> None:
+    async def scenario(network: ProxyNetwork, cluster: ChaosCluster) -> None:
+        ports = [address.raft_port for address in network.addresses.values()]
+        sentinel = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports])
+        client = sentinel.master_for("chaos", retry=Retry(ConstantBackoff(0.1), 300))
+
+        def write() -> str:
+            client.set("redis-py", "1")
+            return str(client.info("server")["fastkv_node"])
+
+        ioredis = await asyncio.create_subprocess_exec(
+            "node", "failing_over.mjs", "chaos", *map(str, ports), cwd=modules, stdout=asyncio.subprocess.PIPE
+        )
+        assert ioredis.stdout is not None
+        try:
+            lost = (await ioredis.stdout.readline()).decode().strip()
+            await asyncio.to_thread(write)
+            others = [name for name in cluster.names if name != lost]
+            await network.set({pair: Rule(blocked=True) for name in others for pair in ((lost, name), (name, lost))})
+            while (served_by := (await ioredis.stdout.readline()).decode().strip()) == lost:
+                pass
+            assert served_by in others
+            assert await asyncio.to_thread(write) in others
+        finally:
+            ioredis.kill()
+            await ioredis.wait()
+            client.close()
+
+    async def main() -> None:
+        network = ProxyNetwork(["node-1", "node-2", "node-3"])
+        cluster = ChaosCluster(tmp_path, network)
+        await network.start()
+        try:
+            await cluster.start()
+            await asyncio.wait_for(scenario(network, cluster), 2 * PATIENCE_S)
+        finally:
+            cluster.kill_all()
+            await network.close()
+
+    asyncio.run(main())
+
+
+def test_a_burst_of_messages_reaches_subscribers_that_read_late(nodes: list[redis.Redis]) -> None:
+    messages = [b"%025000d" % number for number in range(600)]
+    with nodes[0].pubsub() as local, nodes[1].pubsub() as remote:
+        for subscriber in (local, remote):
+            subscriber.subscribe("burst")
+            assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        pipeline = nodes[0].pipeline(transaction=False)
+        for message in messages:
+            pipeline.publish("burst", message)
+        pipeline.execute()
+        for subscriber in (local, remote):
+            assert all(subscriber.get_message(timeout=PATIENCE_S)["data"] == message for message in messages)
+
+
+def test_a_cursor_is_valid_on_another_node_after_its_key_is_deleted(nodes: list[redis.Redis]) -> None:
+    nodes[0].mset({f"scan:{number}": "" for number in range(6)})
+    with nodes[1].pubsub() as subscriber:
+        subscriber.subscribe("sent")
+        assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        cursor, keys = nodes[0].scan(0, "scan:*", 3)
+        nodes[0].publish("sent", "")        # follows the cursor on the link
+        assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "message"
+    nodes[0].delete(keys[-1])
+    assert nodes[1].scan(cursor, "scan:*", 10) == (0, [b"scan:3", b"scan:4", b"scan:5"])
+
+
+def test_a_dead_node_is_announced_and_gets_its_scripts_back(cluster: Cluster, nodes: list[redis.Redis]) -> None:
+    """Jedis changes its master only on `+switch-master`, to the address in the fourth and fifth word."""
+    lost, survivor = cluster.followers()
+    script = "return 'shared'"
+    sha = hashlib.sha1(script.encode()).hexdigest()
+    with redis.Redis(port=survivor.raft_port) as client, client.pubsub() as events:
+        client.eval(script, 0)
+        name = f"test-{cluster.directory.name}"
+        events.subscribe("+switch-master")
+        assert events.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        lost.kill()
+        expected = f"{name} 127.0.0.1 {lost.raft_port} 127.0.0.1 {survivor.raft_port}".encode()
+        while events.get_message(timeout=PATIENCE_S)["data"] != expected:
+            pass
+        lost.start()
+        cluster.leader()
+        with redis.Redis(port=lost.raft_port) as restarted:
+            eventually(lambda: restarted.script_exists(sha) == [True], within_s=PATIENCE_S, what="the script")
+            assert restarted.evalsha(sha, 0) == b"shared"
+            restarted.script_flush()
+            eventually(lambda: client.script_exists(sha) == [False], within_s=PATIENCE_S, what="the flush")
+
+
+def test_the_sentinel_port_identifies_as_a_sentinel(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    with running_cluster(tmp_path, 1, extra=f"server: {{sentinel_port: {port}}}\n"), redis.Redis(port=port) as direct:
+        assert direct.info("server")["redis_mode"] == "sentinel"
+        assert direct.role()[0] == b"sentinel"
+        with redis.sentinel.Sentinel([("127.0.0.1", port)]).master_for(f"test-{tmp_path.name}") as master:
+            assert master.info("server")["redis_mode"] == "standalone"
+            assert master.config_set("notify-keyspace-events", "Egx")
+            assert (master.get(""), master.exists(""), master.delete("")) == (None, 0, 0)
+
+
+def first_reply(connection: socket.socket, request: bytes) -> bytes:
+    connection.sendall(request)
+    return connection.recv(1024)
+
+
+def test_silent_connections_stay_until_their_place_is_needed(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra="limits: {connections: 16}\n") as cluster:
+        address = ("127.0.0.1", cluster.leader().raft_port)
+
+        def ping() -> bytes:
+            with socket.create_connection(address, PATIENCE_S) as connection:
+                return first_reply(connection, b"PING\r\n")
+
+        silent = [socket.create_connection(address, PATIENCE_S) for _ in range(16)]
+        try:
+            assert ping() == b"-ERR max number of clients reached\r\n"
+            eventually(lambda: ping() == b"+PONG\r\n", within_s=PATIENCE_S, what="a silent connection to give way")
+            assert silent[0].recv(1) == b""
+            assert first_reply(silent[-1], b"\r\nPING\r\n") == b"+PONG\r\n"
+        finally:
+            for connection in silent:
+                connection.close()
