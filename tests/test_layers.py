@@ -12,7 +12,10 @@ import pytest
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
-LEAVES = {"codec", "config", "errors", "logging_setup", "nonblocking_stream", "raft_log_types", "redaction", "version"}
+LEAVES = {
+    "codec", "config", "errors", "file_kinds", "logging_setup", "nonblocking_stream", "raft_log_types", "redaction",
+    "version",
+}  # fmt: skip
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "_core": set(),
@@ -23,6 +26,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "codec": {"_core", "extensions"},
     "errors": {"codec"},
     "redaction": set(),
+    "file_kinds": set(),
     "config": {"errors", "redaction", "version"},
     "nonblocking_stream": set(),
     "logging_setup": {"nonblocking_stream", "config", "redaction"},
@@ -40,6 +44,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "loadgen": {"_core", "client", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
     "cli": {"_core", "chaos", "client", "extensions", "loadgen", "net", "offline", "server", "wire", *LEAVES},
+    "testing": {"chaos", "cli", "client", "errors"},
     "__init__": {"client", "compiled", "errors", "version"},
     "__main__": {"cli"},
 }

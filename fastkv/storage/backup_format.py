@@ -13,12 +13,14 @@ from pathlib import Path
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import BackupExists, BadBackup
+from fastkv.file_kinds import HEAD_BYTES, STORE, identify
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import KIND
 
 MAGIC = b"fkvback1"
 VERSION = 1
 TRAILER_BYTES = 4096
+_EXPORT_STARTS = (b'{"key', b"key,value", b'\xef\xbb\xbf"=""key')
 _HEAD = struct.Struct("<8sII")
 _CHECKSUM_BYTES = 8
 _LAG = struct.Struct("<Q")
@@ -77,10 +79,15 @@ def encode_trailer(backup: Backup) -> bytes:
 def read_backup(path: Path) -> Backup:
     """Read a backup's trailer, without verifying the snapshot. Raises BadBackup or OSError."""
     with path.open("rb") as file:
+        head = file.read(HEAD_BYTES)
         nbytes = file.seek(0, os.SEEK_END)
         file.seek(max(0, nbytes - TRAILER_BYTES))
         page = file.read(TRAILER_BYTES)
     if len(page) < TRAILER_BYTES or page[:8] != MAGIC:
+        if (kind := identify(head)) and kind is not STORE:
+            raise BadBackup(f"{path} is not a fastkv backup; it is {kind.name}: {kind.advice}")
+        if head.startswith(_EXPORT_STARTS):
+            raise BadBackup(f"{path} is not a fastkv backup; it is an export: load it with `fastkv import`")
         raise BadBackup(f"{path} is not a fastkv backup, or is truncated ({nbytes} bytes)")
     if xxh3_64_intdigest(page[:-_CHECKSUM_BYTES]).to_bytes(_CHECKSUM_BYTES, "little") != page[-_CHECKSUM_BYTES:]:
         raise BadBackup(f"{path} is corrupt: trailer checksum mismatch")

@@ -10,6 +10,7 @@ import codecs
 from typing import BinaryIO, TextIO
 
 from fastkv.cli.import_export.records import BadImportError
+from fastkv.file_kinds import identify
 
 HEAD_BYTES = 1 << 16
 BOMS = (
@@ -19,20 +20,15 @@ BOMS = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-NOT_TEXT = (
-    (b"PK\x03\x04", "is a spreadsheet or another zip archive: save it as CSV"),
-    (b"\x1f\x8b", "is compressed: use `zcat FILE | fastkv import -`"),
-)
 
 
 def detect_encoding(head: bytes) -> str:
-    """Return the encoding of a file that starts with `head`. Raises BadImportError for a zip or gzip file."""
+    """Return the encoding of a file that starts with `head`. Raises BadImportError for another kind of file."""
+    if kind := identify(head):
+        raise BadImportError(f"the file is {kind.name}: {kind.advice}")
     for bom, encoding in BOMS:
         if head.startswith(bom):
             return encoding
-    for magic, cause in NOT_TEXT:
-        if head.startswith(magic):
-            raise BadImportError(f"the file {cause}")
     # UTF-16 without a BOM: in mostly ASCII text, every other byte is 0.
     for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
         sample = head[first:1024:2]

@@ -11,6 +11,12 @@ from fastkv.cli.import_export.json_reader import is_json, read_json
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 
 Format = Literal["auto", "json", "csv"]
+UNSUPPORTED_SUFFIXES = {
+    ".yaml": "YAML", ".yml": "YAML", ".toml": "TOML", ".ini": "INI", ".xml": "XML", ".sql": "SQL",
+    ".xlsx": "Excel workbooks", ".xls": "Excel workbooks", ".parquet": "Parquet", ".fkvbackup": "backups",
+    ".gz": "compressed files", ".zst": "compressed files", ".zip": "compressed files",
+}  # fmt: skip
+"""File name suffixes of formats that are neither read nor written."""
 
 
 def read_entries(

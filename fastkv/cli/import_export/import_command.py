@@ -20,9 +20,9 @@ import click
 from fastkv.cli.client_factory import async_client
 from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.cli.import_export.charset import open_text
-from fastkv.cli.import_export.detect_format import Format, read_entries
+from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
-from fastkv.cli.import_export.records import Entry, Refused
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options
 from fastkv.cli.output import Exit, exit_on_error, print_json, progress_bar
@@ -134,7 +134,13 @@ def _read(
             yield total, read_rdb(source, verify=False, partial=partial)
             return
         with open_text(source, encoding) as text:
-            total = sum(1 for _ in read_entries(text, kind, header=header, partial=partial))
+            try:
+                total = sum(1 for _ in read_entries(text, kind, header=header, partial=partial))
+            except BadImportError as error:
+                if name := UNSUPPORTED_SUFFIXES.get(file.suffix.lower()):
+                    message = f"import does not read {name}: convert {file} to JSON or CSV ({error})"
+                    raise BadImportError(message) from None
+                raise
         with open_text(source, encoding) as text:
             yield total, read_entries(text, kind, header=header, partial=partial)
 
