@@ -1,0 +1,43 @@
+"""pytest fixtures. Enable them with `pytest_plugins = ["fastkv.testing.plugin"]` in the top-level conftest.py."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+import pytest
+
+from fastkv.client import Client
+from fastkv.errors import LeaseNotFound
+from fastkv.testing import TemporaryCluster
+
+
+@pytest.fixture
+def fastkv_server() -> Iterator[TemporaryCluster]:
+    """Start one node for this test alone."""
+    with TemporaryCluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def fastkv_cluster() -> Iterator[TemporaryCluster]:
+    """Start three nodes for this test alone."""
+    with TemporaryCluster(nodes=3) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def _fastkv_shared_server() -> Iterator[TemporaryCluster]:
+    with TemporaryCluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def fastkv_client(_fastkv_shared_server: TemporaryCluster) -> Iterator[Client]:
+    """Connect to a node that all tests share, after deleting its keys and leases."""
+    with _fastkv_shared_server.connect() as kv:
+        for lease in kv.leases().leases:
+            with contextlib.suppress(LeaseNotFound):    # expired in the meantime
+                kv.revoke(lease.lease_id)
+        kv.delete_all()
+        yield kv
