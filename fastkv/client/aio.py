@@ -19,6 +19,7 @@ from fastkv.client.environment import credentials_from_env, endpoints_from_env, 
 from fastkv.client.leases import LeaseMixin
 from fastkv.client.marshalling import (
     check_if_revision,
+    check_keys,
     consistency_code,
     error_from_reply,
     item_from_reply,
@@ -31,7 +32,7 @@ from fastkv.client.marshalling import (
 )
 from fastkv.client.multi_key import MAX_ATOMIC_READ_KEYS, delete_range, read_atomically
 from fastkv.client.recipes.factory import RecipesMixin
-from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
+from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
 from fastkv.client.scan import Scan, scan_request
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
@@ -191,7 +192,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         value: Text,
         *,
         if_revision: int | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> int:
@@ -233,7 +234,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         self,
         items: Pairs,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Written:
@@ -279,7 +280,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         separately.
 
         Args:
-            keys: The keys to read.
+            keys: The keys to read. A single `str` causes a warning, because each character would be a key.
             consistency: "linearizable", "lease" or "stale"; see `get`.
             timeout: The time limit for the whole call, in seconds.
 
@@ -292,7 +293,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         Example:
             first, second = await kv.get_many(["stock:7", "stock:8"])
         """
-        remaining_s, encoded = self._remaining_timeout(timeout), [key_bytes(key) for key in keys]
+        remaining_s, encoded = self._remaining_timeout(timeout), list(map(key_bytes, check_keys(keys)))
         if consistency == "linearizable" and 1 < len(encoded) <= MAX_ATOMIC_READ_KEYS:
             items = await read_atomically(self._cluster, encoded, remaining_s())
             if items is not None:
@@ -388,7 +389,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             return await delete_individually(self, deletes, key_bytes(prefix, bound=True), remaining_s)
 
     async def incr(
-        self, key: Text, by: int = 1, *, ttl: float | None = None, timeout: float | None = None  # noqa: ASYNC109
+        self, key: Text, by: int = 1, *, ttl: Duration | None = None, timeout: float | None = None  # noqa: ASYNC109
     ) -> Number:
         """Atomically add to an integer that is stored as decimal text. A missing key counts as 0.
 
@@ -415,7 +416,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         return number_of(reply)
 
     async def append(
-        self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None  # noqa: ASYNC109
+        self, key: Text, value: Text, *, ttl: Duration | None = None, timeout: float | None = None  # noqa: ASYNC109
     ) -> Number:
         """Atomically append to a value. A missing key counts as empty.
 
@@ -446,7 +447,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         value: Text,
         *,
         if_revision: int | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Item:

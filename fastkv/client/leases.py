@@ -10,9 +10,10 @@ from typing import Any, Protocol, Self, SupportsIndex
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
-from fastkv.client.marshalling import error_from_reply
+from fastkv.client.marshalling import error_from_reply, seconds
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
+from fastkv.client.results import Duration
 from fastkv.client.transaction import lease_id, ttl_to_ms
 from fastkv.codec import Kind, LeaseOp, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
@@ -28,10 +29,10 @@ class Lease:
     its TTL, or if it is revoked. Its keys are then deleted, and leaving the block raises LeaseNotFound.
     """
 
-    def __init__(self, store: RecipeClient, ttl: float) -> None:
+    def __init__(self, store: RecipeClient, ttl: Duration) -> None:
         ttl_to_ms(ttl)
         self._store = store
-        self._ttl_s = ttl
+        self._ttl_s = seconds(ttl)
         self._keeper: LeaseKeeper | None = None
         self._ended = False
         self._changed = asyncio.Event()
@@ -115,7 +116,7 @@ class Writer(Protocol):
 class LeaseMixin:
     """The lease methods of `AsyncClient`."""
 
-    def lease(self: RecipeClient, ttl: float) -> Lease:
+    def lease(self: RecipeClient, ttl: Duration) -> Lease:
         """Create a lease that is renewed in the background for the duration of an `async with` block.
 
         Args:
@@ -134,7 +135,7 @@ class LeaseMixin:
         """
         return Lease(self, ttl)
 
-    async def grant(self: Writer, ttl: float, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
+    async def grant(self: Writer, ttl: Duration, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
         """Grant a lease. It expires, with its keys, unless it is renewed with `keep_alive`.
 
         Args:

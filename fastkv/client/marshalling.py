@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import warnings
+from collections.abc import Iterable
 from dataclasses import replace
+from datetime import timedelta
 
 from fastkv.client.connection import Reply
-from fastkv.client.results import ConsistencyName, Item, Number, Text
+from fastkv.client.results import ConsistencyName, Duration, Item, Number, Text
 from fastkv.codec import MAX_KEY_BYTES, Consistency, FrameFlag, ItemFactory, Status
 from fastkv.errors import (
     AnswerLost,
@@ -56,6 +59,22 @@ def key_bytes(key: Text, *, bound: bool = False) -> bytes:
     if len(encoded) > MAX_KEY_BYTES:
         raise KeyTooLarge(f"key too large: a key may have at most {MAX_KEY_BYTES} bytes, got {len(encoded)}")
     return encoded
+
+
+def check_keys(keys: Iterable[Text]) -> Iterable[Text]:
+    """Return the keys for `get_many`. Warns about a `str`, whose characters are keys; raises TypeError for bytes."""
+    if isinstance(keys, bytes) and keys:
+        raise TypeError("get_many takes a list of keys, not one bytes object: use get(key) or get_many([key])")
+    if isinstance(keys, str):
+        message = "get_many was given a str, and reads each character as a key: use get(key) or get_many([key])"
+        warnings.warn(message, stacklevel=3)
+        return list(keys)
+    return keys
+
+
+def seconds(duration: Duration) -> float:
+    """Return a duration in seconds."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def check_if_revision(if_revision: int | None) -> int | None:

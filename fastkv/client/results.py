@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Literal, NamedTuple
 
 Text = str | bytes
@@ -12,6 +13,9 @@ Text = str | bytes
 
 Pairs = Mapping[str, Text] | Mapping[bytes, Text] | Mapping[Text, Text] | Iterable[tuple[Text, Text]]
 """Keys and their values."""
+
+Duration = float | timedelta
+"""A TTL or a recipe's `wait`: seconds, or a `timedelta`."""
 
 ConsistencyName = Literal["linearizable", "lease", "stale"]
 """The consistency level of a read; see `AsyncClient.get`."""

@@ -19,8 +19,9 @@ from typing import Any, Self, SupportsIndex, TypeVar
 
 from fastkv.client.aio import AsyncClient
 from fastkv.client.loop_thread import LoopThread
+from fastkv.client.marshalling import check_keys
 from fastkv.client.recipes.blocking import BlockingRecipesMixin
-from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
+from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
 from fastkv.client.signatures import init_signature_from, signature_from
 from fastkv.client.sync_wrappers import SyncLease, SyncScan, SyncTransaction, SyncWatch
 from fastkv.client.transaction import Transaction, warn_if_empty
@@ -105,7 +106,7 @@ class Client(BlockingRecipesMixin):
         value: Text,
         *,
         if_revision: int | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
         timeout: float | None = None,
     ) -> int:
@@ -147,7 +148,7 @@ class Client(BlockingRecipesMixin):
         self,
         items: Pairs,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
         timeout: float | None = None,
     ) -> Written:
@@ -166,6 +167,7 @@ class Client(BlockingRecipesMixin):
         Example:
             first, second = kv.get_many(["stock:7", "stock:8"])
         """
+        keys = check_keys(keys)     # on this thread, so that a warning points to the caller
         return self._thread.call(lambda: self._client.get_many(keys, consistency=consistency, timeout=timeout))
 
     def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
@@ -187,7 +189,7 @@ class Client(BlockingRecipesMixin):
         return self._thread.call(lambda: self._client.delete_all(timeout=timeout))
 
     def incr(
-        self, key: Text, by: int = 1, *, ttl: float | None = None, timeout: float | None = None
+        self, key: Text, by: int = 1, *, ttl: Duration | None = None, timeout: float | None = None
     ) -> Number:
         """Atomically add to an integer and return the new value. See `AsyncClient.incr`.
 
@@ -197,7 +199,7 @@ class Client(BlockingRecipesMixin):
         return self._thread.call(lambda: self._client.incr(key, by, ttl=ttl, timeout=timeout))
 
     def append(
-        self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None
+        self, key: Text, value: Text, *, ttl: Duration | None = None, timeout: float | None = None
     ) -> Number:
         """Atomically append to a value and return its new length in bytes. See `AsyncClient.append`.
 
@@ -212,7 +214,7 @@ class Client(BlockingRecipesMixin):
         value: Text,
         *,
         if_revision: int | None = None,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
         timeout: float | None = None,
     ) -> Item:
@@ -308,7 +310,7 @@ class Client(BlockingRecipesMixin):
         self._watches.add(watch)
         return watch
 
-    def lease(self, ttl: float) -> SyncLease:
+    def lease(self, ttl: Duration) -> SyncLease:
         """Create a lease that is renewed in the background during a `with` block. See `AsyncClient.lease`.
 
         Example:
@@ -317,7 +319,7 @@ class Client(BlockingRecipesMixin):
         """
         return SyncLease(self._call, self._client.lease(ttl))
 
-    def grant(self, ttl: float, *, timeout: float | None = None) -> int:
+    def grant(self, ttl: Duration, *, timeout: float | None = None) -> int:
         """Grant a lease of `ttl` seconds and return its ID. See `AsyncClient.grant`.
 
         Example:

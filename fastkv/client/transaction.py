@@ -8,8 +8,8 @@ from operator import index
 from types import TracebackType
 from typing import Any, Generic, Literal, NoReturn, Self, SupportsIndex, TypeVar
 
-from fastkv.client.marshalling import item_of, key_bytes, text_bytes
-from fastkv.client.results import Item, Text
+from fastkv.client.marshalling import item_of, key_bytes, seconds, text_bytes
+from fastkv.client.results import Duration, Item, Text
 from fastkv.codec import CompareTarget, Opcode, Relation, Status, prefix_end
 from fastkv.errors import ProtocolError, WrittenTwice
 from fastkv.wire.client import ScanRequest, decode_record, decode_scan_page, encode_append_argument
@@ -35,7 +35,7 @@ _RELATIONS: dict[str, Relation] = {
 }  # fmt: skip
 
 
-def lease_field(ttl: float | None, lease: SupportsIndex | None) -> int | None:
+def lease_field(ttl: Duration | None, lease: SupportsIndex | None) -> int | None:
     """Return a write's lease field, or None for no expiry. Raises ValueError if both `ttl` and `lease` are given."""
     if ttl is not None and lease is not None:
         raise ValueError("specify either ttl or lease, not both")
@@ -52,8 +52,9 @@ def lease_id(lease: SupportsIndex) -> int:
     return number
 
 
-def ttl_to_ms(ttl: float) -> int:
-    """Convert a TTL in seconds to milliseconds, at least 1. Raises ValueError if it is out of range."""
+def ttl_to_ms(ttl: Duration) -> int:
+    """Convert a TTL to milliseconds, at least 1. Raises ValueError if it is out of range."""
+    ttl = seconds(ttl)
     if not 0 < ttl < 1e10:
         raise ValueError(f"ttl must be greater than 0 and less than 1e10 seconds, got {ttl}")
     return max(1, round(ttl * 1000))
@@ -111,7 +112,7 @@ class Steps:
         key: Text,
         argument: bytes,
         read: Callable[[StepResult], T],
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         lease: SupportsIndex | None = None,
     ) -> Deferred[T]:
         encoded = key_bytes(key)
@@ -123,7 +124,7 @@ class Steps:
         return deferred
 
     def put(
-        self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
+        self, key: Text, value: Text, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[None]:
         """Add a step that stores a value.
 
@@ -191,7 +192,7 @@ class Steps:
         return self._add(step, lambda result: int.from_bytes(result.answer, "little"))
 
     def incr(
-        self, key: Text, by: int = 1, *, ttl: float | None = None, lease: SupportsIndex | None = None
+        self, key: Text, by: int = 1, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
         """Add a step that adds to an integer; see `AsyncClient.incr`.
 
@@ -215,7 +216,7 @@ class Steps:
         return self._write(Opcode.INCR, key, increment, lambda result: decode_number(result.answer), ttl, lease)
 
     def append(
-        self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
+        self, key: Text, value: Text, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
         """Add a step that appends `value` to the value of `key`. `ttl` and `lease` apply as in `incr`.
 
@@ -232,7 +233,7 @@ class Steps:
         return self._write(Opcode.APPEND_VALUE, key, addition, lambda result: decode_number(result.answer), ttl, lease)
 
     def get_and_set(
-        self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
+        self, key: Text, value: Text, *, ttl: Duration | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[Item]:
         """Add a step that stores a value and reads the previous one. The arguments are those of `put`.
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+from fastkv.client.marshalling import seconds
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import process_name
-from fastkv.client.results import Item
+from fastkv.client.results import Duration, Item
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LeaseNotFound, PreconditionFailed, Timeout
 
@@ -23,14 +24,14 @@ MAX_PARTIES = 1000
 class Barrier:
     """A reusable barrier for a fixed number of parties. Created by `AsyncClient.barrier`."""
 
-    def __init__(self, store: RecipeClient, home: bytes, parties: int, *, ttl: float, wait: float | None) -> None:
+    def __init__(self, store: RecipeClient, home: bytes, parties: int, *, ttl: Duration, wait: Duration | None) -> None:
         if not 1 <= parties <= MAX_PARTIES:
             raise ValueError(f"a barrier must have 1 to {MAX_PARTIES} parties, got {parties}")
         self._store = store
         self._home = home
         self._keys = [b"%s%d" % (home, number) for number in range(parties)]
-        self._ttl_s = ttl
-        self._wait_s = wait
+        self._ttl_s = seconds(ttl)
+        self._wait_s = None if wait is None else seconds(wait)
 
     async def wait(self) -> int:
         """Wait until all parties have arrived.

@@ -15,7 +15,7 @@ from fastkv.client.recipes.election import Election
 from fastkv.client.recipes.lease_holder import Held
 from fastkv.client.recipes.lock import Lock
 from fastkv.client.recipes.queue import Job, Queue
-from fastkv.client.results import Item, Text
+from fastkv.client.results import Duration, Item, Text
 from fastkv.client.transport_errors import ClientClosed
 
 T = TypeVar("T")
@@ -128,7 +128,7 @@ class BlockingElection:
         self._host = host
         self._election = election
 
-    def campaign(self, candidate: Text, *, ttl: float = 10.0, wait: float | None = None) -> Blocking[Lock]:
+    def campaign(self, candidate: Text, *, ttl: Duration = 10.0, wait: Duration | None = None) -> Blocking[Lock]:
         """Create a candidacy, whose `with` block is entered on becoming the leader. See `Election.campaign`.
 
         Example:
@@ -213,7 +213,7 @@ class BlockingQueue:
         """
         return self._host._thread.call(lambda: self._queue.put(value))
 
-    def take(self, *, ttl: float = 10.0, wait: float | None = None) -> BlockingJob:
+    def take(self, *, ttl: Duration = 10.0, wait: Duration | None = None) -> BlockingJob:
         """Create a claim, whose `with` block takes the first unclaimed item. See `Queue.take`.
 
         Example:
@@ -252,7 +252,7 @@ class BlockingCache(View):
 class BlockingRecipesMixin:
     """The recipe methods of `Client`."""
 
-    def lock(self: Host, name: Text, *, ttl: float = 10.0, wait: float | None = None) -> Blocking[Lock]:
+    def lock(self: Host, name: Text, *, ttl: Duration = 10.0, wait: Duration | None = None) -> Blocking[Lock]:
         """Create a distributed lock. See `AsyncClient.lock`.
 
         If the lock is lost, the block is not interrupted; `lock.check()` and leaving the block raise LockLost.
@@ -264,7 +264,7 @@ class BlockingRecipesMixin:
         return Blocking(self, self._client.lock(name, ttl=ttl, wait=wait))
 
     def semaphore(
-        self: Host, name: Text, places: int, *, ttl: float = 10.0, wait: float | None = None
+        self: Host, name: Text, places: int, *, ttl: Duration = 10.0, wait: Duration | None = None
     ) -> Blocking[Lock]:
         """Create a lock that up to `places` clients can hold concurrently. See `AsyncClient.semaphore`.
 
@@ -284,7 +284,7 @@ class BlockingRecipesMixin:
         return BlockingElection(self, self._client.election(name))
 
     def barrier(
-        self: Host, name: Text, parties: int, *, ttl: float = 10.0, wait: float | None = None
+        self: Host, name: Text, parties: int, *, ttl: Duration = 10.0, wait: Duration | None = None
     ) -> BlockingBarrier:
         """Create a barrier for `parties` clients. See `AsyncClient.barrier`.
 

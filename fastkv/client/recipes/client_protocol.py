@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from fastkv.client.marshalling import text_bytes
-from fastkv.client.results import Text
+from fastkv.client.results import Duration, Text
 from fastkv.client.scan import Scan
 from fastkv.client.transaction import Transaction
 from fastkv.client.watch import Watch
@@ -23,7 +23,7 @@ class RecipeClient(Protocol):
     def scan(self, prefix: Text | None = None) -> Scan:
         """Scan the keys with a prefix."""
 
-    async def grant(self, ttl: float, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
+    async def grant(self, ttl: Duration, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
         """Grant a lease."""
 
     async def keep_alive(self, lease: int, *, timeout: float | None = None) -> float:  # noqa: ASYNC109

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator
 
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lock import Lock
-from fastkv.client.results import Item, Text
+from fastkv.client.results import Duration, Item, Text
 from fastkv.client.transaction import Transaction
 
 
@@ -19,7 +19,7 @@ class Election:
         self.key = home + b"held/0"
         """The key that exists while there is a leader."""
 
-    def campaign(self, candidate: Text, *, ttl: float = 10.0, wait: float | None = None) -> Lock:
+    def campaign(self, candidate: Text, *, ttl: Duration = 10.0, wait: Duration | None = None) -> Lock:
         """Create a candidacy. Its `async with` block is entered on becoming the leader; candidates lead in FIFO order.
 
         Args:

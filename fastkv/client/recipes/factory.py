@@ -8,13 +8,13 @@ from fastkv.client.recipes.client_protocol import RecipeClient, recipe_prefix
 from fastkv.client.recipes.election import Election
 from fastkv.client.recipes.lock import Lock
 from fastkv.client.recipes.queue import Queue
-from fastkv.client.results import Text
+from fastkv.client.results import Duration, Text
 
 
 class RecipesMixin:
     """The recipe methods of `AsyncClient`. They only create objects, without contacting the cluster."""
 
-    def lock(self: RecipeClient, name: Text, *, ttl: float = 10.0, wait: float | None = None) -> Lock:
+    def lock(self: RecipeClient, name: Text, *, ttl: Duration = 10.0, wait: Duration | None = None) -> Lock:
         """Create a distributed lock. Waiters acquire it in FIFO order.
 
         The lock's lease is renewed in the background. The lock is lost if the cluster is unreachable or the process is
@@ -39,7 +39,9 @@ class RecipesMixin:
         """
         return Lock(self, recipe_prefix("lock", name), ttl=ttl, wait=wait)
 
-    def semaphore(self: RecipeClient, name: Text, places: int, *, ttl: float = 10.0, wait: float | None = None) -> Lock:
+    def semaphore(
+        self: RecipeClient, name: Text, places: int, *, ttl: Duration = 10.0, wait: Duration | None = None
+    ) -> Lock:
         """Create a lock that several clients can hold concurrently.
 
         Args:
@@ -79,7 +81,7 @@ class RecipesMixin:
         return Election(self, recipe_prefix("election", name))
 
     def barrier(
-        self: RecipeClient, name: Text, parties: int, *, ttl: float = 10.0, wait: float | None = None
+        self: RecipeClient, name: Text, parties: int, *, ttl: Duration = 10.0, wait: Duration | None = None
     ) -> Barrier:
         """Create a reusable barrier.
 

@@ -10,9 +10,10 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import NamedTuple, Self
 
+from fastkv.client.marshalling import seconds
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
-from fastkv.client.results import Change
+from fastkv.client.results import Change, Duration
 from fastkv.client.watch import Watch
 from fastkv.errors import AnswerLost, LeaseNotFound, LockLost, NotDone, OutcomeUnknown, OutOfHistory, Timeout
 
@@ -35,7 +36,7 @@ class Held(ABC):
     be the holder.
     """
 
-    def __init__(self, store: RecipeClient, *, ttl: float, wait: float | None) -> None:
+    def __init__(self, store: RecipeClient, *, ttl: Duration, wait: Duration | None) -> None:
         self.token = 0
         """The fencing token, which is greater than that of every previous holder."""
         self.key = b""
@@ -44,8 +45,8 @@ class Held(ABC):
         `t.require(lock.key, revision=lock.token)` makes a transaction fail once ownership is lost.
         """
         self._store = store
-        self._ttl_s = ttl
-        self._wait_s = wait
+        self._ttl_s = seconds(ttl)
+        self._wait_s = None if wait is None else seconds(wait)
         self._lease: LeaseKeeper | None = None
         self._limit: asyncio.Timeout | None = None
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import Acquired, Held, is_deletion, process_name, wait_for_change
-from fastkv.client.results import Item, Text
+from fastkv.client.results import Duration, Item, Text
 from fastkv.client.transaction import Transaction
 from fastkv.codec import CompareTarget, Relation
 from fastkv.wire.transactions import Compare
@@ -29,8 +29,8 @@ class Lock(Held):
         store: RecipeClient,
         home: bytes,
         *,
-        ttl: float,
-        wait: float | None,
+        ttl: Duration,
+        wait: Duration | None,
         places: int = 1,
         holder: Text | None = None,
     ) -> None:

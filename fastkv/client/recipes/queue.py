@@ -12,7 +12,7 @@ from __future__ import annotations
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import Acquired, Held, process_name, wait_for_change
-from fastkv.client.results import Change, Item, Text
+from fastkv.client.results import Change, Duration, Item, Text
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LockLost, PreconditionFailed
 
@@ -51,7 +51,7 @@ class Queue:
         await self._store.commit(item)
         return number
 
-    def take(self, *, ttl: float = 10.0, wait: float | None = None) -> Job:
+    def take(self, *, ttl: Duration = 10.0, wait: Duration | None = None) -> Job:
         """Create a claim, whose `async with` block takes the first unclaimed item.
 
         Leaving the block normally removes the item. If the block raises or the process dies, the item returns to the
@@ -78,7 +78,7 @@ class Queue:
 class Job(Held):
     """An exclusive claim on a queue item. Created by `Queue.take`."""
 
-    def __init__(self, store: RecipeClient, home: bytes, *, ttl: float, wait: float | None) -> None:
+    def __init__(self, store: RecipeClient, home: bytes, *, ttl: Duration, wait: Duration | None) -> None:
         super().__init__(store, ttl=ttl, wait=wait)
         self.value = b""
         """The item's value."""

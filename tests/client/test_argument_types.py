@@ -1,0 +1,48 @@
+"""Durations as `timedelta`, and strings where a collection is expected."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+import fastkv
+
+HOUR = timedelta(hours=1)
+
+
+def test_a_ttl_or_wait_may_be_a_timedelta(address: str) -> None:
+    with fastkv.connect(address) as kv:
+        kv.put("delta/put", "v", ttl=HOUR)
+        kv.put_many({"delta/many": "v"}, ttl=HOUR)
+        kv.incr("delta/incr", ttl=HOUR)
+        with kv.txn() as t:
+            t.put("delta/txn", "v", ttl=HOUR)
+        assert [3000 < (item.ttl or 0) < 3700 for item in kv.scan(prefix="delta/")] == [True] * 4
+        assert kv.keep_alive(kv.grant(HOUR)) == 3600
+        with kv.lease(HOUR) as lease:
+            assert lease.left > 1000
+        with kv.lock("delta", ttl=HOUR, wait=HOUR):
+            assert not kv.lock("delta", wait=timedelta(0)).acquire()
+        assert kv.barrier("delta", 1, ttl=HOUR, wait=HOUR).wait()
+        with pytest.raises(ValueError, match="greater than 0"):
+            kv.put("delta/put", "v", ttl=-HOUR)
+
+
+def test_a_string_is_not_silently_split_into_keys(address: str) -> None:
+    with fastkv.connect(address) as kv:
+        with pytest.warns(UserWarning, match="each character") as caught:
+            assert len(kv.get_many("abc")) == 3
+        assert [warning.filename for warning in caught] == [__file__]
+        with pytest.raises(TypeError, match="a list of keys"):
+            kv.get_many(b"abc")
+        with pytest.warns(UserWarning, match="pairs"):
+            kv.put_many(("ab", "cd"))
+        with pytest.raises(ValueError, match="pairs"):
+            kv.put_many(("key", "value"))
+
+
+async def test_the_asyncio_client_warns_too(address: str) -> None:
+    async with fastkv.AsyncClient(address) as kv:
+        with pytest.warns(UserWarning, match="each character"):
+            await kv.get_many("abc")
