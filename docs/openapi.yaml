@@ -34,6 +34,7 @@ paths:
                   version: {type: string}
                   node: {$ref: "#/components/schemas/NodeId"}
                   cluster: {type: string}
+                  user: {type: string, description: The authenticated user; absent without authentication}
                   endpoints: {type: object, additionalProperties: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
   /kv/{key}:

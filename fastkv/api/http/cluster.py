@@ -46,7 +46,7 @@ ENDPOINTS = {
 
 
 def root(context: Context, request: Request) -> None:
-    """Handle `GET /`: identify the service and list its routes."""
+    """Handle `GET /`: identify the service and the caller, and list its routes."""
     Params(request.query, ())
     config = context.service.config
     request.respond_json(
@@ -56,6 +56,7 @@ def root(context: Context, request: Request) -> None:
             "version": __version__,
             "node": config.node_id,
             "cluster": config.cluster.name,
+            **({"user": request.caller.name} if request.caller.name else {}),
             "endpoints": ENDPOINTS,
         },
     )

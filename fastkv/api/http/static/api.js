@@ -39,6 +39,9 @@ async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
 /** Fetch GET /cluster/overview. */
 export const overview = async () => (await request('cluster/overview', {}, OVERVIEW_TIMEOUT_MS)).body;
 
+/** Fetch the name of the authenticated user, which needs no permission. It is empty without authentication. */
+export const user = async () => (await request('./', {}, OVERVIEW_TIMEOUT_MS)).body.user ?? '';
+
 /** Run a linearizable read, and retry it as a stale read if there is no leader. `isStale` reports which one ran. */
 async function readWithFallback(read) {
   try {

@@ -1,6 +1,6 @@
 // Entry point: polls the node every second and renders the result. Polling continues while the node is unreachable.
 
-import { ApiError, overview } from './api.js';
+import { ApiError, overview, user } from './api.js';
 import { Chart } from './chart.js';
 import { showBanners, showLive, showMembers, showTiles } from './cluster.js';
 import { $, formatMs, formatShort, setText } from './dom.js';
@@ -9,6 +9,7 @@ import { KeyBrowser } from './keys.js';
 import { Timeline } from './timeline.js';
 
 const POLL_MS = 1000;
+const DENIED_POLL_MS = 5000;
 
 const history = new History();
 const timeline = new Timeline();
@@ -17,7 +18,7 @@ const throughput = new Chart($('throughput'), 'Throughput', [
   { name: 'reads', label: 'Reads', tone: 'one', filled: true },
   { name: 'writes', label: 'Writes', tone: 'two', filled: true },
   { name: 'failed', label: 'Failed', tone: 'three', hideIfZero: true },
-], (value) => formatShort(value));
+], (value, isTick) => (isTick && value % 1 ? `${value}` : formatShort(value)), { minStep: 1 });
 const latency = new Chart($('latency'), 'Latency', [
   { name: 'read50', label: 'Read p50', tone: 'one', dashed: true },
   { name: 'read99', label: 'Read p99', tone: 'one' },
@@ -27,7 +28,8 @@ const latency = new Chart($('latency'), 'Latency', [
 
 let view = null;
 let respondedAt = null;
-let lostAt = null;
+let failure = null;
+let userName = null;
 let isPaused = false;
 let timer = 0;
 let isPolling = false;
@@ -37,19 +39,29 @@ async function poll() {
   if (isPaused || isPolling) return;
   isPolling = true;
   try {
+    if (userName === null) showUser(await user());
     view = await overview();
     respondedAt = performance.now();
-    lostAt = null;
+    failure = null;
     history.update(view);
     show();
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    lostAt ??= performance.now();
+    failure = error;
+    if (error.status) respondedAt = performance.now();
   } finally {
     isPolling = false;
     showState();
-    if (!isPaused) timer = setTimeout(poll, POLL_MS);
+    // After a 401, every further request would make the browser ask for a password again.
+    const status = failure?.status;
+    if (!isPaused && status !== 401) timer = setTimeout(poll, status === 403 ? DENIED_POLL_MS : POLL_MS);
   }
+}
+
+function showUser(name) {
+  userName = name;
+  setText($('user'), `Signed in as ${name}`);
+  $('user').hidden = !name;
 }
 
 function show() {
@@ -67,11 +79,15 @@ function show() {
 }
 
 function showState() {
-  const isLost = lostAt !== null;
-  document.body.classList.toggle('stale', isLost || isPaused);
+  document.body.classList.toggle('stale', failure !== null || isPaused);
+  document.body.classList.toggle('denied', failure?.status === 403 && !view);
+  if (failure?.status === 401) {
+    userName = null;
+    $('user').hidden = true;
+  }
   const sinceMs = respondedAt === null ? null : performance.now() - respondedAt;
-  showLive(isPaused ? 'paused' : isLost ? 'lost' : view ? 'live' : 'waiting', sinceMs);
-  if (view || isLost) showBanners(view, isLost ? performance.now() - lostAt + 1 : 0);
+  showLive(isPaused ? 'paused' : failure ? 'lost' : view ? 'live' : 'waiting', sinceMs, failure);
+  if (view || failure) showBanners(view, failure);
 }
 
 $('pause').addEventListener('click', () => {

@@ -15,17 +15,20 @@ function niceStep(rough) {
 /**
  * A chart in `host`. Each of `series` is `{name, label, tone, dashed, filled, hideIfZero}`, and `format` formats a
  * value. The arrow keys or the pointer select a time; the legend then shows its values instead of the latest ones.
+ * `minStep` is the smallest distance between two ticks of the value axis.
  */
 export class Chart {
   #host;
   #series;
   #format;
+  #minStep;
   #samples = [];
   #end = 0;
   #selected = null;
   #width = 0;
 
-  constructor(host, title, series, format) {
+  constructor(host, title, series, format, { minStep = 0.25 } = {}) {
+    this.#minStep = minStep;
     this.#host = host;
     this.#series = series;
     this.#format = format;
@@ -70,7 +73,7 @@ export class Chart {
     if (!this.#width || !this.#end) return;
     const known = this.#samples.flatMap((sample) => this.#series.map((one) => sample[one.name] ?? 0));
     const highest = Math.max(...known, 0);
-    const step = niceStep(Math.max(highest, 1) / 4);
+    const step = niceStep(Math.max(highest / 4, this.#minStep));
     const top = step * Math.max(1, Math.ceil(highest / step));
     const y = (value) => HEIGHT - EDGE.bottom - (value / top) * (HEIGHT - EDGE.top - EDGE.bottom);
     this.svg.setAttribute('width', this.#width);

@@ -76,13 +76,20 @@ function roundTrip(member, leader) {
   return ms === undefined ? UNKNOWN : formatMs(ms);
 }
 
-/** Show the warning banners. `lostMs` is how long the node has been unreachable, or 0. */
-export function showBanners(view, lostMs) {
+/** Explain why the overview could not be fetched. */
+function describeFailure({ status, message }, node) {
+  if (status === 401) return `Not signed in: ${message}. Reload the page to sign in.`;
+  if (status === 403) return `Cannot show the cluster: ${message}. You can still browse the keys that you may read.`;
+  return status ? `${node} responded with an error: ${message}. Retrying.` : `${node} is not responding. Retrying.`;
+}
+
+/** Show the warning banners. `failure` is the ApiError of the latest poll, or null. */
+export function showBanners(view, failure) {
   const banners = [];
-  if (lostMs) {
+  if (failure) {
     const name = view ? view.health.node : 'The node';
     const shown = view ? 'Showing the last known state.' : '';
-    banners.push(['lost', 'bad', `${name} is not responding. Retrying. ${shown}`]);
+    banners.push(['lost', 'bad', `${describeFailure(failure, name)} ${shown}`]);
   } else {
     const { health } = view;
     if (!health.leader) {
@@ -107,13 +114,14 @@ export function showBanners(view, lostMs) {
 }
 
 /** Update the connection indicator in the header. */
-export function showLive(state, sinceResponseMs) {
+export function showLive(state, sinceResponseMs, failure) {
   const texts = {
     waiting: 'Connecting',
     live: 'Live',
     paused: 'Paused',
     lost: sinceResponseMs === null ? 'No response' : `Disconnected for ${formatDuration(sinceResponseMs)}`,
   };
+  if (failure?.status) texts.lost = { 401: 'Not signed in', 403: 'Permission denied' }[failure.status] ?? 'Error';
   $('live').dataset.state = state;
   setText($('live-text'), texts[state]);
 }
