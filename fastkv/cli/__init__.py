@@ -66,6 +66,10 @@ COMMANDS = {
     "version": "fastkv.cli.version:version",
 }
 """The import path of each command."""
+ALIASES = {"set": "put", "delete": "del"}
+SUGGESTIONS = {"keys": "scan", "list": "scan", "ls": "scan", "rm": "del", "remove": "del", "status": "cluster status",
+               "backup": "snapshot save", "restore": "snapshot restore"}  # fmt: skip
+"""The commands that do what other tools have these names for."""
 
 
 class Commands(click.Group):
@@ -77,6 +81,7 @@ class Commands(click.Group):
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         """Import and return the named command, or return None if it does not exist."""
+        name = ALIASES.get(name, name)
         if name not in COMMANDS:
             return None
         module, _, attribute = COMMANDS[name].partition(":")
@@ -106,7 +111,10 @@ class Commands(click.Group):
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve a command name, and suggest the closest match for a misspelled one."""
-        matches = [] if args[0] in COMMANDS else difflib.get_close_matches(args[0], COMMANDS, n=1)
+        name = ALIASES.get(args[0], args[0])
+        matches = [] if name in COMMANDS else difflib.get_close_matches(name, COMMANDS, n=1)
+        if name in SUGGESTIONS:
+            matches = [SUGGESTIONS[name]]
         if matches and not args[0].startswith("-") and not context.resilient_parsing:
             context.fail(f"No such command {args[0]!r}. Did you mean {matches[0]!r}?")
         return super().resolve_command(context, args)
@@ -116,6 +124,8 @@ class Commands(click.Group):
 @click.version_option(__version__, prog_name="fastkv")
 def cli() -> None:
     """A replicated, strongly consistent key-value store.
+
+    `set` is an alias of `put`, and `delete` of `del`.
 
     \b
     Example:

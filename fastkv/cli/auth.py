@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from fastkv.cli.client_factory import connect
+from fastkv.cli.import_export.expiry import LATEST_S
 from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import exit_on_error, print_json, print_table
 
@@ -260,8 +261,18 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
         print_json({what: found})
         return
 
-    def cell(value: object) -> str:
+    def cell(column: str, value: Any) -> str:
+        if column == "ends_ms":
+            return _format_expiry(value)
         return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
 
-    rows = [((name, *(cell(each[column]) for column in columns[1:])), None) for name, each in found.items()]
-    print_table(columns, rows)
+    rows = [((name, *(cell(column, each[column]) for column in columns[1:])), None) for name, each in found.items()]
+    print_table(["expires" if column == "ends_ms" else column for column in columns], rows)
+
+
+def _format_expiry(unix_ms: int | None) -> str:
+    """Format a token's expiry as a date in UTC."""
+    if not unix_ms:
+        return "never"
+    date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(min(max(unix_ms // 1000, 0), LATEST_S)))
+    return f"{date} (expired)" if unix_ms <= time.time() * 1000 else date

@@ -24,6 +24,7 @@ _JSON_TYPES = frozenset({b"application/json", b"text/json", b"application/x-json
 _MEDIA_TYPE = re.compile(rb"[\s\"']*([^\s;,\"']*)")
 _CHARSET = re.compile(rb"\bcharset\s*=[\s\"']*([^\s;,\"']+)")
 _UNICODE = re.compile(rb"utf[-_]?(8|(16|32)([-_]?[bl]e)?)|(us-)?ascii")
+_DOCUMENT_HINT = ". To store a JSON document as the value, send it with Content-Type: application/octet-stream"
 
 
 def value_from_body(request: Request) -> str | bytes:
@@ -66,19 +67,23 @@ def _media_type(content_type: bytes) -> tuple[bytes, bytes]:
 def _value_from_json(body: bytes) -> str | bytes:
     document = parse_json(body)
     if not isinstance(document, dict):
-        raise HttpError(400, "VALUE_REQUIRED", 'the body must be an object with the field "value" or "value_base64"')
-    _reject_unknown_fields(document, {"value", "value_base64"})
+        raise _value_required('the body must be an object with the field "value" or "value_base64"')
+    _reject_unknown_fields(document, {"value", "value_base64"}, _DOCUMENT_HINT)
     if len(document) != 1:
-        raise HttpError(400, "VALUE_REQUIRED", 'the body must have exactly one of "value" and "value_base64"')
+        raise _value_required('the body must have exactly one of "value" and "value_base64"')
     ((name, value),) = document.items()
     if not isinstance(value, str):
-        raise HttpError(400, "VALUE_REQUIRED", f'"{name}" must be a string')
+        raise _value_required(f'"{name}" must be a string')
     if name == "value":
         return value
     try:
         return binascii.a2b_base64(value, strict_mode=True)
     except ValueError as error:
         invalid(f"value_base64 is not valid base64: {error}")
+
+
+def _value_required(problem: str) -> HttpError:
+    return HttpError(400, "VALUE_REQUIRED", problem + _DOCUMENT_HINT)
 
 
 def parse_json(body: bytes) -> Any:
@@ -120,7 +125,7 @@ def _count_quotes(text: bytes) -> int:
     return text.count(b'"') - text.replace(b"\\\\", b"").count(b'\\"')
 
 
-def _reject_unknown_fields(document: dict[str, Any], allowed: set[str]) -> None:
+def _reject_unknown_fields(document: dict[str, Any], allowed: set[str], hint: str = "") -> None:
     unknown = document.keys() - allowed
     if unknown:
-        invalid(f"unknown field {excerpt(min(unknown).encode())!r}; allowed: {', '.join(sorted(allowed))}")
+        invalid(f"unknown field {excerpt(min(unknown).encode())!r}; allowed: {', '.join(sorted(allowed))}{hint}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import tempfile
 import time
@@ -14,6 +15,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.import_export import csv_format, expiry
+from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES
 from fastkv.cli.import_export.records import from_base64
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option
@@ -23,21 +25,24 @@ from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
 
 REPORT_EVERY = 1000
+FILE_SUFFIXES = (".csv", ".jsonl")
+"""A single argument with one of these may be FILE. `.json` is missing because many keys end in it."""
 
 
 @click.command()
 @click.argument("prefix", default="")
-@click.argument("file", type=NonEmptyPath(dir_okay=False, allow_dash=True), default="-")
-@click.option("--format", "kind", type=click.Choice(["json", "csv"]), default="json", show_default=True,
-              help="json: one object per line. csv: a header, then one row per key.")  # fmt: skip
+@click.argument("file", type=NonEmptyPath(dir_okay=False, allow_dash=True), required=False)
+@click.option("--format", "kind", type=click.Choice(["json", "csv"]),
+              help="json: one object per line. csv: a header, then one row per key. "
+                   "Default: csv if FILE ends in .csv, otherwise json.")  # fmt: skip
 @click.option("--raw", is_flag=True,
               help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
 @consistency_option
 @cluster_options
 def export(
     prefix: str,
-    file: Path,
-    kind: str,
+    file: Path | None,
+    kind: str | None,
     raw: bool,
     consistency: ConsistencyName,
     endpoints: str,
@@ -50,14 +55,22 @@ def export(
     written as base64, so that `fastkv import` restores the same bytes. FILE is created or replaced only when the export
     is complete. An export has no revisions, so it is not a cluster backup; use `fastkv snapshot save` for that.
 
+    A single argument that ends in .csv or .jsonl is a new FILE for all keys, unless a key starts with it. To replace
+    an existing file, pass both PREFIX and FILE.
+
     An expiring key has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
     would evaluate or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
 
     \b
     Example:
       fastkv export > all.jsonl
-      fastkv export settings/ settings.csv --format csv
+      fastkv export all.csv
+      fastkv export settings/ settings.csv
     """
+    if file is None:
+        with exit_on_error(as_json=as_json):
+            prefix, file = _resolve_single_argument(prefix, consistency, endpoints, timeout_s)
+    kind = kind or _format_for(file)
     if as_json and str(file) == "-":
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
@@ -91,6 +104,28 @@ def export(
         click.echo(f"no keys found with prefix {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
     elif str(file) != "-":
         click.echo(f"{count:,} keys")
+
+
+def _resolve_single_argument(
+    argument: str, consistency: ConsistencyName, endpoints: str, timeout_s: float
+) -> tuple[str, Path]:
+    """Return PREFIX and FILE. A guess never hides keys with that prefix, and never replaces a file."""
+    file = Path(argument)
+    if argument.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(file) and os.path.isdir(file.parent):
+        with connect(endpoints, timeout=timeout_s) as kv:
+            found = list(kv.scan(prefix=argument_bytes(argument), limit=1, keys_only=True, consistency=consistency))
+        if not found:
+            click.echo(f"exporting all keys to the file {argument!r}", err=True)
+            return "", file
+    return argument, Path("-")
+
+
+def _format_for(file: Path) -> str:
+    """Return the format for a file name, and warn if the name suggests one that export does not write."""
+    suffix = file.suffix.lower()
+    if suffix in UNSUPPORTED_SUFFIXES:
+        click.echo(f"warning: export does not write {UNSUPPORTED_SUFFIXES[suffix]}; {file} gets JSON Lines", err=True)
+    return "csv" if suffix == ".csv" else "json"
 
 
 class _Expiries:

@@ -16,6 +16,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
+from fastkv.cli import ALIASES
 from fastkv.cli.options import parse_duration
 from fastkv.cli.transaction.builder import VERBS, Branch, Kind, TransactionBuilder
 from fastkv.errors import FastKVError, RequestError
@@ -112,6 +113,7 @@ def _require(builder: TransactionBuilder, words: list[Word]) -> None:
 def _add(branch: Branch, words: list[Word]) -> None:
     """Parse a step such as `put KEY VALUE --ttl 30s`."""
     name = str(words.pop(0))
+    name = ALIASES.get(name, name)
     if name not in COMMANDS:
         raise ValueError(f"unknown step {name!r}; expected one of {', '.join(COMMANDS)}")
     verb = VERBS[COMMANDS[name]]

@@ -107,7 +107,29 @@ def test_an_interrupted_import_explains_how_to_resume(node: Node, tmp_path: Path
 
 
 def test_an_empty_export_is_reported(node: Node) -> None:
-    status, out, errors = fastkv(node, "export", "all.jsonl")
+    status, out, errors = fastkv(node, "export", "all.json")
     assert (status, out) == (0, b"")
-    assert errors.startswith("no keys found with prefix 'all.jsonl'; FILE comes after PREFIX")
+    assert errors.startswith("no keys found with prefix 'all.json'; FILE comes after PREFIX")
     assert fastkv(node, "export", "", "--json")[0] == 2
+
+
+def test_the_file_name_selects_the_format(node: Node, kv: Client, tmp_path: Path) -> None:
+    kv.put("named/a", "1")
+    assert fastkv(node, "export", "named/", tmp_path / "a.CSV", "--raw")[0] == 0
+    assert (tmp_path / "a.CSV").read_text().splitlines() == ["key,value", "named/a,1"]
+    assert fastkv(node, "export", "named/", tmp_path / "b.csv", "--format", "json")[0] == 0
+    assert json.loads((tmp_path / "b.csv").read_text()) == {"key": "named/a", "value": "1"}
+    assert "does not write Excel workbooks" in fastkv(node, "export", "named/", tmp_path / "c.xlsx")[2]
+
+
+def test_a_single_argument_is_a_new_file_unless_it_is_a_prefix(node: Node, kv: Client, tmp_path: Path) -> None:
+    file, prefix = tmp_path / "x.csv", tmp_path / "key.csv"
+    kv.delete_all()
+    kv.put(str(prefix), "v")
+    assert json.loads(fastkv(node, "export", prefix)[1])["key"] == str(prefix)
+    assert not prefix.exists()
+    assert fastkv(node, "export", file, "--raw")[:2] == (0, b"1 keys\n")
+    assert file.read_text().splitlines() == ["key,value", f"{prefix},v"]
+    file.write_text("mine")
+    assert "FILE comes after PREFIX" in fastkv(node, "export", file)[2]
+    assert file.read_text() == "mine"
