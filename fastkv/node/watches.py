@@ -298,9 +298,12 @@ class WatchRegistry:
 
         After a restart, the history begins at the last checkpoint, which may be after a quiet watch's last event.
         """
-        for watch in list(self._all):
-            if watch.delivered_revision < self._synced_revision and watch not in self._catching_up:
-                self._notify(watch, self._synced_revision, b"")
+        revision = self._synced_revision
+        quiet = [watch for watch in self._all if watch.delivered_revision < revision and watch not in self._catching_up]
+        if quiet:
+            self._enqueue(Delivery(None, quiet, revision, revision, b""))       # it must follow the queued events
+        while self._queue:
+            self._send_queued()
 
     def restart(self) -> None:
         """Close all watches after a snapshot has replaced the state, because the changes in between are unknown."""

@@ -207,6 +207,18 @@ def test_one_large_revision_does_not_count_against_the_unread_limit() -> None:
     assert (watcher.status, len(watcher.events)) == (Status.WATCH_ENDED, 3)
 
 
+def test_progress_before_a_shutdown_follows_the_queued_events(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "NOTIFICATIONS_PER_PUMP", 1)
+    node = Node()
+    watchers = [Watcher(node, WatchFilter(b"k")) for _ in range(3)]
+    node.watches.advance()
+    for key in b"k", b"other":
+        node.put(key)
+        node.watches.advance()
+    node.watches.send_progress()
+    assert [(len(watcher.events), watcher.revision) for watcher in watchers] == [(1, 2)] * 3
+
+
 def test_progress_notifications_are_timely_and_follow_all_events() -> None:
     node = Node(progress_ticks=10)
     watcher = Watcher(node, WatchFilter(b"mine"))
