@@ -429,7 +429,8 @@ class TlsSettings:
     cert: str = optional_path("This node's PEM certificate, followed by any intermediate certificates. `off`: no TLS.")
     key: str = optional_path("The private key of `tls.cert`. `off`: it is in the certificate file.", secret=True)
     ca: str = optional_path(
-        "The CA bundle that verifies node and client certificates. A multi-node cluster requires it."
+        "The CA bundle that verifies node and client certificates. A multi-node cluster requires it or "
+        "`tls.peers.ca`."
     )
     required: bool = setting(
         True,
