@@ -40,6 +40,9 @@ CACHE_WARM_KEYS_PER_TICK = 2000
 SLOW_RETRIES = 30
 """The mirror is reported as slow once a checkpoint has taken this many retry intervals."""
 
+MIRROR_ROWS_PER_DELAY, MIRROR_ROW_BYTES = 1000, 4096
+"""A checkpoint for the mirror waits one more delay for this many rows. A large row counts once per this many bytes."""
+
 IN_FLIGHT_MARGIN_BYTES = 128 << 20
 """More than the writes that a leader can have in flight when it starts to refuse new ones."""
 
@@ -94,10 +97,12 @@ class StateMachine:
         history_age_ticks: int = 1 << 40,
         cache_bytes: int = 0,
         has_mirror: bool = False,
+        mirror_delay_ticks: int = 1 << 40,
     ) -> None:
         """Load the state from `store`.
 
-        With `has_mirror`, a checkpoint is due immediately, because the mirror may be missing data.
+        With `has_mirror`, a checkpoint is due immediately, because the mirror may be missing data. A few changes
+        are due after `mirror_delay_ticks`, so that readers of the mirror see them soon.
         """
         self._store = store
         self._memtable_bytes = memtable_bytes
@@ -136,6 +141,7 @@ class StateMachine:
         self.checkpoint_error: BaseException | None = None
         self._fatal: BaseException | None = None
         self._has_mirror = self._mirror_due = has_mirror
+        self._mirror_delay_ticks = mirror_delay_ticks
         self._log_bytes = 0
         self._age = 0
         self._frozen: Checkpoint | None = None
@@ -342,7 +348,17 @@ class StateMachine:
             or self.table.active_bytes >= self._due_bytes
             or self._log_bytes >= self.log_limit_bytes
             or self._age >= self._checkpoint_age_ticks
+            or (self._has_mirror and self._age >= self._mirror_age_ticks)
         )
+
+    @property
+    def _mirror_age_ticks(self) -> int:
+        """The age at which changes are due for the mirror.
+
+        It grows with their size. Under heavy load it is never reached, so checkpoints stay large and efficient.
+        """
+        rows = self.table.active_count + self.table.active_bytes // MIRROR_ROW_BYTES
+        return self._mirror_delay_ticks + self._mirror_delay_ticks * rows // MIRROR_ROWS_PER_DELAY
 
     def checkpoint_soon(self, done: Callable[[BaseException | None], None]) -> None:
         """Request a checkpoint, and call `done` once the store has everything applied so far.

@@ -38,6 +38,8 @@ TICKS_PER_HEARTBEAT = 5
 """Five ticks per heartbeat are fine-grained enough to randomize election timeouts."""
 IDLE_MS = 500
 """The interval at which an idle node runs its maintenance."""
+MIRROR_DELAY_MS = 500
+"""How long a lightly loaded node batches changes before it writes them to PostgreSQL."""
 MEMTABLE_SHARE, CACHE_SHARE = 20, 8
 """Each memtable may use 1/20 of the memory, and the cache 1/8."""
 
@@ -121,6 +123,7 @@ class NodeBuilder:
             history_bytes=config.history.bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             has_mirror=copy is not None,
+            mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
         )
         self.log = self._open_log(self.machine.applied_index, lambda: self.machine.log_limit_bytes)
         if copy is not None:

@@ -61,6 +61,7 @@ class Harness:
         max_views: int = 4,
         view_ttl_ticks: int = 5,
         cache_bytes: int = 0,
+        mirror_delay_ticks: int = 0,
         is_cold: Callable[[bytes], bool] = lambda key: False,
     ) -> None:
         self.disk = disk or StoredState()
@@ -75,6 +76,8 @@ class Harness:
             max_views=max_views,
             view_ttl_ticks=view_ttl_ticks,
             cache_bytes=cache_bytes,
+            has_mirror=mirror_delay_ticks > 0,
+            mirror_delay_ticks=mirror_delay_ticks,
             first_view_id=FIRST_VIEW_ID,
         )
 

@@ -138,6 +138,17 @@ def test_checkpoint_is_due_by_age() -> None:
     assert harness.machine.checkpoint_due
 
 
+@pytest.mark.parametrize(("keys", "value_bytes", "ticks"), [(1, 1, 10), (3000, 1, 40), (8, 1 << 20, 30)])
+def test_fewer_changes_are_due_sooner_for_a_mirror(keys: int, value_bytes: int, ticks: int) -> None:
+    harness = Harness(mirror_delay_ticks=10)
+    harness.checkpoint()
+    harness.apply(*(put(b"%d" % number, bytes(value_bytes)) for number in range(keys)))
+    harness.ticks(ticks - 1)
+    assert not harness.machine.checkpoint_due
+    harness.ticks(4)
+    assert harness.machine.checkpoint_due
+
+
 def test_age_resets_with_each_checkpoint() -> None:
     harness = Harness(checkpoint_age_ticks=5)
     harness.fill(b"a")
