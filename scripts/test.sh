@@ -58,6 +58,7 @@ if selected integration; then
     need prometheus "Prometheus and promtool" command -v promtool
     need redis-server "Redis (redis-server)" command -v redis-server
     need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
+    need pgbouncer PgBouncer test -x /usr/sbin/pgbouncer
     need "nodejs npm" "Node.js and npm" command -v npm
     need "chromium fonts-dejavu-core" "Chromium and a font" command -v chromium
     need systemd systemd-analyze command -v systemd-analyze

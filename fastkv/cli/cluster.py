@@ -17,6 +17,7 @@ from fastkv.cli.local_cluster.plan import (
     ClusterPlan,
     check_members,
     check_ports,
+    check_postgres,
     clean,
     clean_postgres,
     create_credentials,
@@ -131,6 +132,8 @@ def up(
                     _announce(f"removed {removed}")
         check_members(plan)
         create_credentials(plan)
+        if cause := check_postgres(plan):
+            click.echo(f"warning: the nodes cannot write their tables yet: {cause}", err=True)
         if not detach:
             status = supervise(
                 plan, announce=_announce, ready=lambda leader: _print_addresses(plan, leader), deadline_s=deadline_s

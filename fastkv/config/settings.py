@@ -203,7 +203,7 @@ class PostgresSettings:
     database: str = setting("fastkv", Rule(str, "The database. It must exist and have the encoding UTF8."))
     user: str = setting(
         "fastkv",
-        Rule(str, "The role to log in as. It must be allowed to create schemas in the database."),
+        Rule(str, "The role to log in as. It must own the schema, or be allowed to create it."),
     )
     password_file: str = optional_path(
         "A file that contains the role's password. `off`: use `KV_DB_PASSWORD` or libpq's sources, such as "
@@ -224,7 +224,7 @@ class PostgresSettings:
         Rule(
             str,
             "The schema that this node uses exclusively. `auto`: the node ID, with every character other than letters "
-            "and digits replaced by `_`.",
+            "and digits replaced by `_`, and with `fastkv_` in front if it would start with the reserved `pg_`.",
         ),
     )
     password: str = field(default="", repr=False)
@@ -237,7 +237,10 @@ class PostgresSettings:
 
     def schema_of(self, node_id: str) -> str:
         """Return the schema name for a node."""
-        return re.sub(r"[^a-z0-9]", "_", node_id.lower()) if self.schema == AUTO else self.schema
+        if self.schema != AUTO:
+            return self.schema
+        name = re.sub(r"[^a-z0-9]", "_", node_id.lower())
+        return f"fastkv_{name}" if name.startswith("pg_") else name
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,7 +271,9 @@ class StorageSettings:
         "less than 32 KiB: no cache.",
     )
     checkpoint_age_s: int = integer(
-        30, "s", 1, 86_400, "A checkpoint starts when the oldest change in the memtable is this old."
+        30, "s", 1, 86_400,
+        "A checkpoint starts when the oldest change in the memtable is this old. With PostgreSQL, a small checkpoint "
+        "starts after half a second.",
     )
     checkpoint_wal_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 64 * GIB,

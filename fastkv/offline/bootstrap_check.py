@@ -28,8 +28,8 @@ class _NodeData(NamedTuple):
 def check_first_start(config: NodeConfig) -> str:
     """Return the message to log if the node has no data, or an empty string if it has.
 
-    Raises DataElsewhere if nearby data shows that the directory or the configuration is wrong, and OSError if the
-    directory is not accessible.
+    Raises DataElsewhere if nearby data shows that the directory or the configuration is wrong, OSError if the
+    directory is not accessible, and ConfigError if PostgreSQL rejects the node's settings.
     """
     path, parent, cluster = config.data_dir, config.cluster.data_dir, config.cluster
     if _has_any_data(path):
@@ -41,14 +41,16 @@ def check_first_start(config: NodeConfig) -> str:
                 f"there is no data in {path}, but {found.path} has the data of {found.node_id} of cluster "
                 f"{found.cluster}: to use it, set the data directory to {found.path.parent}"
             )
-    if cluster.join:
-        return f"there is no data in {path} yet: the node is waiting to be added to its cluster"
-    _check_no_other_cluster(config)
+    postgres_is_up = False
     if config.storage.engine == "postgres":
         from fastkv.offline import postgres  # imports the store, which `cluster up` does not need otherwise
 
-        if postgres.must_join(config, postgres.create_mirror(config, disk=0)):
-            return f"there is no data in {path}, but PostgreSQL has rows: the node is waiting to join its cluster"
+        postgres_is_up = not postgres.check_access(config)
+    if cluster.join:
+        return f"there is no data in {path} yet: the node is waiting to be added to its cluster"
+    _check_no_other_cluster(config)
+    if postgres_is_up and postgres.must_join(config, postgres.create_mirror(config, disk=0)):
+        return f"there is no data in {path}, but PostgreSQL has rows: the node is waiting to join its cluster"
     others = ", ".join(name for name in cluster.nodes if name != config.node_id)
     role = f"with {others}" if others else "alone"
     return f"there is no data in {path} yet: {config.node_id} bootstraps cluster {cluster.name!r} {role}"

@@ -6,6 +6,7 @@ import logging
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from fastkv.config import NodeConfig
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 PEER_TIMEOUT_S = 2
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 @contextmanager
@@ -39,7 +41,27 @@ def create_mirror(config: NodeConfig, disk: int) -> PostgresMirror:
     """Return the mirror for the data directory with ID `disk`. Raises ConfigError if psycopg is not installed."""
     with importing_psycopg():
         from fastkv.storage.postgres.mirror import PostgresMirror
-    return PostgresMirror(config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=disk)
+    return PostgresMirror(
+        config.storage.postgres,
+        cluster=config.cluster.name,
+        node_id=config.node_id,
+        disk=disk,
+        location=_location(config.cluster.data_dir),
+    )
+
+
+def _location(parent: Path) -> str:
+    """Identify the parent of the data directory. Unlike a host name, the result is the same in a new container."""
+    try:
+        status = parent.stat()
+        return f"{BOOT_ID.read_text().strip()} {status.st_dev}:{status.st_ino}"
+    except OSError:         # the directory does not exist yet, or /proc is restricted
+        return f"{socket.gethostname()} {parent.absolute()}"
+
+
+def check_access(config: NodeConfig) -> str:
+    """Raise ConfigError if PostgreSQL rejects the node's settings. Return the cause if it is unreachable."""
+    return create_mirror(config, disk=0).check_access()
 
 
 def must_join(config: NodeConfig, mirror: PostgresMirror) -> bool:

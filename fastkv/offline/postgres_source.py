@@ -66,8 +66,8 @@ def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
                 raise RestoreRefused(
                     f"no checkpoint found in {name}: name a node's schema, such as node_1, with all four of its tables"
                 )
-            if tables.is_in_use():      # each node would be restored from a different checkpoint
-                raise RestoreRefused(f"{name} is in use by a running node: stop it, or restore from a dump of it")
+            if advice := tables.describe_use():      # each node would be restored from a different checkpoint
+                raise RestoreRefused(f"{name} is in use by a running node: {advice}")
             _check_not_outdated(config, schema, about)
             if not tables.is_intact(about.meta):
                 raise RestoreRefused(

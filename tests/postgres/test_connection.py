@@ -70,7 +70,7 @@ def test_libpq_options_apply_but_checkpoints_stay_durable(server: Server, monkey
     query = "SELECT array_agg(current_setting(name)) FROM unnest(%s::text[]) AS name"
     with connect(settings(server, "s"), "n") as connection:
         with transaction(connection, "s"):
-            assert connection.execute(query, (names,)).fetchone() == (["mine", "7s", "on", "0", "s"],)
+            assert connection.execute(query, (names,)).fetchone() == (["mine", "7s", "on", "0", "s, pg_temp"],)
         assert connection.execute(query, (names,)).fetchone() == (["mine", "7s", "off", "1min", '"$user", public'],)
 
 

@@ -16,7 +16,6 @@ from fastkv.config import PostgresSettings
 from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.raft import Member, Membership
-from fastkv.storage.postgres import connection as postgres_connection
 from fastkv.storage.postgres import schema
 from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.restore_origin import RestoreOrigin
@@ -32,7 +31,8 @@ def record(revision: int, value: bytes = b"v") -> bytes:
 
 
 def settings(server: Server, schema: str, **more: object) -> PostgresSettings:
-    return PostgresSettings(host="127.0.0.1", port=server.port, password=PASSWORD, schema=schema, **more)  # type: ignore[arg-type]
+    usual = PostgresSettings(host="127.0.0.1", port=server.port, password=PASSWORD, schema=schema)
+    return replace(usual, **more)  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -150,7 +150,9 @@ def until_released(server: Server) -> None:
     eventually(lambda: not server.ask(locks), within_s=60, what="the end of the nodes' sessions")
 
 
-@pytest.mark.parametrize("damage", ["DELETE FROM {0}.about", "INSERT INTO {0}.about SELECT * FROM {0}.about"])
+@pytest.mark.parametrize(
+    "damage", ["DELETE FROM {0}.about", "INSERT INTO {0}.about VALUES ('c', 'node-1', 8, 9, 1, 9, 1, 0, '')"]
+)
 def test_unidentified_rows_are_never_replaced(
     server: Server, copy: PostgresMirror, schema_name: str, damage: str
 ) -> None:
@@ -199,7 +201,7 @@ def test_an_older_schema_is_migrated(
 def test_a_locked_table_is_not_treated_as_an_unresponsive_server(
     server: Server, copy: PostgresMirror, schema_name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(postgres_connection, "SERVER_OPTIONS", "-c lock_timeout=50ms")
+    monkeypatch.setenv("PGOPTIONS", "-c lock_timeout=50ms")
     write(copy, 0, 1, {b"a": record(1)})
     with server.connect() as person:
         person.execute(f"LOCK TABLE {schema_name}.kv IN SHARE MODE")  # type: ignore[call-overload]

@@ -264,11 +264,14 @@ def test_the_documented_queries_work(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         with fastkv.connect(cluster.endpoints, timeout=60) as kv:
             kv.put_many({"user:7": '{"name": "Ada"}', "user:8": '{"name": "Alan"}', "other": "1"})
-        eventually(lambda: len(shown(server, cluster.nodes["node-1"])) == 3, within_s=60, what="all keys")
-    assert [key for key, _ in server.ask(listing)] == ["user:7", "user:8"]
+            kv.put("user:john", "John Doe, Software Engineer")      # as in the README
+        eventually(lambda: len(shown(server, cluster.nodes["node-1"])) == 4, within_s=60, what="all keys")
+    assert [key for key, _ in server.ask(listing)] == ["user:7", "user:8", "user:john"]
     with server.connect() as connection:
         connection.execute("CREATE TABLE orders AS SELECT 7 AS user_id FROM generate_series(1, 3)")
         connection.execute(view)  # type: ignore[call-overload]
+        users = connection.execute("SELECT id, name FROM users ORDER BY id").fetchall()
+        assert users == [("7", "Ada"), ("8", "Alan"), ("john", "John Doe, Software Engineer")]
         assert connection.execute(join).fetchall() == [("Ada", 3)]  # type: ignore[call-overload]
         connection.rollback()
 

@@ -85,10 +85,12 @@ def restore_from(schema: str, cluster: Cluster, node_id: str, *more: str) -> tup
 
 
 def kill(server: Server, *nodes: Node) -> None:
-    """Kill the last running nodes, and wait until the server has noticed."""
+    """Kill the last running nodes, wait until the server has noticed, and let their leases expire."""
     for node in nodes:
         node.kill()
     until_released(server)
+    for node in nodes:
+        server.execute(f"UPDATE {node.node_id.replace('-', '_')}.writer SET expires_at = now()")
 
 
 def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path: Path) -> None:

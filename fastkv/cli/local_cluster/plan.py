@@ -236,6 +236,17 @@ def clean(plan: ClusterPlan) -> list[Path]:
     return removed
 
 
+def check_postgres(plan: ClusterPlan) -> str:
+    """Raise ConfigError if PostgreSQL rejects a new node's settings. Return the cause if it is unreachable."""
+    for node in plan.nodes.values():
+        if node.storage.engine == "postgres" and not node.data_dir.exists():
+            from fastkv.offline.postgres import check_access  # only `up` needs these imports
+
+            if cause := check_access(node):
+                return cause
+    return ""
+
+
 def clean_postgres(plan: ClusterPlan) -> list[str]:
     """Delete the PostgreSQL rows written from the nodes' data directories. Return descriptions of what was removed."""
     from fastkv.offline.postgres import discard  # only `up` needs these imports

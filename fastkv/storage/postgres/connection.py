@@ -1,9 +1,17 @@
-"""Connections to PostgreSQL: their parameters, the settings of each transaction, and errors without secrets."""
+"""Connections to PostgreSQL: their parameters, the settings of each transaction, and errors without secrets.
+
+Nothing is set for a session or at its start. A pooler such as PgBouncer rejects startup options, and shares sessions
+with other programs.
+"""
 
 from __future__ import annotations
 
+import os
+import re
+import socket
+import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,22 +25,47 @@ from fastkv.kv.store import StoreUnavailable
 CONNECT_TIMEOUT_S = 5
 TCP_USER_TIMEOUT_MS = 10_000
 """A server that acknowledges nothing for this long counts as unreachable."""
-SERVER_OPTIONS = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c lock_timeout=10s"
-"""Makes the server quickly release the lock of a dead node, and report a locked table instead of waiting."""
 
 # The role, the database and PGOPTIONS may set any of these. A policy must not hide rows from a restore, a checkpoint
-# must be durable before it reaches the node's own file, and a large checkpoint must not time out.
+# must be durable before it reaches the node's own file, and a large checkpoint must not time out. Unless pg_temp is
+# listed, another program's temporary tables take precedence. Keepalives end the transaction of a dead node.
 _TRANSACTION_SETTINGS = sql.SQL("""
-    SET LOCAL search_path TO {};
-    SET LOCAL row_security TO off;
     SET LOCAL statement_timeout TO 0;
+    SET LOCAL search_path TO {}, pg_temp;
+    SET LOCAL row_security TO off;
+    SET LOCAL tcp_keepalives_idle TO 5;
+    SET LOCAL tcp_keepalives_interval TO 2;
+    SET LOCAL tcp_keepalives_count TO 3;
+    SELECT set_config('lock_timeout', '10s', true) WHERE current_setting('lock_timeout') = '0';
     SET LOCAL idle_in_transaction_session_timeout TO 0;
     SELECT set_config('transaction_timeout', '0', true) WHERE current_setting('transaction_timeout', true) <> '0';
     SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'
 """)
 
+# libpq provides no SQLSTATE for a failed connection. These are the texts of libpq, PostgreSQL and PgBouncer.
+_REJECTED = re.compile(
+    "authentication failed|no password supplied|does not exist|no such (database|user)|pg_hba.conf|permission denied "
+    "for|not permitted to log in|unsupported startup parameter|SSL (was )?required|certificate|invalid connection "
+    "parameters|cannot read storage.postgres.password_file"
+)
+
 
 def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
+    """Open a connection on which the server responds. A pooler accepts one even if it has no session to offer."""
+    connection = _open(settings, node_id)
+    try:
+        in_effect = {option.keyword: option.val for option in connection.pgconn.info}
+        timeout_s = float(in_effect[b"connect_timeout"] or 0)
+        if timeout_s > 0:
+            with time_limit(connection, timeout_s):
+                connection.execute("SELECT")
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _open(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
     """Open a connection in autocommit mode. Unset parameters come from libpq's environment variables."""
     given = {option.keyword.decode(): option.val for option in pq.Conninfo.get_defaults() if option.val}
     defaults = {"connect_timeout": CONNECT_TIMEOUT_S, "application_name": f"fastkv {node_id}"}
@@ -46,7 +79,6 @@ def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
             password=_password(settings),
             sslmode=None if settings.ssl_mode == AUTO else settings.ssl_mode,
             tcp_user_timeout=TCP_USER_TIMEOUT_MS,
-            options=f"{SERVER_OPTIONS} {given.get('options', b'').decode()}",
             client_encoding="UTF8",
             autocommit=True,
             prepare_threshold=None,
@@ -60,6 +92,11 @@ def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
     )
 
 
+def is_rejection(error: StoreUnavailable) -> bool:
+    """Return whether a connection failed because of the settings, so that waiting for the server will not help."""
+    return _REJECTED.search(f"{error} {error.__cause__}") is not None
+
+
 def _password(settings: PostgresSettings) -> str | None:
     """Return the password, which is read again for each connection; None leaves it to libpq."""
     password = settings.password
@@ -71,6 +108,28 @@ def _password(settings: PostgresSettings) -> str | None:
     if "\0" in password:
         raise psycopg.ProgrammingError("libpq would ignore all parameters after the NUL character")
     return password or None
+
+
+@contextmanager
+def time_limit(connection: psycopg.Connection, seconds: float) -> Iterator[None]:
+    """Break the connection and raise TimeoutError if the block takes longer than `seconds`."""
+    expired = threading.Event()
+
+    def expire() -> None:
+        expired.set()
+        with suppress(OSError):     # the server has closed it first
+            same.shutdown(socket.SHUT_RDWR)
+
+    with socket.socket(fileno=os.dup(connection.fileno())) as same:
+        timer = threading.Timer(seconds, expire)
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+            if expired.is_set():
+                raise TimeoutError(f"timed out after {seconds:g} s waiting for the server or a pooled session")
 
 
 @contextmanager

@@ -13,38 +13,66 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
 
 import psycopg
 
 from fastkv.config import PostgresSettings
-from fastkv.errors import DataElsewhere
+from fastkv.errors import ConfigError, DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
-from fastkv.storage.lmdb.write_batches import throttled_batches
-from fastkv.storage.postgres.connection import connect, transaction, translate_errors
+from fastkv.storage.postgres import writer_lease
+from fastkv.storage.postgres.connection import connect, is_rejection, time_limit, transaction, translate_errors
+from fastkv.storage.postgres.merge import merge_changes, merge_state
 from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict, truncate_statement
-from fastkv.storage.postgres.rows import Row, to_row
-from fastkv.storage.postgres.schema import migrate
-from fastkv.storage.postgres.tables import AboutRow, Tables, advisory_lock_key, read_tables
+from fastkv.storage.postgres.schema import missing_privilege, prepare
+from fastkv.storage.postgres.tables import AboutRow, Tables, read_tables
 from fastkv.storage.restore_origin import RestoreOrigin
 
 log = logging.getLogger(__name__)
+
+RELEASE_TIMEOUT_S = 2
+"""How long `close` waits for the server to end the lease."""
 
 
 class PostgresMirror:
     """One node's schema. Its methods block, are not thread-safe, and raise StoreUnavailable if the server fails.
 
     `disk` is the ID of the node's data directory. `ownership` decides what happens to rows that another directory
-    wrote.
+    wrote. `location` distinguishes the directory from its copies: a node that restarts there keeps its lease.
     """
 
-    def __init__(self, settings: PostgresSettings, *, cluster: str, node_id: str, disk: int) -> None:
+    def __init__(
+        self, settings: PostgresSettings, *, cluster: str, node_id: str, disk: int, location: str = ""
+    ) -> None:
         self._settings = settings
         self._schema = settings.schema_of(node_id)
         self._node = LocalNode(cluster, node_id, disk)
         self._connection: psycopg.Connection | None = None
         self._check_pending = False
         self._waiting = False
+        self._holder = f"{node_id} {location}"
+        self._has_lease = False
+
+    def check_access(self) -> str:
+        """Raise ConfigError if the node could never write its tables. Read-only.
+
+        Returns the cause if the server is unreachable, and otherwise an empty string.
+        """
+        if self._schema.startswith("pg_"):
+            raise ConfigError(f"invalid storage.postgres.schema {self._schema!r}: PostgreSQL reserves the prefix pg_")
+        settings = self._settings
+        try:
+            with translate_errors(settings), connect(settings, self._node.node_id) as connection:
+                if problem := self._wrong_encoding(connection):
+                    raise ConfigError(problem)
+                with transaction(connection, self._schema, snapshot=True):
+                    missing = missing_privilege(connection, self._schema)
+        except StoreUnavailable as error:
+            if is_rejection(error):
+                raise ConfigError(f"{error}. Check storage.postgres and KV_DB_PASSWORD") from None
+            return str(error)
+        if missing:
+            raise ConfigError(f"PostgreSQL at {settings.location}: permission denied: {settings.user} needs {missing}")
+        return ""
 
     def check_at_start(self, meta: StoreMeta, *, last_index: int, joins: bool, origin: RestoreOrigin | None) -> None:
         """Raise DataElsewhere if the tables have data that the node lacks; see `LocalNode` for the arguments.
@@ -63,31 +91,27 @@ class PostgresMirror:
     def write(self, before: StoreMeta, full_state: Changes, changes: Changes, meta: StoreMeta) -> None:
         """Advance the tables to `meta` by applying `changes`. If they lag `before`, write `full_state` first."""
         with self._transaction() as (connection, tables):
+            self._check_writable(connection)
             about = tables.about()
             action = self._claim(tables, about, meta)
             if action is RowAction.WAIT:
                 return
             stored = about.meta if about is not None and action is RowAction.UPDATE else None
-            if stored is not None and stored.applied_index >= meta.applied_index:
-                return          # nothing has changed, or the node crashed before this checkpoint reached its own file
             if stored is None or stored.applied_index < before.applied_index:
                 self._log_rewrite(about, tables, before, meta)
                 connection.execute("DELETE FROM kv")
                 connection.execute("DELETE FROM state")
-                self._apply_changes(connection, full_state)
-            elif stored.applied_index > before.applied_index:
+                merge_changes(connection, full_state)
+            elif before.applied_index < stored.applied_index < meta.applied_index:
                 # A lease or session that was both created and removed since `before` is not in `changes`.
                 connection.execute("DELETE FROM state")
-                self._merge(connection, "state", "record", full_state.system_records())
-            self._apply_changes(connection, changes)
-            connection.execute("DELETE FROM about")
-            connection.execute(
-                "INSERT INTO about VALUES (%s, %s, %s, %s, %s, %s, %s, %s, %s)",
-                (
-                    self._node.cluster, self._node.node_id, self._node.disk, meta.applied_index, meta.applied_term,
-                    meta.revision, meta.key_count, meta.state_hash, meta.membership,
-                ),
-            )  # fmt: skip
+                merge_state(connection, full_state.system_records())
+            # The tables are current if nothing has changed, or if the node crashed before it wrote its own file.
+            if stored is None or stored.applied_index < meta.applied_index:
+                merge_changes(connection, changes)
+                self._write_about(connection, meta)
+            writer_lease.renew(connection, self._holder)
+            self._has_lease = True
 
     def read(self, take: Callable[[Changes, StoreMeta], None]) -> None:
         """Call `take` with the tables' content and meta record, if this data directory wrote them."""
@@ -119,7 +143,8 @@ class PostgresMirror:
             about = tables.about()
             if about is None or about.disk != self._node.disk:
                 return False
-            connection.execute("DELETE FROM about; DELETE FROM kv; DELETE FROM state")
+            self._check_writable(connection)
+            connection.execute("DELETE FROM about; DELETE FROM kv; DELETE FROM state; DELETE FROM writer")
         return True
 
     def interrupt(self) -> None:
@@ -130,45 +155,72 @@ class PostgresMirror:
                 same.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Close the connection."""
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+        """End the lease if the server responds, and close the connection."""
+        if self._connection is not None and self._has_lease:
+            try:
+                with time_limit(self._connection, RELEASE_TIMEOUT_S), transaction(self._connection, self._schema):
+                    writer_lease.release(self._connection, self._holder)
+            except (psycopg.Error, OSError) as error:
+                log.info("the lease on schema %s was not released, and will expire: %s", self._schema, error)
+        self._has_lease = False
+        self._disconnect()
 
     # -- connection ----------------------------------------------------------------------------------------------------
 
     @contextmanager
     def _transaction(self) -> Iterator[tuple[psycopg.Connection, Tables]]:
-        """Run a transaction on the connection, which is opened if necessary."""
+        """Run a transaction that has locked the schema. A new connection first creates or upgrades the tables."""
         with translate_errors(self._settings):
             try:
                 if self._connection is None or self._connection.closed:
                     self._connection = self._connect()
                 with transaction(self._connection, self._schema):
+                    self._lock(self._connection)
                     yield self._connection, Tables(self._connection, self._schema)
             except (psycopg.Error, OSError):
-                self.close()
+                self._disconnect()
                 raise
 
     def _connect(self) -> psycopg.Connection:
         connection = connect(self._settings, self._node.node_id)
         try:
-            self._lock_and_migrate(connection)
+            if problem := self._wrong_encoding(connection):
+                raise StoreUnavailable(problem)
+            with transaction(connection, self._schema):
+                self._lock(connection)
+                prepare(connection, self._schema)
         except BaseException:
             connection.close()
             raise
         return connection
 
-    def _lock_and_migrate(self, connection: psycopg.Connection) -> None:
-        """Lock the schema against other nodes for the life of the connection, and create or migrate its tables."""
+    def _disconnect(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _wrong_encoding(self, connection: psycopg.Connection) -> str:
         encoding = connection.info.parameter_status("server_encoding")
-        if encoding != "UTF8":
-            raise StoreUnavailable(f"database {self._settings.location} has encoding {encoding}, but UTF8 is required")
-        lock_key = advisory_lock_key(self._schema)
-        if connection.execute("SELECT pg_try_advisory_lock(%s)", (lock_key,)).fetchone() != (True,):
-            raise StoreUnavailable(f"schema {self._schema} at {self._settings.location} is in use by another node")
-        with transaction(connection, self._schema):
-            migrate(connection, self._schema)
+        if encoding == "UTF8":
+            return ""
+        return f"database {self._settings.location} has encoding {encoding}, but UTF8 is required"
+
+    def _lock(self, connection: psycopg.Connection) -> None:
+        if not writer_lease.try_lock(connection, self._schema):
+            raise StoreUnavailable(self._in_use)
+
+    def _check_writable(self, connection: psycopg.Connection) -> None:
+        """Raise StoreUnavailable if the server is a standby, or another process has the lease."""
+        if connection.execute("SELECT WHERE pg_is_in_recovery()").rowcount:
+            raise StoreUnavailable(
+                f"PostgreSQL at {self._settings.location} is a standby, which allows only read-only transactions"
+            )
+        if advice := writer_lease.describe_other_lease(connection, self._schema, self._holder):
+            raise StoreUnavailable(f"{self._in_use}. {advice}")
+
+    @property
+    def _in_use(self) -> str:
+        return f"schema {self._schema} at {self._settings.location} is in use by another node"
 
     # -- ownership -----------------------------------------------------------------------------------------------------
 
@@ -217,28 +269,12 @@ class PostgresMirror:
 
     # -- tables --------------------------------------------------------------------------------------------------------
 
-    def _apply_changes(self, connection: psycopg.Connection, changes: Changes) -> None:
-        def rows() -> Iterator[Row]:
-            for written, deleted in throttled_batches(changes.data(), changes.urgent):
-                yield from (to_row(key, record) for key, record in written)
-                yield from (to_row(key, None) for key in deleted)
-
-        self._merge(connection, "kv", "revision", rows())
-        self._merge(connection, "state", "record", changes.system_records())
-
-    def _merge(self, connection: psycopg.Connection, table: str, never_null: str, rows: Any) -> None:
-        """Upsert rows into a table, and delete those whose `never_null` column is null."""
-        columns = {"kv": Row._fields[1:], "state": ("record",)}[table]
-        connection.execute(f"CREATE TEMP TABLE changed ON COMMIT DROP AS SELECT * FROM {table} WHERE false")
-        with connection.cursor() as cursor, cursor.copy("COPY changed FROM STDIN") as copy:
-            for row in rows:
-                copy.write_row(row)
+    def _write_about(self, connection: psycopg.Connection, meta: StoreMeta) -> None:
+        connection.execute("DELETE FROM about")
         connection.execute(
-            f"DELETE FROM {table} USING changed WHERE {table}.key = changed.key AND changed.{never_null} IS NULL"
-        )
-        assignments = ", ".join(f"{column} = excluded.{column}" for column in columns)
-        connection.execute(
-            f"INSERT INTO {table} SELECT * FROM changed WHERE {never_null} IS NOT NULL "
-            f"ON CONFLICT (key) DO UPDATE SET {assignments}"
-        )
-        connection.execute("DROP TABLE changed")
+            "INSERT INTO about VALUES (%s, %s, %s, %s, %s, %s, %s, %s, %s)",
+            (
+                self._node.cluster, self._node.node_id, self._node.disk, meta.applied_index, meta.applied_term,
+                meta.revision, meta.key_count, meta.state_hash, meta.membership,
+            ),
+        )  # fmt: skip

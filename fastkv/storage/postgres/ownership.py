@@ -6,11 +6,11 @@ data: the same Raft log, up to the same index or a later one.
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from enum import Enum, auto
 
 from fastkv.kv.store import StoreMeta
+from fastkv.storage.postgres.schema import quote_schema
 from fastkv.storage.postgres.tables import AboutRow, Tables
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks
 
@@ -70,7 +70,7 @@ def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreM
 
 def truncate_statement(schema: str) -> str:
     """Return the SQL statement that empties a schema's tables, so that its node rewrites them."""
-    name = schema if schema.isidentifier() and schema.islower() else json.dumps(schema)
+    name = quote_schema(schema)
     return f"TRUNCATE {name}.about, {name}.kv, {name}.state"
 
 

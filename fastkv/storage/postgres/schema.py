@@ -1,10 +1,16 @@
 """The definition and migrations of a node's PostgreSQL tables.
 
 `kv` is human-readable, with one row per key. `about` has the tables' owner and applied index. `state` has the sessions,
-idempotency keys and leases in the node's own encoding. Each node has its own schema, and is its only writer.
+idempotency keys and leases in the node's own encoding. `writer` has the lease of the running node. Each node has
+its own schema, and is its only writer.
+
+The tables change in one of two ways. A migration raises the number in `format`, so older releases refuse the schema. An
+addition, in `prepare`, is something that older releases can ignore. It keeps the number, and so permits a rollback.
 """
 
 from __future__ import annotations
+
+import re
 
 import psycopg
 from psycopg import sql
@@ -40,13 +46,62 @@ MIGRATIONS: tuple[str, ...] = (
 )
 """Each migration upgrades the previous format; the first starts from an empty schema. Never change a released one."""
 
+WRITER_TABLE = """
+    CREATE UNLOGGED TABLE writer (holder text PRIMARY KEY, expires_at timestamptz NOT NULL, table_oid oid NOT NULL)
+"""
+"""Unlogged, so that it produces no WAL and is not published. A row from a dump has another table's `table_oid`."""
+
+ADDED_PRIMARY_KEYS = {"format": "number", "about": "disk, applied_index"}
+"""PostgreSQL refuses to delete from a published table that has no primary key.
+
+The key of `about` admits a second row, which is how a node notices a dump that was loaded into its tables.
+"""
+
+
+def prepare(connection: psycopg.Connection, schema: str) -> None:
+    """Make the tables ready for writing, within a `transaction`: migrate them, and make the missing additions."""
+    migrate(connection, schema)
+    for table in ADDED_PRIMARY_KEYS:
+        _add_primary_key(connection, table)
+    if not has_table(connection, schema, "writer"):
+        connection.execute(WRITER_TABLE)
+
+
+def _add_primary_key(connection: psycopg.Connection, table: str) -> None:
+    """Add a missing primary key, unless another role owns the table or it has duplicates. Checkpoints work without."""
+    columns = ADDED_PRIMARY_KEYS[table]
+    can_add = f"""
+        SELECT FROM pg_class WHERE oid = '{table}'::regclass AND pg_has_role(relowner, 'USAGE')
+        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = pg_class.oid AND indisprimary)
+        AND NOT EXISTS (SELECT FROM {table} GROUP BY {columns} HAVING count(*) > 1)
+    """
+    if connection.execute(can_add).rowcount:
+        connection.execute(f"ALTER TABLE {table} ADD PRIMARY KEY ({columns})")
+
+
+def quote_schema(schema: str) -> str:
+    """Return a schema's name for SQL in a message. A name without a digit may be a keyword, such as `primary`."""
+    return schema if re.fullmatch(r"[a-z_]+[0-9][a-z0-9_]*", schema) else '"' + schema.replace('"', '""') + '"'
+
+
+def has_table(connection: psycopg.Connection, schema: str, table: str) -> bool:
+    """Return whether a table exists, even if the role cannot access it: that must not look like an empty schema."""
+    query = "SELECT FROM pg_tables WHERE schemaname = %s::name AND tablename = %s"
+    return bool(connection.execute(query, (schema, table)).rowcount)
+
+
+def missing_privilege(connection: psycopg.Connection, schema: str) -> str:
+    """Describe the privilege that the role lacks to create the tables; return an empty string if it lacks none."""
+    query = "SELECT has_schema_privilege(oid, 'USAGE') AND has_schema_privilege(oid, 'CREATE') FROM pg_namespace"
+    if found := connection.execute(f"{query} WHERE nspname = %s::name", (schema,)).fetchone():
+        return "" if found[0] else f"USAGE and CREATE on schema {schema}"
+    allowed = connection.execute("SELECT WHERE has_database_privilege(current_database(), 'CREATE')").rowcount
+    return "" if allowed else f"CREATE on the database, or ownership of an existing schema {schema}"
+
 
 def stored_format(connection: psycopg.Connection, schema: str) -> int:
     """Return the format of the schema's tables; 0 if there are none."""
-    # The catalog also lists tables that the role cannot access. Those must cause an error, not look like an empty
-    # schema.
-    query = "SELECT FROM pg_tables WHERE schemaname = %s::name AND tablename = 'format'"
-    if not connection.execute(query, (schema,)).rowcount:
+    if not has_table(connection, schema, "format"):
         return 0
     found = connection.execute(sql.SQL("SELECT number FROM {}").format(sql.Identifier(schema, "format"))).fetchone()
     return int(found[0]) if found else 0
@@ -60,8 +115,11 @@ def migrate(connection: psycopg.Connection, schema: str) -> None:
             f"schema {schema} has format {number} from a newer release; this one supports {len(MIGRATIONS)}"
         )
     if number < len(MIGRATIONS):
-        connection.execute(sql.SQL("CREATE SCHEMA IF NOT EXISTS {}").format(sql.Identifier(schema)))
+        # IF NOT EXISTS would require the privilege to create schemas even if this one exists.
+        if not connection.execute("SELECT FROM pg_namespace WHERE nspname = %s::name", (schema,)).rowcount:
+            connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(schema)))
         connection.execute("CREATE TABLE IF NOT EXISTS format (number integer NOT NULL)")
+        _add_primary_key(connection, "format")
         for migration in MIGRATIONS[number:]:
             connection.execute(migration)
         connection.execute("DELETE FROM format")

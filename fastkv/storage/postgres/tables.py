@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 import psycopg
-from xxhash import xxh3_64_intdigest
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.config import PostgresSettings
@@ -16,6 +15,7 @@ from fastkv.kv.store import Changes, StoreMeta
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
 from fastkv.storage.postgres.rows import Row, from_row, to_datetime
 from fastkv.storage.postgres.schema import migrate, stored_format
+from fastkv.storage.postgres.writer_lease import describe_other_lease, try_lock
 
 FETCH_ROWS = 1000
 
@@ -28,11 +28,6 @@ class AboutRow:
     node_id: str
     disk: int
     meta: StoreMeta
-
-
-def advisory_lock_key(schema: str) -> int:
-    """Return the key of the advisory lock that a running node holds on its schema."""
-    return xxh3_64_intdigest(f"fastkv {schema}".encode()) - (1 << 63)
 
 
 class Tables:
@@ -59,10 +54,13 @@ class Tables:
         query = "SELECT EXISTS (SELECT FROM kv) OR EXISTS (SELECT FROM state)"
         return self._connection.execute(query).fetchone() == (True,)
 
-    def is_in_use(self) -> bool:
-        """Return whether a running node has locked the schema."""
-        query = "SELECT pg_try_advisory_xact_lock_shared(%s)"
-        return self._connection.execute(query, (advisory_lock_key(self.schema),)).fetchone() != (True,)
+    def describe_use(self) -> str:
+        """Say what to do about a node that is writing the schema. Return an empty string if none is."""
+        advice = "stop it, or restore from a dump of it"
+        if not try_lock(self._connection, self.schema, shared=True):
+            return advice
+        lease = describe_other_lease(self._connection, self.schema)
+        return f"{advice}. {lease}" if lease else ""
 
     def is_intact(self, meta: StoreMeta) -> bool:
         """Return whether the rows match the state hash in `meta`."""
