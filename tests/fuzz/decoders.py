@@ -371,6 +371,7 @@ DECODERS: dict[str, Decoder] = {
     "events": Decoder(lambda data: list(watches.decode_events(data)), [EVENTS]),
     "leases": Decoder(watches.decode_leases, [watches.encode_leases(9, [watches.Lease(1, 2, 3, 1)], [b"a"])]),
     "outcome": Decoder(transactions.decode_outcome, [b"\1" + bytes(7) + bytes(16)]),
+    "step results": Decoder(lambda data: list(transactions.decode_results(data)), [b"\1" + bytes(7) + bytes(16)]),
     "backup offer": Decoder(
         backup.decode_backup_offer, [backup.encode_backup_offer(backup.BackupOffer(9, 2, 4096, 5, "lmdb-0.9"))]
     ),
