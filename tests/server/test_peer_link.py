@@ -469,3 +469,24 @@ def test_the_frames_of_one_flush_are_bounded() -> None:
         peer.server.close()
 
     run(scenario)
+
+
+def test_publishers_wait_for_a_backlog_but_not_for_a_stuck_peer(monkeypatch, caplog) -> None:
+    async def scenario() -> None:
+        peer, events = Peer(), Events()
+        links = events.links(await peer.start())
+        links.start()
+        assert await events.next() == "b linked"
+        monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 3600)
+        assert not links.is_draining()
+        links.offer(encode_publish(b"news", bytes(OFFERED_BYTES // 2)))
+        assert links.is_draining()
+        monkeypatch.setattr("fastkv.server.peer_link.BACKPRESSURE_S", 0)
+        assert not links.is_draining()
+        for _ in range(3):
+            links.offer(encode_publish(b"news", bytes(OFFERED_BYTES // 2)))
+        assert caplog.text.count("dropping pub/sub messages") == 1
+        await links.close()
+        peer.server.close()
+
+    run(scenario)
