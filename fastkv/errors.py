@@ -116,9 +116,21 @@ class RequestError(FastKVError):
 
 
 class InvalidKey(RequestError):
-    """Invalid key: a key must be 1 to 511 bytes."""
+    """Invalid key: a key must be 1 to 4,096 bytes."""
 
     code = "INVALID_KEY"
+
+
+class InvalidDatabase(RequestError):
+    """The database does not exist: its number must be below limits.databases."""
+
+    code = "INVALID_DATABASE"
+
+
+class WrongType(RequestError):
+    """The key holds a Redis collection, but the operation needs a string. Nothing was changed."""
+
+    code = "WRONG_TYPE"
 
 
 class TooLarge(RequestError):
@@ -128,7 +140,7 @@ class TooLarge(RequestError):
 
 
 class KeyTooLarge(TooLarge):
-    """The key is too large: the limit is 511 bytes."""
+    """The key is too large: the limit is 4,096 bytes."""
 
     code = "KEY_TOO_LARGE"
 
@@ -399,6 +411,8 @@ _BY_STATUS: dict[int, type[FastKVError]] = {
     Status.TOO_MANY_LEASES: TooManyLeases,
     Status.TOO_MANY_WATCHES: TooManyWatches,
     Status.PERMISSION_DENIED: PermissionDenied,
+    Status.WRONG_TYPE: WrongType,
+    Status.INVALID_DATABASE: InvalidDatabase,
     Status.COMPACTED: Compacted,
     Status.FUTURE_REVISION: FutureRevision,
     Status.WATCH_ENDED: WatchEnded,

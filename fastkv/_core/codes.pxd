@@ -81,6 +81,8 @@ cpdef enum Status:
     TOO_MANY_LEASES = 53
     TOO_MANY_WATCHES = 54
     PERMISSION_DENIED = 55
+    WRONG_TYPE = 56        # the key does not hold a string
+    INVALID_DATABASE = 57
 
 cpdef enum Kind:
     NOOP = 0
@@ -111,6 +113,17 @@ cpdef enum CommandFlag:
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08          # INCR only: parse integers by Redis's rules
+    # Only a node sets these, in the log.
+    TYPED = 0x10           # PUT only: the argument starts with a KeyType
+    LARGE_RESULTS = 0x20   # TXN only: the limit is MAX_TXN_RESULT_BYTES instead of OLD_TXN_RESULT_BYTES
+
+cpdef enum KeyType:
+    TYPE_STRING = 0
+    TYPE_LIST = 1
+    TYPE_HASH = 2
+    TYPE_SET = 3
+    TYPE_SORTED_SET = 4
+    TYPE_STREAM = 5
 
 cpdef enum LeaseOp:
     GRANT = 1
@@ -147,14 +160,18 @@ cpdef enum:
     COMMAND_HEADER_BYTES = 4
     RECORD_HEADER_BYTES = 32
     RESULT_BYTES = 16
-    MAX_KEY_BYTES = 511             # LMDB's limit
+    MAX_KEY_BYTES = 4096
+    MAX_SHORT_KEY_BYTES = 511       # LMDB's limit, and fastkv's before LONG_KEY_MIN_VERSION
+    DEFAULT_DATABASES = 16
+    PRIVATE_DB = 255                # the server's own key space; clients' databases have lower numbers
     SESSION_ENTRY_BYTES = 8
     SESSION_WITH_ID_BYTES = 16      # a session entry followed by the session ID
     LEASE_REQUEST_BYTES = 24
     MAX_STEPS = 25_000              # per transaction, including comparisons and nested steps
     MAX_WRITES_WITH_RANGES = 1024   # per transaction with a range write; each range is compared with every write
     MAX_DEPTH = 4                   # nesting depth of transactions
-    MAX_TXN_RESULT_BYTES = 4 << 20
+    MAX_TXN_RESULT_BYTES = 20 << 20
+    OLD_TXN_RESULT_BYTES = 4 << 20  # for a logged transaction without CommandFlag.LARGE_RESULTS
     MAX_KEYS_PER_ENTRY = 25_000     # keys per lease, deleted by one entry, or read by one comparison
     MAX_BYTES_PER_ENTRY = 64 << 20  # record bytes that one entry deletes by range; the history keeps them
     MAX_LEASES = 1_000_000
@@ -176,3 +193,7 @@ cpdef enum:
     EXPIRY_LIMIT_MIN_VERSION = 4          # ENTRY_TIME can limit the number of keys that it expires
     COMPARE_DELETION_MIN_VERSION = 5      # CompareTarget.DELETION_OF
     LEASE_OWNER_MIN_VERSION = 6           # ENTRY_AS_USER
+    LONG_KEY_MIN_VERSION = 7              # keys and range ends longer than MAX_SHORT_KEY_BYTES
+    DATABASE_MIN_VERSION = 7              # databases other than 0, in requests, commands and permissions
+    TYPED_MIN_VERSION = 7                 # CommandFlag.TYPED
+    LARGE_RESULTS_MIN_VERSION = 7         # CommandFlag.LARGE_RESULTS

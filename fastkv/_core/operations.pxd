@@ -13,6 +13,8 @@ cdef struct Command:
     uint16_t key_len
     uint8_t kind
     uint8_t flags
+    uint8_t db
+    uint8_t key_type                # a KeyType; not 0 only with CommandFlag.TYPED
     uint64_t compare
     uint64_t lease
     uint64_t client_id

@@ -6,7 +6,7 @@ from enum import IntEnum
 
 FRAME_HEADER_BYTES = 16
 RESULT_BYTES = 16
-MAX_KEY_BYTES = 511
+MAX_KEY_BYTES = 4096
 SESSION_ENTRY_BYTES = 8
 LEASE_REQUEST_BYTES = 24
 MAX_KEYS_PER_ENTRY = 25_000
@@ -108,6 +108,8 @@ class Status(_Code):
     TOO_MANY_LEASES = 53
     TOO_MANY_WATCHES = 54
     PERMISSION_DENIED = 55
+    WRONG_TYPE = 56
+    INVALID_DATABASE = 57
 
 
 class Kind(_Code):
@@ -147,6 +149,8 @@ class CommandFlag(_Code):
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08
+    TYPED = 0x10
+    LARGE_RESULTS = 0x20
 
 
 class LeaseOp(_Code):

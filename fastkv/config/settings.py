@@ -297,6 +297,9 @@ class StorageSettings:
 class Limits:
     """Resource limits per request, per client and per node."""
 
+    databases: int = integer(
+        16, "databases", 1, 255, "The number of databases. They are numbered from 0, and each has its own keys."
+    )
     value_bytes: int = integer(1 * MIB, "bytes", 1, 16 * MIB, "The maximum size of a value.")
     client_frame_bytes: int = integer(
         4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The maximum size of a frame from a client."

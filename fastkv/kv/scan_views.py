@@ -12,19 +12,17 @@ from __future__ import annotations
 
 import struct
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from fastkv._core.state.read_view import TableView, decode_items
+from fastkv._core.state.read_view import TableView
 from fastkv.errors import CursorExpired
 
 MAX_UNREAD_VIEWS = 8
 """Maximum number of views kept from which no second page has been read. The newest are kept."""
 MAX_TRACKED_SCANS = 1000
 """Maximum number of unfinished scans tracked per view. A view with more is closed only by its TTL."""
-ADAPTER_PAGE_ITEMS = 256
-"""Number of items that StoreViewAdapter reads at a time."""
 
 _CURSOR = struct.Struct("<QQI")
 
@@ -48,28 +46,6 @@ class Cursor(NamedTuple):
             raise CursorExpired("invalid scan cursor for this cluster; restart the scan without it")
         view_id, revision, scan_id = _CURSOR.unpack_from(cursor)
         return cls(view_id, revision, scan_id, cursor[_CURSOR.size :])
-
-
-class StoreViewAdapter:
-    """Presents a view of the current state as a `StoreView`, so that historical records can be layered over it."""
-
-    def __init__(self, present: TableView) -> None:
-        self._present = present
-
-    def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """Yield (key, record) for [start, end) in order or in reverse. An empty `end` means unbounded."""
-        more = True
-        while more:
-            page, _, last, more = self._present.scan(start, end, ADAPTER_PAGE_ITEMS, 0, reverse)
-            yield from decode_items(page)
-            if reverse:
-                end = last
-            else:
-                start = last + b"\0"
-
-    def close(self) -> None:
-        """Close the underlying view."""
-        self._present.close()
 
 
 @dataclass(slots=True)

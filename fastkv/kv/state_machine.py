@@ -15,13 +15,14 @@ from typing import Protocol
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import MAX_BYTES_PER_ENTRY
+from fastkv._core.internal_key import internal_key, internal_range, split_key
 from fastkv._core.state.apply import Table
 from fastkv._core.state.read_view import TableView
 from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.disk_reads import DiskReader
-from fastkv.kv.scan_views import Cursor, ScanViews, StoreViewAdapter
+from fastkv.kv.scan_views import Cursor, ScanViews
 from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
 from fastkv.raft_log_types import Segment
 
@@ -159,7 +160,7 @@ class StateMachine:
 
     @property
     def key_count(self) -> int:
-        """The number of keys."""
+        """The number of records, in all databases and the private key space."""
         return self.table.key_count
 
     @property
@@ -206,13 +207,13 @@ class StateMachine:
         """Open a view of the current state. The caller must close it."""
         return self.table.view(self._store.view())
 
-    def read_txn(self, steps: bytes, done: Callable[[int, bytes], object]) -> None:
+    def read_txn(self, steps: bytes, done: Callable[[int, bytes], object], db: int = 0) -> None:
         """Execute a read-only transaction and call `done(status, payload)`, either now or after a fetch."""
         try:
-            status, payload = self.table.read_txn(steps, blocking=False)
+            status, payload = self.table.read_txn(steps, blocking=False, db=db)
         except WouldBlock as blocked:
             self.disk_reader.defer(
-                blocked.args[0], lambda: done(*self.table.read_txn(steps)), lambda status: done(status, b"")
+                blocked.args[0], lambda: done(*self.table.read_txn(steps, db=db)), lambda status: done(status, b"")
             )
         else:
             done(status, payload)
@@ -220,27 +221,30 @@ class StateMachine:
     def revision_if_unchanged(self, since: dict[bytes, int]) -> int | None:
         """Return the current revision if the history proves that no key changed after its revision in `since`.
 
-        Otherwise return None.
+        Otherwise return None. The keys are internal keys.
         """
         return None if since and self.table.history.may_have_changed(since) else self.revision
 
-    def scan(self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True) -> Page:
-        """Return one page of a range. All pages of a cursor come from the same view.
+    def scan(
+        self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True, db: int = 0
+    ) -> Page:
+        """Return one page of a range of a database. All pages of a cursor come from the same view.
 
         Raises CursorExpired if that view is closed, and Compacted if a scan at an earlier revision needs history that
         was discarded. Unless `blocking`, raises WouldBlock if the records are on disk.
         """
         limit = min(request.limit or max_items, max_items)
         limit_bytes = min(request.limit_bytes or max_bytes, max_bytes)
-        start, end = request.start, request.end
+        start, end = internal_range(db, request.start, request.end)
         shared = None
         if request.cursor:
             cursor = Cursor.decode(request.cursor)
             # Clamp to the requested range: permissions were checked for the range, not for the cursor's key.
+            last_key = internal_key(db, cursor.last_key)
             if request.reverse:
-                end = min(end, cursor.last_key) if end else cursor.last_key
+                end = min(end, last_key)
             else:
-                start = max(start, cursor.last_key + b"\0")
+                start = max(start, last_key + b"\0")
         span = Span(start, end, request.reverse, limit, MAX_BYTES_PER_ENTRY if request.keys_only else limit_bytes)
         if not blocking and not self._store.is_warm(span):
             raise WouldBlock(span)
@@ -255,6 +259,7 @@ class StateMachine:
         items, count, last_key, more = view.scan(
             start, end, limit, limit_bytes, request.reverse, request.keys_only, revision
         )
+        _, last_key = split_key(last_key)
         if request.cursor:
             if not more:
                 self.scan_views.finish(cursor)
@@ -275,7 +280,7 @@ class StateMachine:
         if revision < history.compacted:
             raise Compacted(revision=history.compacted)
         past = history.range_at(start, end, revision)
-        return TableView(past, None, StoreViewAdapter(self.open_view()), revision, lambda revision: None)
+        return TableView(past, None, self.open_view(), revision, lambda revision: None)
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 

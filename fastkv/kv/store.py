@@ -1,4 +1,7 @@
-"""The interface of the durable store: a sorted map that saves the applied index in the same transaction as the data."""
+"""The interface of the durable store: a sorted map that saves the applied index in the same transaction as the data.
+
+All keys are internal keys; see `_core/internal_key.pyx`.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ class StoreMeta:
     applied_term: int = 0
     revision: int = 0
     key_count: int = 0
+    """The number of records, in all databases and the private key space."""
     state_hash: int = 0
     membership: bytes = b""
 

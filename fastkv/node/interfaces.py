@@ -101,6 +101,8 @@ class NodeParameters:
     """The nodes' binary protocol addresses from this node's configuration."""
     watches: int = 16_384
     """The maximum number of open watches."""
+    databases: int = 16
+    """Clients may use the databases with lower numbers."""
     watch_unread_bytes: int = 1 << 20
     """A watch with more unread bytes than this is terminated."""
     watch_progress_ticks: int = 1000

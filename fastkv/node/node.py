@@ -100,6 +100,7 @@ class Node:
         self.ingress = Ingress(
             machine.table, wake, value_limit_bytes=value_limit_bytes, open_limit_bytes=open_limit_bytes
         )
+        self.ingress.databases = parameters.databases
         self.ingress.clock, self.ingress.random_bits = clock, raft.rng.getrandbits
         self.watches = WatchRegistry(
             machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,

@@ -175,7 +175,7 @@ class StatusBuilder:
             log_bytes=log.bytes_on_disk,
             log_has_space=log.has_space(self._ingress.open_limit_bytes),
             revision=machine.revision,
-            keys=machine.key_count,
+            keys=machine.table.user_key_count,
             state_hash=machine.state_hash,
             store_keeps_up=not machine.over_limit,
             store_away=machine.store_away,

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from fastkv._core.codes import Status
+from fastkv._core.internal_key import internal_key, internal_range
 from fastkv._core.state.history import Cause
 from fastkv._core.state.watch_index import WatchGroup, WatchIndex
 from fastkv.kv.state_machine import StateMachine
@@ -45,6 +46,13 @@ class WatchFilter(NamedTuple):
     with_prev: bool = False
     """Whether each event includes the previous record."""
     causes: int = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
+
+    def in_db(self, db: int) -> WatchFilter:
+        """Convert a filter of user keys in a database to one of internal keys, which the registry needs."""
+        if self.end is None:
+            return self._replace(start=internal_key(db, self.start))
+        start, end = internal_range(db, self.start, self.end)
+        return self._replace(start=start, end=end)
 
 
 @dataclass(slots=True, eq=False)

@@ -278,6 +278,7 @@ class NodeBuilder:
             idle_ticks=self._ticks(IDLE_MS),
             max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
+            databases=limits.databases,
             watch_unread_bytes=limits.watch_bytes,
             watch_progress_ticks=self._ticks(WATCH_PROGRESS_MS),
             lease_reads=raft.reads == "lease",

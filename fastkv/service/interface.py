@@ -4,6 +4,8 @@ The APIs know nothing of Raft, and the node knows nothing of HTTP or RESP. Reque
 stores, and results are returned through a callback. No future or task is created per request: at tens of thousands of
 requests per second, they would cost more than the request itself.
 
+`db` selects the database of a request, and must be below `limits.databases`.
+
 Everything here runs on the node's event loop.
 """
 
@@ -75,6 +77,7 @@ class Service(Protocol):
         compare: int | None = None,
         lease: int | None = None,
         once: tuple[int, int] | None = None,
+        db: int = 0,
     ) -> None:
         """Submit a write operation. Works on any node.
 
@@ -107,6 +110,7 @@ class Service(Protocol):
         after: int | None,
         notify: WatchCallback,
         unread: Callable[[], int],
+        db: int = 0,
     ) -> Callable[[], None]:
         """Watch for changes after revision `after`, or from now on. Return a function that cancels the watch.
 
@@ -117,19 +121,19 @@ class Service(Protocol):
         many bytes are still buffered for the client.
         """
 
-    def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
+    def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0) -> None:
         """Read all leases (`lease_id` 0), or one lease with its keys. The payload of OK is a LEASES response body."""
 
-    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
+    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key at a revision. Deliver as `read` does, or COMPACTED (oldest revision) or FUTURE_REVISION."""
 
-    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
+    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver, db: int = 0) -> None:
         """Read keys from this node's local state. The payload is that of a transaction with these reads."""
 
     def unchanged_until(self, since: dict[bytes, int]) -> int | None:
-        """Return this node's revision if its history shows no change to any key after its given revision, else None."""
+        """Return this node's revision if no internal key has changed after its given revision, else None."""
 
-    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
+    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key with the given `Consistency`.
 
         Deliver OK with the key's record as payload (a 32-byte header, then the value), or KEY_NOT_FOUND. With the STALE
@@ -137,7 +141,7 @@ class Service(Protocol):
         TIMEOUT, OVERLOADED, SHUTTING_DOWN, and those for an invalid request.
         """
 
-    def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
+    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
         """Read one page of a range. `body` is a SCAN request body, and the payload of OK is a SCAN response body.
 
         The errors are those of `read`, and CURSOR_EXPIRED if the cursor's view has been released.

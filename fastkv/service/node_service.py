@@ -11,6 +11,7 @@ from typing import Any
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
 from fastkv._core.frontend.denials import action_denied, admin_denied, key_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
+from fastkv._core.internal_key import split_key
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
@@ -139,11 +140,12 @@ class NodeService:
         compare: int | None = None,
         lease: int | None = None,
         once: tuple[int, int] | None = None,
+        db: int = 0,
     ) -> None:
         """Submit a write operation; see `Service.write`."""
         sink = self._sink_of(caller)
         self._node.ingress.submit(
-            sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once
+            sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once, db=db
         )
 
     def publish(self, channel: bytes, message: bytes) -> None:
@@ -170,23 +172,24 @@ class NodeService:
         after: int | None,
         notify: WatchCallback,
         unread: Callable[[], int],
+        db: int = 0,
     ) -> Callable[[], None]:
         """Watch for changes; see `Service.watch`."""
         watch: Watch | None = None
         ended = False
         keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
-        if not _may_read(caller, *keys):
-            notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys))
+        if not _may_read(caller, *keys, db):
+            notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
             return lambda: None
 
         def begin() -> None:
             nonlocal watch
             if ended:
                 return
-            if _may_read(caller, *keys):        # the caller's token may have expired meanwhile
-                watch = self._node.watches.open(watch_filter, after, notify, unread)
+            if _may_read(caller, *keys, db):        # the caller's token may have expired meanwhile
+                watch = self._node.watches.open(watch_filter.in_db(db), after, notify, unread)
             else:
-                notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys))
+                notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
 
         def end() -> None:
             nonlocal ended
@@ -201,7 +204,7 @@ class NodeService:
             ingress.add_read_task(begin, lambda status: None if ended else notify(status, 0, b""))
         return end
 
-    def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
+    def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0) -> None:
         """Read all leases, or one with its keys; see `Service.leases`."""
 
         def serve() -> None:
@@ -218,16 +221,17 @@ class NodeService:
                 map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
             elif (shown := leases.describe_lease(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
-            elif _may_read(caller, b"", b"") or caller.owns(leases.owner_of(lease_id)):
+            elif _may_read_everything(caller) or caller.owns(leases.owner_of(lease_id)):
                 ttl_ms, deadline, keys = shown
                 lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), len(keys))
-                readable = [key for key in keys if _may_read(caller, key, key + b"\0")]
+                in_db = (key for its_db, key in map(split_key, keys) if its_db == db)
+                readable = [key for key in in_db if _may_read(caller, key, key + b"\0", db)]
                 deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
             else:
                 text = action_denied(caller, f"inspect lease {lease_id}", "owning it, or read permission on '*'")
                 deliver(Status.PERMISSION_DENIED, 0, 0, text)
 
-        if lease_id or _may_read(caller, b"", b""):
+        if lease_id or _may_read_everything(caller):
             self._after_read_index(serve, deliver)
         else:
             deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", "read permission on '*'"))
@@ -258,20 +262,21 @@ class NodeService:
         else:
             ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
 
-    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
+    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key at a revision; see `Service.read_as_of`."""
         sink = self._sink_of(caller)
-        self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision)
+        self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision, db)
 
-    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
+    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver, db: int = 0) -> None:
         """Read keys from this node's local state; see `Service.read_stale`."""
         for key in keys:
-            if not _may_read(caller, key, key + b"\0"):
-                deliver(Status.PERMISSION_DENIED, 0, 0, key_denied(caller, KeyAccess.READS, key))
+            if not _may_read(caller, key, key + b"\0", db):
+                deliver(Status.PERMISSION_DENIED, 0, 0, key_denied(caller, KeyAccess.READS, key, db=db))
                 return
         status = self._node.ingress.refuse_reads
         if status == Status.OK:
-            self._node.machine.read_txn(encode_reads(keys), lambda status, response: deliver(status, 0, 0, response))
+            steps = encode_reads(keys)
+            self._node.machine.read_txn(steps, lambda status, response: deliver(status, 0, 0, response), db)
         else:
             deliver(status, 0, 0, b"")
 
@@ -279,12 +284,12 @@ class NodeService:
         """Check the history for changes to these keys; see `Service.unchanged_until`."""
         return self._node.machine.revision_if_unchanged(since)
 
-    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
+    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key; see `Service.read`."""
         sink = self._sink_of(caller)
-        self._node.ingress.get(sink, sink.expect(deliver), key, consistency)
+        self._node.ingress.get(sink, sink.expect(deliver), key, consistency, db)
 
-    def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
+    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
         """Read one page of a range; see `Service.scan`."""
         try:
             request = decode_scan_request(body)
@@ -292,8 +297,9 @@ class NodeService:
             deliver(Status.INVALID_REQUEST, 0, 0, str(error).encode())
             return
 
-        if not _may_read(caller, request.start, request.end):
-            deliver(Status.PERMISSION_DENIED, 0, 0, range_denied(caller, KeyAccess.READS, request.start, request.end))
+        if not _may_read(caller, request.start, request.end, db):
+            text = range_denied(caller, KeyAccess.READS, request.start, request.end, db=db)
+            deliver(Status.PERMISSION_DENIED, 0, 0, text)
             return
         if request.cursor:
             try:
@@ -301,19 +307,19 @@ class NodeService:
             except CursorExpired as error:
                 deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
                 return
-            deliver = self._resuming_if_expired(request, cursor, deliver)
+            deliver = self._resuming_if_expired(request, db, cursor, deliver)
             if owner != self.config.node_id:
-                self._forward_scan(owner, body, deliver)
+                self._forward_scan(owner, body, db, deliver)
                 return
             request = replace(request, cursor=cursor)
 
         confirmed = bool(request.cursor) or request.consistency == Consistency.STALE_READ
         if confirmed and not self._node.ingress.refuse_reads:
-            self._serve_scan(request, deliver)      # a cursor's view was confirmed when it was opened
+            self._serve_scan(request, db, deliver)      # a cursor's view was confirmed when it was opened
         else:
-            self._after_read_index(lambda: self._serve_scan(request, deliver), deliver)
+            self._after_read_index(lambda: self._serve_scan(request, db, deliver), deliver)
 
-    def _resuming_if_expired(self, request: ScanRequest, cursor: bytes, deliver: Deliver) -> Deliver:
+    def _resuming_if_expired(self, request: ScanRequest, db: int, cursor: bytes, deliver: Deliver) -> Deliver:
         """Wrap `deliver`: if the cursor's view is gone, read the page from this node's history of the same revision."""
 
         def first(status: int, flags: int, revision: int, payload: bytes) -> None:
@@ -327,18 +333,18 @@ class NodeService:
             if rest is None:
                 deliver(status, flags, revision, payload)
             else:
-                self._after_read_index(lambda: self._serve_scan(rest, second), deliver)
+                self._after_read_index(lambda: self._serve_scan(rest, db, second), deliver)
 
         return first
 
-    def _forward_scan(self, owner: str, body: bytes, deliver: Deliver) -> None:
+    def _forward_scan(self, owner: str, body: bytes, db: int, deliver: Deliver) -> None:
         member = self._node.member(owner)
         if member is None or not member.raft:
             deliver(Status.CURSOR_EXPIRED, 0, 0, b"the cursor's node is not in this cluster; restart the scan")
             return
-        self.scan_forwarder.fetch(owner, member.raft, body, deliver)
+        self.scan_forwarder.fetch(owner, member.raft, body, db, deliver)
 
-    def _serve_scan(self, request: ScanRequest, deliver: Deliver, *, blocking: bool = False) -> None:
+    def _serve_scan(self, request: ScanRequest, db: int, deliver: Deliver, *, blocking: bool = False) -> None:
         limits = self.config.limits
         try:
             page = self._node.machine.scan(
@@ -346,11 +352,12 @@ class NodeService:
                 max_items=limits.scan_page_items,
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
                 blocking=blocking,
+                db=db,
             )
         except WouldBlock as error:
             self._node.machine.disk_reader.defer(
                 error.args[0],
-                lambda: self._serve_scan(request, deliver, blocking=True),
+                lambda: self._serve_scan(request, db, deliver, blocking=True),
                 lambda status: deliver(status, 0, 0, status_message(status)),
             )
         except CursorExpired as error:
@@ -534,8 +541,12 @@ class NodeService:
         return self._metrics()
 
 
-def _may_read(caller: Caller, start: bytes, end: bytes) -> bool:
-    return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end)
+def _may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
+    return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end, db)
+
+
+def _may_read_everything(caller: Caller) -> bool:
+    return caller.grants is None or caller.grants.covers_everything(KeyAccess.READS)
 
 
 def _checks(node: NodeStatus) -> dict[str, bool]:

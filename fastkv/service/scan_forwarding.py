@@ -65,16 +65,16 @@ class ScanForwarder:
         self._names = Resolver()
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
+    def fetch(self, node_id: str, address: str, body: bytes, db: int, deliver: Deliver) -> None:
         """Forward a SCAN request to the node that started the scan, and deliver its response."""
-        task = asyncio.get_running_loop().create_task(self._fetch(node_id, address, body, deliver))
+        task = asyncio.get_running_loop().create_task(self._fetch(node_id, address, body, db, deliver))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
+    async def _fetch(self, node_id: str, address: str, body: bytes, db: int, deliver: Deliver) -> None:
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                status, payload = await self._request(node_id, address, body)
+                status, payload = await self._request(node_id, address, body, db)
         except asyncio.CancelledError:
             deliver(Status.SHUTTING_DOWN, 0, 0, b"the node is shutting down")
             raise
@@ -84,7 +84,7 @@ class ScanForwarder:
             payload = f"cannot reach {node_id}, which holds the view of this scan: {reason}".encode()
         deliver(status, 0, 0, payload)
 
-    async def _request(self, node_id: str, address: str, body: bytes) -> tuple[int, bytes]:
+    async def _request(self, node_id: str, address: str, body: bytes, db: int) -> tuple[int, bytes]:
         host, _, port = address.rpartition(":")
         found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
         try:
@@ -94,7 +94,7 @@ class ScanForwarder:
         except AllFailed as failed:
             raise OSError(str(failed)) from None
         try:
-            writer.write(encode_frame(Opcode.SCAN, 0, 0, 1, body))
+            writer.write(encode_frame(Opcode.SCAN, 0, db, 1, body))
             return await self._read_response(reader)
         finally:
             writer.close()

@@ -32,7 +32,7 @@ from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
-from fastkv._core.state.state_hash import load_system_state
+from fastkv._core.state.system_records import load_system_state
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.parser import BodyBudget, RequestParser
 from fastkv.api.http.responses import HttpError

@@ -15,7 +15,8 @@ cdef struct KeyRange:
 
 # The key or range that a check rejected. The bytes are borrowed from the command.
 cdef struct Denial:
-    KeyRange keys               # a single key is in `start`
+    KeyRange keys               # user keys; a single key is in `start`
+    uint8_t db
     bint is_range
     int missing                 # the KeyAccess flags that the user lacks
 
@@ -25,7 +26,7 @@ cdef enum:
 
 
 cdef class Grants:
-    cdef KeyRange[MAX_RANGES] reads
+    cdef KeyRange[MAX_RANGES] reads     # internal keys
     cdef KeyRange[MAX_RANGES] writes
     cdef int read_count
     cdef int write_count
@@ -33,13 +34,11 @@ cdef class Grants:
     cdef readonly uint64_t user_id
     cdef bytes user             # the user id and write ranges, encoded for ENTRY_AS_USER
 
-    cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
+    cdef bint may_read(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Check every key and range that a command touches, in both branches of a transaction. The command must have passed
     # `check_command`. `denial` is written only if a key or range is rejected.
     cdef bint allow(self, const Operation* operation, const Command* command, Denial* denial) noexcept nogil
-    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes, Denial* denial) noexcept nogil
-    cdef bint allow_range(
-        self, int access, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
-        Denial* denial,
-    ) noexcept nogil
-    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil
+    cdef bint allow_steps(self, const Command* txn, Denial* denial) noexcept nogil
+    cdef bint allow_range(self, int access, uint8_t db, KeyRange keys, Denial* denial) noexcept nogil
+    cdef bint allow_key(
+        self, int access, uint8_t db, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil

@@ -6,45 +6,51 @@ both of its branches are, and a comparison counts as a read. Permission to use a
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t
+from libc.stdint cimport uint8_t, uint16_t
 
 from fastkv._core.codes cimport Opcode
 from fastkv._core.cursor cimport Cursor, cursor_init
-from fastkv._core.log.command cimport parse_command
+from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal, to_internal_end
 from fastkv._core.log.txn_codec cimport (
-    Compare, TxnHeader, ScanStep, Step, read_compare, read_get_step, read_txn_header, read_scan_step, read_step,
+    Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
+    read_step,
 )
-from fastkv._core.operations cimport Argument, Command, Operation, KeyAccess, operation_by_opcode
+from fastkv._core.operations cimport Argument, Command, Operation, KeyAccess
 from fastkv._core.state.memtable cimport compare_keys
 
+from fastkv._core.internal_key import internal_range
 from fastkv._core.log.as_user import encode_user, user_id_of
 
 
-cdef bint contains_range(
-    const KeyRange* spans, int count, const uint8_t* start, Py_ssize_t start_len,
-    const uint8_t* end, Py_ssize_t end_len,
-) noexcept nogil:
+cdef bint contains_range(const KeyRange* spans, int count, Key start, Key end) noexcept nogil:
     """Return whether one of the ranges contains all of [start, end)."""
     cdef const KeyRange* span
     cdef int i
     for i in range(count):
         span = &spans[i]
-        if compare_keys(start, start_len, span.start, span.start_len) < 0:
+        if compare_keys(start.at, start.nbytes, span.start, span.start_len) < 0:
             continue
-        if not span.end_len or (end_len and compare_keys(end, end_len, span.end, span.end_len) <= 0):
+        if not span.end_len or (end.nbytes and compare_keys(end.at, end.nbytes, span.end, span.end_len) <= 0):
             return True
     return False
 
 
-cdef bint contains_key(const KeyRange* spans, int count, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+cdef bint contains_key(const KeyRange* spans, int count, Key key) noexcept nogil:
     cdef const KeyRange* span
     cdef int i
     for i in range(count):
         span = &spans[i]
-        if compare_keys(key, key_len, span.start, span.start_len) >= 0 and (
-                not span.end_len or compare_keys(key, key_len, span.end, span.end_len) < 0):
+        if compare_keys(key.at, key.nbytes, span.start, span.start_len) >= 0 and (
+                not span.end_len or compare_keys(key.at, key.nbytes, span.end, span.end_len) < 0):
             return True
     return False
+
+
+cdef tuple internal_grant(tuple granted):
+    """Return the internal range of a granted range; see `Grants.replace`."""
+    if len(granted) == 3:
+        return internal_range(granted[2], granted[0], granted[1])
+    return internal_range(0, *granted) if any(granted) else granted
 
 
 cdef int store_ranges(KeyRange* spans, list ranges) except -1:
@@ -65,7 +71,7 @@ cdef list merge_ranges(ranges):
     """Merge overlapping and adjacent ranges, so that a range granted in two parts is granted as a whole."""
     cdef list merged = []
     cdef bytes start, end, run_start = None, run_end = None
-    for start, end in sorted(ranges):
+    for start, end in sorted([internal_grant(tuple(granted)) for granted in ranges]):
         if run_start is None or (run_end and start > run_end):
             if run_start is not None:
                 merged.append((run_start, run_end))
@@ -85,7 +91,11 @@ cdef class Grants:
         self.replace((), ())
 
     def replace(self, reads, writes):
-        """Replace the (start, end) ranges; an empty end is unbounded. Raises ValueError if there are too many."""
+        """Replace the ranges. Raises ValueError if there are too many.
+
+        A range is (start, end, db), and an empty end is unbounded. Without `db` it is in database 0, except that the
+        range of all keys then covers every database.
+        """
         cdef tuple merged_ranges = (merge_ranges(reads), merge_ranges(writes))
         if max(map(len, merged_ranges)) > MAX_RANGES:
             raise ValueError(f"at most {MAX_RANGES} separate key ranges can be granted to one user")
@@ -94,52 +104,62 @@ cdef class Grants:
         self.merged_ranges = merged_ranges
         self.user = encode_user(self.user_id, merged_ranges[1])
 
-    def covers(self, int access, bytes start not None, bytes end not None):
-        """Return whether `access` (`KeyAccess` flags) is allowed for every key in [start, end)."""
+    def covers(self, int access, bytes start not None, bytes end not None, uint8_t db=0):
+        """Return whether `access` (`KeyAccess` flags) is allowed for every key in [start, end) of a database."""
         cdef Denial denial
-        return self.allow_range(
-            access, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
-            <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end), &denial)
+        cdef KeyRange keys = KeyRange(<const uint8_t*><char*>start, <const uint8_t*><char*>end, len(start), len(end))
+        return self.allow_range(access, db, keys, &denial)
 
-    cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        return contains_key(self.reads, self.read_count, key, key_len)
+    def covers_everything(self, int access):
+        """Return whether `access` is allowed for all keys of all databases."""
+        cdef Key unbounded = Key(<const uint8_t*>b"", 0)
+        return (
+            (not access & KeyAccess.READS or contains_range(self.reads, self.read_count, unbounded, unbounded))
+            and (not access & KeyAccess.WRITES or contains_range(self.writes, self.write_count, unbounded, unbounded)))
 
-    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil:
+    cdef bint may_read(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        cdef KeyBuffer buffer
+        return contains_key(self.reads, self.read_count, to_internal(db, key, key_len, &buffer))
+
+    cdef bint allow_key(
+        self, int access, uint8_t db, const uint8_t* key, Py_ssize_t key_len, Denial* denial,
+    ) noexcept nogil:
+        cdef KeyBuffer buffer
+        cdef Key internal = to_internal(db, key, key_len, &buffer)
         cdef int missing = 0
-        if access & KeyAccess.READS and not contains_key(self.reads, self.read_count, key, key_len):
+        if access & KeyAccess.READS and not contains_key(self.reads, self.read_count, internal):
             missing |= <int>KeyAccess.READS
-        if access & KeyAccess.WRITES and not contains_key(self.writes, self.write_count, key, key_len):
+        if access & KeyAccess.WRITES and not contains_key(self.writes, self.write_count, internal):
             missing |= <int>KeyAccess.WRITES
         if missing:
-            denial[0] = Denial(KeyRange(key, NULL, key_len, 0), False, missing)
+            denial[0] = Denial(KeyRange(key, NULL, key_len, 0), db, False, missing)
         return not missing
 
-    cdef bint allow_range(
-        self, int access, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
-        Denial* denial,
-    ) noexcept nogil:
+    cdef bint allow_range(self, int access, uint8_t db, KeyRange keys, Denial* denial) noexcept nogil:
+        cdef KeyBuffer start_buffer, end_buffer
+        cdef Key start = to_internal(db, keys.start, keys.start_len, &start_buffer)
+        cdef Key end = to_internal_end(db, keys.end, keys.end_len, &end_buffer)
         cdef int missing = 0
-        if access & KeyAccess.READS and not contains_range(self.reads, self.read_count, start, start_len, end, end_len):
+        if access & KeyAccess.READS and not contains_range(self.reads, self.read_count, start, end):
             missing |= <int>KeyAccess.READS
-        if access & KeyAccess.WRITES and not contains_range(
-                self.writes, self.write_count, start, start_len, end, end_len):
+        if access & KeyAccess.WRITES and not contains_range(self.writes, self.write_count, start, end):
             missing |= <int>KeyAccess.WRITES
         if missing:
-            denial[0] = Denial(KeyRange(start, end, start_len, end_len), True, missing)
+            denial[0] = Denial(keys, db, True, missing)
         return not missing
 
     cdef bint allow(self, const Operation* operation, const Command* command, Denial* denial) noexcept nogil:
         if operation.argument == Argument.STEPS:
-            return self.allow_steps(command.value, command.value_len, denial)
+            return self.allow_steps(command, denial)
         if operation.argument == Argument.RANGE_END:
             return self.allow_range(
-                operation.access, command.key, command.key_len, command.value, command.value_len, denial)
+                operation.access, command.db, KeyRange(command.key, command.value, command.key_len, command.value_len),
+                denial)
         if operation.argument == Argument.LEASE_REQUEST:
             return self.write_count > 0
-        return self.allow_key(operation.access, command.key, command.key_len, denial)
+        return self.allow_key(operation.access, command.db, command.key, command.key_len, denial)
 
-    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes, Denial* denial) noexcept nogil:
-        cdef const Operation* operation
+    cdef bint allow_steps(self, const Command* txn, Denial* denial) noexcept nogil:
         cdef const uint8_t* key = NULL
         cdef uint16_t key_len = 0
         cdef Cursor cursor
@@ -150,35 +170,29 @@ cdef class Grants:
         cdef Command command
         cdef int _
         cdef bint allowed = True
-        cursor_init(&cursor, at, nbytes)
+        cursor_init(&cursor, txn.value, txn.value_len)
         read_txn_header(&cursor, &txn_header)
         for _ in range(txn_header.compares):
-            read_compare(&cursor, &compare)
+            read_compare(&cursor, txn.db, &compare)
             if compare.is_range:
                 allowed = self.allow_range(
-                    KeyAccess.READS, compare.key, compare.key_len, compare.end, compare.end_len, denial)
+                    KeyAccess.READS, compare.db, KeyRange(compare.key, compare.end, compare.key_len, compare.end_len),
+                    denial)
             else:
-                allowed = self.allow_key(KeyAccess.READS, compare.key, compare.key_len, denial)
+                allowed = self.allow_key(KeyAccess.READS, compare.db, compare.key, compare.key_len, denial)
             if not allowed:
                 return False
         for _ in range(txn_header.then + <int>txn_header.otherwise):
-            read_step(&cursor, &step)
-            operation = operation_by_opcode(step.opcode)
+            read_step(&cursor, txn.db, &step)
             if step.opcode == Opcode.GET:
                 read_get_step(&step, &key, &key_len)
-                allowed = self.allow_key(KeyAccess.READS, key, key_len, denial)
-            elif operation == NULL:
+                allowed = self.allow_key(KeyAccess.READS, step.db, key, key_len, denial)
+            elif step.opcode == Opcode.SCAN:
                 read_scan_step(&step, &scan)
-                allowed = self.allow_range(KeyAccess.READS, scan.start, scan.start_len, scan.end, scan.end_len, denial)
+                allowed = self.allow_range(
+                    KeyAccess.READS, step.db, KeyRange(scan.start, scan.end, scan.start_len, scan.end_len), denial)
             else:
-                parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
-                if operation.argument == Argument.STEPS:
-                    allowed = self.allow_steps(command.value, command.value_len, denial)
-                elif operation.argument == Argument.RANGE_END:
-                    allowed = self.allow_range(
-                        operation.access, command.key, command.key_len, command.value, command.value_len, denial)
-                else:
-                    allowed = self.allow_key(operation.access, command.key, command.key_len, denial)
+                allowed = self.allow(read_command_step(&step, &command), &command, denial)
             if not allowed:
                 return False
         return True

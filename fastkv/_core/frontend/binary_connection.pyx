@@ -60,7 +60,7 @@ cdef class BinaryConnection(BaseConnection):
 
     * `connection_made(connection)`, `connection_lost(connection)`;
     * `hello(connection, request_id, body)`: the owner replies and calls `configure`;
-    * `request(connection, opcode, request_id, body)`: a client request that the ingress does not handle;
+    * `request(connection, opcode, request_id, body, db)`: a client request that the ingress does not handle;
     * `resp_detected(connection, received)`: text arrived instead of a frame; the owner calls `release_transport`;
     * `peer_frame(node_id, opcode, code, request_id, body)`: every frame from a peer, except PING;
     * `protocol_error(connection, status, text)`: an ERROR frame was sent, and the connection is closing.
@@ -139,7 +139,7 @@ cdef class BinaryConnection(BaseConnection):
         if self.limited and not self.admit(frame):
             return 0
         if self.role == CLIENT and self.ingress.try_submit(
-                self, frame.request_id, frame.opcode, frame.body, frame.length):
+                self, frame.request_id, frame.opcode, frame.code, frame.body, frame.length):
             return 0
         return self.handle_frame_in_python(frame)
 
@@ -155,7 +155,7 @@ cdef class BinaryConnection(BaseConnection):
         elif self.role == CLIENT and frame.opcode != Opcode.WATCH and self.is_congested(0):
             self.ingress.reject(self, frame.request_id, frame.opcode, Status.OVERLOADED)
         elif self.role == CLIENT:
-            self.owner.request(self, frame.opcode, frame.request_id, body)
+            self.owner.request(self, frame.opcode, frame.request_id, body, frame.code)
         elif frame.opcode == Opcode.HELLO:
             self.owner.hello(self, frame.request_id, body)
         else:

@@ -12,8 +12,10 @@ from fastkv._core.codes cimport CommandFlag, LeaseOp
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.frontend.acl cimport Denial
 from fastkv._core.log.command cimport parse_command
-from fastkv._core.log.txn_codec cimport Compare, Step, TxnHeader, read_compare, read_step, read_txn_header
-from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_kind, operation_by_opcode
+from fastkv._core.log.txn_codec cimport (
+    Compare, Step, TxnHeader, read_command_step, read_compare, read_step, read_txn_header,
+)
+from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_kind
 from fastkv._core.state.leases cimport TTL_FLAG
 
 from codecs import utf_8_decode
@@ -45,24 +47,24 @@ cdef bytes message(caller, str problem):
     return f"permission denied: {user} {problem}; nothing was done".encode()
 
 
-cdef bytes access_denied(caller, int access, str target):
+cdef bytes access_denied(caller, int access, str target, int db):
     cdef str permission = "read and write"
     if access == KeyAccess.READS:
         permission = "read"
     elif access == KeyAccess.WRITES:
         permission = "write"
-    return message(caller, f"lacks {permission} permission on {target}")
+    return message(caller, f"lacks {permission} permission on {target}" + (f" in database {db}" if db else ""))
 
 
-def key_denied(caller, int access, bytes key not None, str noun="key"):
+def key_denied(caller, int access, bytes key not None, str noun="key", *, int db=0):
     """Return the message for a key, or another `noun` such as a channel. `access` has the missing `KeyAccess` flags."""
-    return access_denied(caller, access, f"{noun} {quote(key)}")
+    return access_denied(caller, access, f"{noun} {quote(key)}", db)
 
 
-def range_denied(caller, int access, bytes start not None, bytes end not None, str noun="key"):
+def range_denied(caller, int access, bytes start not None, bytes end not None, str noun="key", *, int db=0):
     """Like `key_denied`, for the range [start, end); an empty `end` is unbounded."""
     if start and end == start + b"\0":
-        return key_denied(caller, access, start, noun)
+        return key_denied(caller, access, start, noun, db=db)
     if not end and start <= b"\0":      # no key is empty
         target = f"the range of all {noun}s"
     elif end == prefix_end(start):
@@ -71,7 +73,7 @@ def range_denied(caller, int access, bytes start not None, bytes end not None, s
         target = f"the {noun} range from {quote(start)} onward"
     else:
         target = f"the {noun} range [{quote(start)}, {quote(end)})"
-    return access_denied(caller, access, target)
+    return access_denied(caller, access, target, db)
 
 
 def admin_denied(caller, str permission not None):
@@ -90,8 +92,9 @@ cdef bytes command_denied(caller, const Operation* operation, const Command* com
         return action_denied(caller, describe_lease_request(command), "write permission on at least one key")
     start = (<const char*>denial.keys.start)[:denial.keys.start_len]
     if not denial.is_range:
-        return key_denied(caller, denial.missing, start)
-    return range_denied(caller, denial.missing, start, (<const char*>denial.keys.end)[:denial.keys.end_len])
+        return key_denied(caller, denial.missing, start, db=denial.db)
+    return range_denied(
+        caller, denial.missing, start, (<const char*>denial.keys.end)[:denial.keys.end_len], db=denial.db)
 
 
 cdef bytes lease_denied(caller, const Operation* operation, const Command* command):
@@ -140,11 +143,10 @@ cdef int find_attachments(const Operation* operation, const Command* command, li
     cursor_init(&cursor, command.value, command.value_len)
     read_txn_header(&cursor, &txn_header)
     for _ in range(txn_header.compares):
-        read_compare(&cursor, &compare)
+        read_compare(&cursor, command.db, &compare)
     for _ in range(txn_header.then + <int>txn_header.otherwise):
-        read_step(&cursor, &step)
-        operation = operation_by_opcode(step.opcode)
+        read_step(&cursor, command.db, &step)
+        operation = read_command_step(&step, &nested)
         if operation != NULL:
-            parse_command(operation, step.body, step.nbytes, UINT32_MAX, &nested)
             find_attachments(operation, &nested, found)
     return 0

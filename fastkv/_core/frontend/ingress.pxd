@@ -33,6 +33,7 @@ cdef class Ingress:
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size
     cdef public uint8_t protocol_version    # the version that the cluster uses
     cdef public uint8_t newest_version      # the highest version it can reach; newer operations are rejected
+    cdef public uint8_t databases           # clients may use the databases with lower numbers
     cdef public uint32_t session_limit      # maximum open sessions, recorded in each session entry
     cdef public uint16_t refuse_writes      # Status with which every write is rejected; OK to accept writes
     cdef public uint16_t refuse_reads       # the same for reads of any consistency
@@ -47,29 +48,31 @@ cdef class Ingress:
     cdef int64_t age_now(self) except -1
     cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1
     cdef int reject_with(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status, bytes text) except -1
-    cdef int deny_read(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1
+    cdef int deny_read(
+        self, Sink sink, uint64_t request_id, uint8_t db, const uint8_t* key, Py_ssize_t key_bytes) except -1
     # Accept a GET, SESSION or write operation; return False for any other opcode. An invalid request is rejected
     # immediately. The body is copied.
     cdef bint try_submit(
-        self, Sink sink, uint64_t request_id, uint8_t opcode, const uint8_t* body, Py_ssize_t nbytes,
+        self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t db, const uint8_t* body, Py_ssize_t nbytes,
     ) except -1
     cdef int write(
-        self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
-        bint confirmed=*,
+        self, Sink sink, uint64_t request_id, const Operation* operation, uint8_t db, const uint8_t* body,
+        Py_ssize_t nbytes, bint confirmed=*,
     ) except -1
     # Like `write`, for a command that is already parsed. The bytes that it points to are copied.
     cdef int write_parsed(
         self, Sink sink, uint64_t request_id, const Operation* operation, const Command* command) except -1
     cdef int open_session(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1
     cdef int read_unbatched(
-        self, Sink sink, uint64_t request_id, uint8_t opcode, bytes body, uint64_t revision,
+        self, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t db, bytes body, uint64_t revision,
     ) except -1
     cdef WriteBatch batch_for_version(self, uint8_t since)
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
     ) except? NULL
-    cdef int read(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1
+    cdef int read(self, Sink sink, uint64_t request_id, uint8_t db, const uint8_t* body, Py_ssize_t nbytes) except -1
     cdef int read_key(
-        self, Sink sink, uint64_t request_id, uint8_t consistency, const uint8_t* key, Py_ssize_t key_bytes,
+        self, Sink sink, uint64_t request_id, uint8_t consistency, uint8_t db, const uint8_t* key, Py_ssize_t key_bytes,
     ) except -1
+    # `key` is an internal key.
     cdef int reply_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1

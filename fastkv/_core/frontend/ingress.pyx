@@ -14,16 +14,18 @@ from libc.string cimport memcmp, memcpy, memset
 from fastkv._core.state.apply cimport Table
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    COMPARE_DELETION_MIN_VERSION, CommandFlag, Consistency, FrameFlag, Kind, LEASE_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
+    CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, Kind, LARGE_RESULTS_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
     MAX_KEY_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES,
-    STRICT_INCR_MIN_VERSION, ScanFlag, Status,
+    ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
+from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport command_bytes, init_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
-from fastkv._core.log.txn_codec cimport Requirements, check_command, complete_command
+from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, required_version
 from fastkv._core.operations cimport Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
+from fastkv._core.record cimport visible_bytes
 from fastkv._core.frontend.acl cimport Denial
 from fastkv._core.frontend.denials cimport command_denied, lease_denied
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
@@ -41,13 +43,6 @@ cdef enum:
     SESSION_NUMBER_BITS = 63        # bit 63 marks an idempotency key
 
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
-
-
-cdef inline uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
-    """Return the protocol version that a command needs."""
-    if command.flags & CommandFlag.STRICT:
-        return STRICT_INCR_MIN_VERSION
-    return LEASE_MIN_VERSION if command.flags & CommandFlag.WITH_LEASE else operation.since
 
 
 cdef class WriteBatch:
@@ -80,6 +75,7 @@ cdef class Ingress:
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
         self.protocol_version = self.newest_version = 1
+        self.databases = DEFAULT_DATABASES
         self.session_limit = SESSION_LIMIT
         self.refuse_writes = Status.OK
         self.refuse_reads = Status.OK
@@ -108,26 +104,27 @@ cdef class Ingress:
             request_id, opcode, status, 0, sink.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         return self.wake()      # so that the node flushes the reply at the end of this iteration
 
-    cdef int deny_read(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1:
-        text = key_denied(sink.caller, <int>KeyAccess.READS, (<const char*>key)[:key_bytes])
+    cdef int deny_read(
+        self, Sink sink, uint64_t request_id, uint8_t db, const uint8_t* key, Py_ssize_t key_bytes,
+    ) except -1:
+        text = key_denied(sink.caller, <int>KeyAccess.READS, (<const char*>key)[:key_bytes], db=db)
         return self.reject_with(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED, text)
 
     cdef int write(
-        self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
-        bint confirmed=False,
+        self, Sink sink, uint64_t request_id, const Operation* operation, uint8_t db, const uint8_t* body,
+        Py_ssize_t nbytes, bint confirmed=False,
     ) except -1:
         """Validate and propose a command. `confirmed` means it has waited for a read round, so the state is current."""
         cdef Command command
         cdef Requirements needs
-        cdef int status = check_command(operation, body, nbytes, self.value_limit_bytes, &command, &needs)
-        cdef uint8_t since = required_version(operation, &command)
+        cdef int status = check_request(operation, body, nbytes, db, self.value_limit_bytes, &command, &needs)
         cdef WriteBatch batch
         cdef uint8_t* entry
         cdef User user
         cdef Denial denial
-        if status == Status.OK and needs.deletions:
-            since = COMPARE_DELETION_MIN_VERSION
-        if status == Status.OK and since > self.newest_version:
+        if status == Status.OK and needs.last_db >= self.databases:
+            status = Status.INVALID_DATABASE
+        if status == Status.OK and needs.version > self.newest_version:
             status = Status.UNSUPPORTED
         if status != Status.OK:
             return self.reject(sink, request_id, operation.opcode, status)
@@ -136,16 +133,16 @@ cdef class Ingress:
             return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
         if not needs.log:
             return self.read_unbatched(
-                sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
+                sink, request_id, operation.opcode, db, (<char*>command.value)[:command.value_len], 0)
         if needs.lease and sink.grants is not None and self.protocol_version < LEASE_OWNER_MIN_VERSION:
             # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
             parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
             if not confirmed and not may_write_everything(&user):
-                return write_when_confirmed(self, sink, request_id, operation.opcode, (<char*>body)[:nbytes])
+                return write_when_confirmed(self, sink, request_id, operation.opcode, db, (<char*>body)[:nbytes])
             if not self.table.lease_access.allows(&user, operation, &command):
                 text = lease_denied(sink.caller, operation, &command)
                 return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
-        batch = self.batch_for_version(since)
+        batch = self.batch_for_version(needs.version)
         if needs.lease and sink.grants is not None and self.protocol_version >= LEASE_OWNER_MIN_VERSION:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
         else:
@@ -153,13 +150,16 @@ cdef class Ingress:
         if entry == NULL:
             return 0
         memcpy(entry, body, nbytes)
+        entry[3] = command.db
+        if operation.opcode == Opcode.TXN and self.protocol_version >= LARGE_RESULTS_MIN_VERSION:
+            entry[2] |= <uint8_t>CommandFlag.LARGE_RESULTS
         complete_command(operation, &command, entry + nbytes, self.value_limit_bytes)
         batch.entries.needs_time = batch.entries.needs_time or needs.time
         return self.wake_for(batch)
 
     def submit(
         self, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes key not None, bytes value not None=b"", *,
-        compare=None, lease=None, session=None,
+        compare=None, lease=None, session=None, uint8_t db=0,
     ):
         """Submit a command from inside the process, as the HTTP API does.
 
@@ -169,6 +169,7 @@ cdef class Ingress:
         cdef const Operation* operation = operation_by_opcode(opcode)
         cdef Command command
         init_command(&command, operation, key, value, compare, lease, session)
+        command.db = db
         self.write_parsed(sink, request_id, operation, &command)
 
     cdef int write_parsed(
@@ -182,7 +183,10 @@ cdef class Ingress:
         if command.flags & CommandFlag.WITH_LEASE or operation.decide == NULL or sink.grants is not None:
             body = WriteBuffer()        # needs full validation, so encode it and use the connections' path
             write_command(command, body.extend(nbytes))
-            return self.write(sink, request_id, operation, body.data, body.length)
+            body.data[3] = 0
+            return self.write(sink, request_id, operation, command.db, body.data, body.length)
+        if command.db >= self.databases:
+            return self.reject(sink, request_id, operation.opcode, Status.INVALID_DATABASE)
         if since > self.newest_version:
             return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > max_argument_bytes(operation, self.value_limit_bytes):
@@ -195,16 +199,21 @@ cdef class Ingress:
         complete_command(operation, command, entry + nbytes, self.value_limit_bytes)
         return self.wake_for(batch)
 
-    def get(self, Sink sink not None, uint64_t request_id, const uint8_t[::1] key not None, uint8_t consistency):
+    def get(
+        self, Sink sink not None, uint64_t request_id, const uint8_t[::1] key not None, uint8_t consistency,
+        uint8_t db=0,
+    ):
         """Read one key for a caller inside the process."""
-        self.read_key(sink, request_id, consistency, &key[0] if key.shape[0] else NULL, key.shape[0])
+        self.read_key(sink, request_id, consistency, db, &key[0] if key.shape[0] else NULL, key.shape[0])
 
-    def get_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision):
-        """Read one key at a past revision for a caller inside the process."""
-        if sink.grants is not None and not sink.grants.may_read(<const uint8_t*><char*>key, len(key)):
-            self.deny_read(sink, request_id, <const uint8_t*><char*>key, len(key))
+    def get_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision, uint8_t db=0):
+        """Read one key at a past revision."""
+        if db >= self.databases:
+            self.reject(sink, request_id, Opcode.GET, Status.INVALID_DATABASE)
+        elif sink.grants is not None and not sink.grants.may_read(db, <const uint8_t*><char*>key, len(key)):
+            self.deny_read(sink, request_id, db, <const uint8_t*><char*>key, len(key))
         elif 0 < len(key) <= MAX_KEY_BYTES:
-            self.read_unbatched(sink, request_id, Opcode.GET, key, revision)
+            self.read_unbatched(sink, request_id, Opcode.GET, db, key, revision)
         else:
             self.reject(sink, request_id, Opcode.GET, Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
 
@@ -228,13 +237,13 @@ cdef class Ingress:
         return self.wake()
 
     cdef int read_unbatched(
-        self, Sink sink, uint64_t request_id, uint8_t opcode, bytes body, uint64_t revision,
+        self, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t db, bytes body, uint64_t revision,
     ) except -1:
         """Queue a read that is not a point read for the next read round; see `unbatched_reads.pyx`."""
         cdef UnbatchedRead read
         if self.refuse_reads != Status.OK:
             return self.reject(sink, request_id, opcode, self.refuse_reads)
-        read = UnbatchedRead(self.table, sink, request_id, opcode, body, revision)
+        read = UnbatchedRead(self.table, sink, request_id, opcode, body, revision, db)
         self.reads.tasks.append((read.serve, read.fail))
         return self.wake()
 
@@ -263,23 +272,22 @@ cdef class Ingress:
         batch.waiters.add(sink, request_id, opcode, sink.stats.counts.now_us)
         return entry
 
-    cdef int read(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1:
+    cdef int read(self, Sink sink, uint64_t request_id, uint8_t db, const uint8_t* body, Py_ssize_t nbytes) except -1:
         cdef Py_ssize_t key_bytes = load_u16(body + 2) if nbytes >= GET_HEADER_BYTES else 0
         if nbytes == GET_HEADER_BYTES + key_bytes + 8 and body[1] == ScanFlag.AS_OF and not body[0] and (
                 0 < key_bytes <= MAX_KEY_BYTES):
             body += GET_HEADER_BYTES
-            if sink.grants is not None and not sink.grants.may_read(body, key_bytes):
-                return self.deny_read(sink, request_id, body, key_bytes)
-            return self.read_unbatched(
-                sink, request_id, Opcode.GET, (<char*>body)[:key_bytes], load_u64(body + key_bytes))
+            self.get_as_of(sink, request_id, (<char*>body)[:key_bytes], load_u64(body + key_bytes), db)
+            return 0
         if nbytes < GET_HEADER_BYTES or body[1] != 0 or nbytes != GET_HEADER_BYTES + key_bytes:
             return self.reject(sink, request_id, Opcode.GET, Status.INVALID_REQUEST)
-        return self.read_key(sink, request_id, body[0], body + GET_HEADER_BYTES, nbytes - GET_HEADER_BYTES)
+        return self.read_key(sink, request_id, body[0], db, body + GET_HEADER_BYTES, nbytes - GET_HEADER_BYTES)
 
     cdef int read_key(
-        self, Sink sink, uint64_t request_id, uint8_t consistency, const uint8_t* key, Py_ssize_t key_bytes,
+        self, Sink sink, uint64_t request_id, uint8_t consistency, uint8_t db, const uint8_t* key, Py_ssize_t key_bytes,
     ) except -1:
         cdef ReadBatch batch
+        cdef Key internal
         cdef uint16_t status = self.refuse_reads
         if consistency > Consistency.STALE_READ:
             status = Status.INVALID_REQUEST
@@ -287,17 +295,20 @@ cdef class Ingress:
             status = Status.INVALID_KEY
         elif key_bytes > MAX_KEY_BYTES:
             status = Status.KEY_TOO_LARGE
-        elif sink.grants is not None and not sink.grants.may_read(key, key_bytes):
-            return self.deny_read(sink, request_id, key, key_bytes)
-        if status == Status.OK and consistency == Consistency.STALE_READ:
-            return read_stale(self, sink, request_id, key, key_bytes)
+        elif db >= self.databases:
+            status = Status.INVALID_DATABASE
+        elif sink.grants is not None and not sink.grants.may_read(db, key, key_bytes):
+            return self.deny_read(sink, request_id, db, key, key_bytes)
         if status != Status.OK:
             return self.reject(sink, request_id, Opcode.GET, status)
+        internal = self.table.internal(db, key, key_bytes)
+        if consistency == Consistency.STALE_READ:
+            return read_stale(self, sink, request_id, internal.at, internal.nbytes)
         batch = self.lease_reads if consistency == Consistency.LEASE_READ else self.reads
-        if batch.waiters.count and batch.keys.length + 2 + key_bytes > self.open_limit_bytes:
+        if batch.waiters.count and batch.keys.length + 2 + internal.nbytes > self.open_limit_bytes:
             return self.reject(sink, request_id, Opcode.GET, Status.OVERLOADED)
-        batch.keys.put_u16(<uint16_t>key_bytes)
-        batch.keys.put(key, key_bytes)
+        batch.keys.put_u16(<uint16_t>internal.nbytes)
+        batch.keys.put(internal.at, internal.nbytes)
         batch.waiters.add(sink, request_id, Opcode.GET, sink.stats.counts.now_us)
         return self.wake()
 
@@ -325,28 +336,33 @@ cdef class Ingress:
             record_bytes = 0
         sink.write_reply(
             request_id, Opcode.GET, status, FrameFlag.STALE, sink.stats.counts.now_us,
-            prefix, STALE_PREFIX_BYTES, record, record_bytes)
+            prefix, STALE_PREFIX_BYTES, record, visible_bytes(record, record_bytes))
         return self.wake()      # so that the node flushes the reply at the end of this iteration
 
     cdef bint try_submit(
-        self, Sink sink, uint64_t request_id, uint8_t opcode, const uint8_t* body, Py_ssize_t nbytes,
+        self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t db, const uint8_t* body, Py_ssize_t nbytes,
     ) except -1:
         cdef const Operation* operation
+        if db >= self.databases:
+            self.reject(sink, request_id, opcode, Status.INVALID_DATABASE)
+            return True
         if opcode == Opcode.GET:
-            self.read(sink, request_id, body, nbytes)
+            self.read(sink, request_id, <uint8_t>db, body, nbytes)
             return True
         operation = operation_by_opcode(opcode)
         if operation != NULL:
-            self.write(sink, request_id, operation, body, nbytes)
+            self.write(sink, request_id, operation, <uint8_t>db, body, nbytes)
         elif opcode == Opcode.SESSION:
             self.open_session(sink, request_id, body, nbytes)
         else:
             return False
         return True
 
-    def submit_frame(self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None):
+    def submit_frame(
+        self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None, uint16_t db=0,
+    ):
         """Submit a request from its frame body, as a connection does. Raises ValueError for an unsupported opcode."""
-        if not self.try_submit(sink, request_id, opcode, &body[0] if body.shape[0] else NULL, body.shape[0]):
+        if not self.try_submit(sink, request_id, opcode, db, &body[0] if body.shape[0] else NULL, body.shape[0]):
             raise ValueError(f"unsupported opcode {opcode:#x}: expected GET, SESSION or a write operation")
 
     def add_read_task(self, serve, fail):
@@ -434,10 +450,12 @@ cdef uint8_t* propose_as_user(
     return entry + user_bytes + 1
 
 
-cdef int write_when_confirmed(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, bytes body) except -1:
+cdef int write_when_confirmed(
+    Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t db, bytes body,
+) except -1:
     """Check and propose a command once this node has applied every write that was acknowledged before it."""
     def serve():
-        ingress.write(sink, request_id, operation_by_opcode(opcode), <const uint8_t*><char*>body, len(body), True)
+        ingress.write(sink, request_id, operation_by_opcode(opcode), db, <const uint8_t*><char*>body, len(body), True)
 
     def fail(status):
         ingress.reject(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)

@@ -7,6 +7,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
+from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
 from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
@@ -68,7 +69,7 @@ cdef class ReadBatch:
                     else:
                         (<Sink>waiter.sink).write_reply(
                             waiter.request_id, waiter.opcode, Status.OK, 0, waiter.received_us, NULL, 0,
-                            record, record_bytes)
+                            record, visible_bytes(record, record_bytes))
                 else:
                     (<Sink>waiter.sink).write_reply(
                         waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)

@@ -327,11 +327,11 @@ cdef class RedisConnection(BaseConnection):
         if self.limited and not self.begin_request():
             self.reply_rate_limited(number, fast.opcode)
         elif reads and self.stale and idle and not self.wrote:
-            self.ingress.read_key(self, number, Consistency.STALE_READ, fast.command.key, fast.command.key_len)
+            self.ingress.read_key(self, number, Consistency.STALE_READ, 0, fast.command.key, fast.command.key_len)
             if self.out.length > self.output_limit_bytes:
                 self.send()         # the transport calls `pause_writing` if too much is unread
         elif reads:
-            self.ingress.read_key(self, number, Consistency.LINEARIZABLE, fast.command.key, fast.command.key_len)
+            self.ingress.read_key(self, number, Consistency.LINEARIZABLE, 0, fast.command.key, fast.command.key_len)
         else:
             self.write(number, fast)
         self.reader.advance()
@@ -343,7 +343,7 @@ cdef class RedisConnection(BaseConnection):
         if fast.opcode != Opcode.TXN:
             return self.ingress.write_parsed(self, number, operation_by_opcode(fast.opcode), &fast.command)
         puts = encode_mset(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
-        return self.ingress.write(self, number, operation_by_opcode(Opcode.TXN), puts.data, puts.length)
+        return self.ingress.write(self, number, operation_by_opcode(Opcode.TXN), 0, puts.data, puts.length)
 
     cdef int reply_rate_limited(self, uint64_t number, uint8_t opcode) except -1:
         """Reply that the user or address has exceeded its rate limit."""

@@ -143,7 +143,7 @@ cdef bint parse_fast_command(
     if not 0 < arguments[1].nbytes <= MAX_KEY_BYTES:
         return False
     command.compare = command.lease = command.client_id = command.sequence = 0
-    command.kind = command.flags = 0
+    command.kind = command.flags = command.db = command.key_type = 0
     command.key = request + arguments[1].at
     command.key_len = <uint16_t>arguments[1].nbytes
     command.value = command.key     # never read: the length is 0

@@ -13,4 +13,5 @@ cdef class UnbatchedRead:
     cdef uint64_t revision
     cdef uint32_t received_us
     cdef uint8_t opcode
+    cdef uint8_t db
     cdef bytes body

@@ -13,6 +13,7 @@ from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
 from fastkv._core.frontend.replies import status_message
+from fastkv._core.internal_key import internal_key
 from fastkv._core.state.store_lookup import WouldBlock
 
 
@@ -21,10 +22,10 @@ cdef class UnbatchedRead:
 
     def __init__(
         self, Table table not None, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes body not None,
-        uint64_t revision,
+        uint64_t revision, uint8_t db=0,
     ):
         self.table, self.sink, self.request_id, self.opcode = table, sink, request_id, opcode
-        self.body, self.revision = body, revision
+        self.body, self.revision, self.db = body, revision, db
         self.received_us = sink.stats.counts.now_us
 
     def serve(self, bint blocking=False):
@@ -38,9 +39,9 @@ cdef class UnbatchedRead:
         self.table.blocking = blocking
         try:
             if self.opcode == Opcode.GET:
-                status, payload = self.table.get_as_of(self.body, self.revision)
+                status, payload = self.table.get_as_of(internal_key(self.db, self.body), self.revision)
             else:
-                status, payload = self.table.read_txn(self.body, blocking)
+                status, payload = self.table.read_txn(self.body, blocking, self.db)
         except WouldBlock as cold:
             self.table.defer(cold.args[0], partial(self.serve, True), self.fail)
             return

@@ -2,15 +2,16 @@
 
     u64 user id | u32 length of the ranges | ranges | u8 kind of the command | command
 
-Each range is `u16 start length | u16 end length | start | end`, and an empty end is unbounded. The ranges are the keys
-that the user may write; `node/auth_guard.py` ensures that they are still valid at the entry's place in the log.
+Each range is `u16 start length | u16 end length | start | end`, and an empty end is unbounded. The ranges are the
+internal keys that the user may write; `node/auth_guard.py` ensures that they are still valid at the entry's place in
+the log.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
-from fastkv._core.codes cimport MAX_KEY_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
+from fastkv._core.internal_key cimport KEY_BUFFER_BYTES
 from fastkv._core.operations cimport operation_by_kind
 from fastkv._core.state.memtable cimport compare_keys
 
@@ -84,10 +85,10 @@ def user_id_of(str name not None):
 
 
 def encode_user(uint64_t user_id, writes):
-    """Encode a user and the sorted (start, end) ranges that the user may write."""
+    """Encode a user and the sorted internal (start, end) ranges that the user may write."""
     cdef bytes start, end, ranges = b""
     for start, end in writes:
-        start, end = start[:MAX_KEY_BYTES + 1], end[:MAX_KEY_BYTES + 1]     # longer bounds select the same keys
+        start, end = start[:KEY_BUFFER_BYTES], end[:KEY_BUFFER_BYTES]     # longer bounds select the same keys
         ranges += len(start).to_bytes(2, "little") + len(end).to_bytes(2, "little") + start + end
     return user_id.to_bytes(8, "little") + len(ranges).to_bytes(4, "little") + ranges
 

@@ -9,6 +9,8 @@ class DecodedCommand(NamedTuple):
     compare: int | None
     lease: int | None
     session: tuple[int, int] | None
+    db: int = 0
+    key_type: int = 0
 
 class InvalidCommand(ValueError):
     """The bytes are not a valid command; `status` (a `Status`) gives the reason."""
@@ -25,6 +27,8 @@ def encode_command(
     compare: int | None = None,
     lease: int | None = None,
     session: tuple[int, int] | None = None,
+    db: int = 0,
+    key_type: int = 0,
 ) -> bytes: ...
 def decode_command(kind: int, body: bytes, *, value_limit_bytes: int = 0xFFFF_FFFF) -> DecodedCommand: ...
 def prefix_end(prefix: bytes) -> bytes: ...

@@ -1,9 +1,12 @@
 """The encoding of write commands, shared by the binary protocol and the log.
 
-A command is byte for byte the body of the client's frame: it is validated and copied once on arrival, and never
-re-encoded. The layout is little-endian, and the flags specify which bracketed fields are present:
+A command is the body of the client's frame: it is validated and copied once on arrival, and never re-encoded. The
+layout is little-endian, and the flags specify which bracketed fields are present:
 
-    u16 key length | u8 flags | u8 0 | [u64 compare] | [u64 lease] | [u64 client id, u64 sequence] | key | argument
+    u16 key length | u8 flags | u8 db | [u64 compare] | [u64 lease] | [u64 client id, u64 sequence] | key |
+    [u8 type] | argument
+
+A client sends 0 as `db`. The node fills in the database of the request's frame.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -11,7 +14,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport (
-    COMMAND_HEADER_BYTES, CommandFlag, LEASE_REQUEST_BYTES, MAX_KEY_BYTES, MAX_SESSIONS, SESSION_WITH_ID_BYTES,
+    COMMAND_HEADER_BYTES, CommandFlag, Kind, LEASE_REQUEST_BYTES, MAX_KEY_BYTES, MAX_SESSIONS, SESSION_WITH_ID_BYTES,
     OPEN_SESSION, SESSION_ENTRY_BYTES, Status,
 )
 from fastkv._core.cursor cimport (
@@ -40,6 +43,8 @@ class DecodedCommand(NamedTuple):
     compare: int | None
     lease: int | None
     session: tuple[int, int] | None
+    db: int = 0
+    key_type: int = 0
 
 
 class InvalidCommand(ValueError):
@@ -63,17 +68,25 @@ cdef inline bint is_valid_argument_length(const Operation* operation, size_t nby
     return operation.argument != Argument.LEASE_REQUEST or nbytes == LEASE_REQUEST_BYTES
 
 
+cdef inline uint8_t allowed_flags(const Operation* operation) noexcept nogil:
+    if operation.kind == Kind.ENTRY_PUT:
+        return COMMON_FLAGS | <int>CommandFlag.TYPED
+    if operation.argument == Argument.STEPS:
+        return COMMON_FLAGS | <int>CommandFlag.LARGE_RESULTS
+    return COMMON_FLAGS | (<int>CommandFlag.STRICT if operation.argument == Argument.NUMBER else 0)
+
+
 cdef int parse_command(
         const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out,
 ) noexcept nogil:
     cdef Cursor cursor
-    cdef uint8_t reserved = 0
     cursor_init(&cursor, body, nbytes)
     out.kind = operation.kind
+    out.key_type = 0
     out.compare = out.lease = out.client_id = out.sequence = 0
-    if read_u16(&cursor, &out.key_len) < 0 or read_u8(&cursor, &out.flags) < 0 or read_u8(&cursor, &reserved) < 0:
+    if read_u16(&cursor, &out.key_len) < 0 or read_u8(&cursor, &out.flags) < 0 or read_u8(&cursor, &out.db) < 0:
         return Status.INVALID_REQUEST
-    if reserved or out.flags & ~COMMON_FLAGS & ~(CommandFlag.STRICT if operation.argument == Argument.NUMBER else 0):
+    if out.flags & ~COMMON_FLAGS and out.flags & ~allowed_flags(operation):
         return Status.INVALID_REQUEST
     if out.flags & CommandFlag.COMPARE and read_u64(&cursor, &out.compare) < 0:
         return Status.INVALID_REQUEST
@@ -88,6 +101,8 @@ cdef int parse_command(
     if out.key_len > MAX_KEY_BYTES:
         return Status.KEY_TOO_LARGE
     if read_span(&cursor, out.key_len, &out.key) < 0:
+        return Status.INVALID_REQUEST
+    if out.flags & CommandFlag.TYPED and (read_u8(&cursor, &out.key_type) < 0 or not out.key_type):
         return Status.INVALID_REQUEST
     if cursor_left(&cursor) > max_argument_bytes(operation, value_limit):
         return Status.VALUE_TOO_LARGE
@@ -144,7 +159,7 @@ cdef int init_command(
     if has_key(operation) != bool(key_len) or key_len > MAX_KEY_BYTES:
         raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {key_len}")
     out.kind = operation.kind
-    out.flags = 0
+    out.flags = out.db = out.key_type = 0
     out.compare = out.lease = out.client_id = out.sequence = 0
     out.key = <const uint8_t*>PyBytes_AS_STRING(key)
     out.key_len = <uint16_t>key_len
@@ -169,13 +184,14 @@ cdef Py_ssize_t command_bytes(const Command* command) noexcept nogil:
     nbytes += 8 if command.flags & CommandFlag.COMPARE else 0
     nbytes += 8 if command.flags & CommandFlag.WITH_LEASE else 0
     nbytes += 16 if command.flags & CommandFlag.WITH_SESSION else 0
+    nbytes += 1 if command.flags & CommandFlag.TYPED else 0
     return nbytes
 
 
 cdef void write_command(const Command* command, uint8_t* at) noexcept nogil:
     store_u16(at, command.key_len)
     at[2] = command.flags
-    at[3] = 0
+    at[3] = command.db
     at += COMMAND_HEADER_BYTES
     if command.flags & CommandFlag.COMPARE:
         store_u64(at, command.compare)
@@ -188,14 +204,22 @@ cdef void write_command(const Command* command, uint8_t* at) noexcept nogil:
         store_u64(at + 8, command.sequence)
         at += 16
     memcpy(at, command.key, command.key_len)
-    memcpy(at + command.key_len, command.value, command.value_len)
+    at += command.key_len
+    if command.flags & CommandFlag.TYPED:
+        at[0] = command.key_type
+        at += 1
+    memcpy(at, command.value, command.value_len)
 
 
-def encode_command(int kind, bytes key not None, bytes value not None=b"", *, compare=None, lease=None, session=None):
+def encode_command(
+    int kind, bytes key not None, bytes value not None=b"", *, compare=None, lease=None, session=None, uint8_t db=0,
+    uint8_t key_type=0,
+):
     """Encode a command body, as a client sends it and the log stores it.
 
     `kind` is the entry kind, such as `Kind.ENTRY_PUT`. `value` is the operation's argument. `compare` is the revision
-    that the key must have (0: it must not exist). `session` is a pair (client id, sequence).
+    that the key must have (0: it must not exist). `session` is a pair (client id, sequence). `db` and
+    `key_type` are valid only in the log.
 
     Raises ValueError for an empty or oversized key, an argument that the operation does not accept, a kind that is not
     a command, or an invalid sequence number. Raises OverflowError for a number outside 64 bits.
@@ -204,6 +228,9 @@ def encode_command(int kind, bytes key not None, bytes value not None=b"", *, co
     cdef bytes body
     cdef const Operation* operation = operation_by_kind(<uint8_t>kind) if 0 <= kind < 256 else NULL
     init_command(&command, operation, key, value, compare, lease, session)
+    command.db, command.key_type = db, key_type
+    if key_type:
+        command.flags |= <uint8_t>CommandFlag.TYPED
     body = PyBytes_FromStringAndSize(NULL, command_bytes(&command))
     write_command(&command, <uint8_t*>PyBytes_AS_STRING(body))
     return body
@@ -225,7 +252,8 @@ def decode_command(uint8_t kind, bytes body not None, *, size_t value_limit_byte
         PyBytes_FromStringAndSize(<const char*>command.value, command.value_len),
         command.compare if command.flags & CommandFlag.COMPARE else None,
         command.lease if command.flags & CommandFlag.WITH_LEASE else None,
-        (command.client_id, command.sequence) if command.flags & CommandFlag.WITH_SESSION else None)
+        (command.client_id, command.sequence) if command.flags & CommandFlag.WITH_SESSION else None,
+        command.db, command.key_type)
 
 
 def prefix_end(bytes prefix not None):

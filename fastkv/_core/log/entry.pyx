@@ -13,7 +13,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport ENTRY_HEADER_BYTES, Kind, Status
 from fastkv._core.cursor cimport load_u32, store_u16, store_u32
 from fastkv._core.log.as_user cimport User, unwrap
-from fastkv._core.log.command cimport parse_session
+from fastkv._core.log.command cimport parse_command, parse_session
 from fastkv._core.log.txn_codec cimport Requirements, check_command
 from fastkv._core.operations cimport Command, Operation, operation_by_kind
 
@@ -169,7 +169,9 @@ cdef class EntryBatch:
                 raise InvalidCommand(Status.INVALID_REQUEST)
             operation = operation_by_kind(kind)
             if operation != NULL:
-                status = check_command(operation, body, nbytes, value_limit_bytes, &command, &needs)
+                status = parse_command(operation, body, nbytes, value_limit_bytes, &command)
+                if status == Status.OK:
+                    status = check_command(operation, &command, value_limit_bytes, &needs)
                 self.needs_time = self.needs_time or status == Status.OK and needs.time
             elif at[4] == Kind.ENTRY_SESSION:
                 status = parse_session(body, nbytes, &limit, &number)

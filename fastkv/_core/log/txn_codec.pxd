@@ -24,6 +24,7 @@ cdef struct Compare:
     bint is_range
     uint8_t what                    # CompareTarget
     uint8_t relation
+    uint8_t db
 
 
 # A request without an id: an opcode and a frame body.
@@ -31,6 +32,7 @@ cdef struct Step:
     const uint8_t* body
     uint32_t nbytes
     uint8_t opcode
+    uint8_t db
 
 
 cdef struct ScanStep:
@@ -47,22 +49,30 @@ cdef struct ScanStep:
 cdef struct Requirements:
     bint time                       # it has a relative TTL, so the log needs the current cluster time
     bint log                        # false for a read-only transaction
-    bint deletions                  # it compares a key's deletion revision
     bint lease                      # it grants or names a lease
+    uint8_t version                 # the protocol version that introduced its newest feature
+    uint8_t last_db                 # the highest database that it names
 
 
-# Each reads the next element. Returns 0, or -1 if it is invalid.
+# Each reads the next element. Returns 0, or -1 if it is invalid. `db` is the database of the transaction.
 cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil
-cdef int read_compare(Cursor* cursor, Compare* out) noexcept nogil
-cdef int read_step(Cursor* cursor, Step* out) noexcept nogil
+cdef int read_compare(Cursor* cursor, uint8_t db, Compare* out) noexcept nogil
+cdef int read_step(Cursor* cursor, uint8_t db, Step* out) noexcept nogil
 # The same, for the whole body of a step.
 cdef int read_get_step(const Step* step, const uint8_t** key, uint16_t* key_len) noexcept nogil
 cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil
+# Parse the command of a valid step, and return its operation. Returns NULL for a GET or a SCAN.
+cdef const Operation* read_command_step(const Step* step, Command* out) noexcept nogil
 
-# Parse a command like `parse_command`, and check that it can succeed at all. Returns a Status. Needs the GIL, because
-# it uses module-level scratch memory.
+# Return the protocol version that a command needs, not counting the steps of a transaction.
+cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil
+# Check that a parsed command can succeed at all. Returns a Status. Needs the GIL, because it uses module-level scratch
+# memory.
 cdef int check_command(
-    const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out,
+    const Operation* operation, const Command* command, size_t value_limit, Requirements* needs) noexcept
+# Parse and check a client's command, and place it in database `db`. Returns a Status.
+cdef int check_request(
+    const Operation* operation, const uint8_t* body, size_t nbytes, uint8_t db, size_t value_limit, Command* out,
     Requirements* needs,
 ) noexcept
 # Write this node's value limit into the appends of an entry that ends at `end`, so that all nodes apply it identically.

@@ -2,10 +2,10 @@
 
     u16 comparisons | u16 steps if all hold | u16 steps otherwise | u16 0 | comparisons | steps | steps
 
-A comparison is `u8 CompareTarget | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u32
-0 | key | end | operand`. It applies to one key or, if `range` is 1, to all keys from `key` to the optional `end`. A
-step is a request frame without an id, `u32 length | u8 opcode | u8 0 | u16 0 | body`, for GET, SCAN, TXN or an
-operation on keys.
+A comparison is `u8 CompareTarget | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u16
+0 | u16 database | key | end | operand`. It applies to one key or, if `range` is 1, to all keys from `key` to the
+optional `end`. A step is a request frame without an id, `u32 length | u8 opcode | u8 0 | u16 database | body`, for GET,
+SCAN, TXN or an operation on keys. `database` is 0 for that of the enclosing transaction, or else a number plus 1.
 
 A transaction that can never succeed is rejected here, before it reaches the log: one with too many steps, an invalid
 step, or two writes to one key that could both execute. Writes in opposite branches are mutually exclusive.
@@ -15,8 +15,9 @@ from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
 from libc.string cimport memcmp, memset
 
 from fastkv._core.codes cimport (
-    CommandFlag, CompareTarget, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Opcode, Relation, ScanFlag,
-    MAX_WRITES_WITH_RANGES, Status,
+    COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, LEASE_MIN_VERSION,
+    LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WRITES_WITH_RANGES,
+    Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u16, store_u32,
@@ -37,6 +38,7 @@ cdef struct Write:
     uint16_t key_len
     uint16_t end_len
     bint is_range
+    uint8_t db
     uint16_t next_in_bucket         # index + 1 of the next single-key write in the bucket
     uint16_t depth
     uint16_t[MAX_DEPTH] branches    # per nesting level: 2 × transaction number, + 1 in `otherwise`
@@ -53,6 +55,8 @@ cdef struct CheckState:
     bint needs_time
     bint compares_deletions
     bint names_lease
+    uint8_t version
+    uint8_t last_db
     size_t value_limit
 
 
@@ -68,9 +72,15 @@ cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil:
     return 0
 
 
-cdef int read_compare(Cursor* cursor, Compare* out) noexcept nogil:
+cdef inline int read_db(const uint8_t* at, uint8_t inherited, uint8_t* db) noexcept nogil:
+    cdef uint16_t field = load_u16(at)
+    db[0] = <uint8_t>(field - 1) if field else inherited
+    return 0 if field <= 256 else -1
+
+
+cdef int read_compare(Cursor* cursor, uint8_t db, Compare* out) noexcept nogil:
     cdef const uint8_t* at = NULL
-    if read_span(cursor, 16, &at) < 0 or load_u16(at + 6) > 1 or load_u32(at + 12):
+    if read_span(cursor, 16, &at) < 0 or load_u16(at + 6) > 1 or load_u16(at + 12) or read_db(at + 14, db, &out.db):
         return -1
     out.is_range = load_u16(at + 6)
     out.what, out.relation = at[0], at[1]
@@ -80,9 +90,9 @@ cdef int read_compare(Cursor* cursor, Compare* out) noexcept nogil:
     return read_span(cursor, out.operand_len, &out.operand)
 
 
-cdef int read_step(Cursor* cursor, Step* out) noexcept nogil:
+cdef int read_step(Cursor* cursor, uint8_t db, Step* out) noexcept nogil:
     cdef const uint8_t* at = NULL
-    if read_span(cursor, 8, &at) < 0 or at[5] or at[6] or at[7]:
+    if read_span(cursor, 8, &at) < 0 or at[5] or read_db(at + 6, db, &out.db):
         return -1
     out.nbytes, out.opcode = load_u32(at), at[4]
     return read_span(cursor, out.nbytes, &out.body)
@@ -109,6 +119,14 @@ cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil:
     return 0 if step.nbytes == 16 + <uint32_t>out.start_len + out.end_len else -1
 
 
+cdef const Operation* read_command_step(const Step* step, Command* out) noexcept nogil:
+    cdef const Operation* operation = operation_by_opcode(step.opcode)
+    if operation != NULL:
+        parse_command(operation, step.body, step.nbytes, UINT32_MAX, out)
+        out.db = step.db
+    return operation
+
+
 # -- validation --------------------------------------------------------------------------------------------------------
 
 
@@ -129,7 +147,7 @@ cdef bint starts_before_end(const Write* a, const Write* b) noexcept nogil:
 
 
 cdef bint overlap(const Write* a, const Write* b) noexcept nogil:
-    return starts_before_end(a, b) and starts_before_end(b, a)
+    return a.db == b.db and starts_before_end(a, b) and starts_before_end(b, a)
 
 
 cdef int add_write(const Write* write) noexcept:
@@ -149,7 +167,7 @@ cdef int add_write(const Write* write) noexcept:
         while place:
             other = &STATE.writes[place - 1]
             if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and (
-                    not are_exclusive(write, other)):
+                    other.db == write.db and not are_exclusive(write, other)):
                 return Status.WRITTEN_TWICE
             place = other.next_in_bucket
     STATE.writes[STATE.count] = write[0]
@@ -164,6 +182,33 @@ cdef int add_write(const Write* write) noexcept:
 
 cdef inline bint names_lease(const Command* command) noexcept nogil:
     return command.lease != 0 and not command.lease & TTL_FLAG
+
+
+cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
+    if command.db:
+        return DATABASE_MIN_VERSION
+    if command.key_len > MAX_SHORT_KEY_BYTES or (
+            operation.argument == Argument.RANGE_END and command.value_len > MAX_SHORT_KEY_BYTES):
+        return LONG_KEY_MIN_VERSION
+    if command.flags & CommandFlag.STRICT:
+        return STRICT_INCR_MIN_VERSION
+    return LEASE_MIN_VERSION if command.flags & CommandFlag.WITH_LEASE else operation.since
+
+
+cdef inline void require(uint8_t version) noexcept:
+    STATE.version = max(STATE.version, version)
+
+
+cdef inline void require_key_length(Py_ssize_t nbytes) noexcept:
+    if nbytes > MAX_SHORT_KEY_BYTES:
+        require(LONG_KEY_MIN_VERSION)
+
+
+cdef inline void require_db(uint8_t db, const uint8_t* field) noexcept:
+    """Record the database of a comparison or a step, whose encoded `database` is at `field`."""
+    STATE.last_db = max(STATE.last_db, db)
+    if load_u16(field):
+        require(DATABASE_MIN_VERSION)
 
 
 cdef int check_compare(const Compare* compare) noexcept nogil:
@@ -184,28 +229,33 @@ cdef int check_step(const Step* step, Write* place) noexcept:
     """Validate a step. `place` holds its position in the tree of branches."""
     cdef const Operation* operation = operation_by_opcode(step.opcode)
     cdef const uint8_t* key
-    cdef uint16_t key_len
+    cdef uint16_t key_len = 0
     cdef ScanStep scan
     cdef Command command
     cdef int status
+    place.db = step.db
     if step.opcode == Opcode.GET:
-        return Status.OK if read_get_step(step, &key, &key_len) == 0 else Status.INVALID_REQUEST
+        if read_get_step(step, &key, &key_len) < 0:
+            return Status.INVALID_REQUEST
+        require_key_length(key_len)
+        return Status.OK
     if step.opcode == Opcode.SCAN:
         return Status.OK if read_scan_step(step, &scan) == 0 else Status.INVALID_REQUEST
     if operation == NULL or operation.argument == Argument.LEASE_REQUEST:
         return Status.INVALID_REQUEST
     if operation.argument == Argument.STEPS:
         status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
-        if status == Status.OK and command.flags:
+        if status == Status.OK and (command.flags or command.db):
             status = Status.INVALID_REQUEST
         return check_steps(command.value, command.value_len, place) if status == Status.OK else status
     status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
-    if status == Status.OK and command.flags & ~CommandFlag.WITH_LEASE:
+    if status == Status.OK and (command.flags & ~CommandFlag.WITH_LEASE or command.db):
         status = Status.INVALID_REQUEST     # conditions and sessions belong to the transaction, not to a step
     if status == Status.OK:
         status = check_lease(operation, &command)
     if status != Status.OK:
         return status
+    require(required_version(operation, &command))
     STATE.writes_any = True
     STATE.needs_time = STATE.needs_time or command.lease & TTL_FLAG
     STATE.names_lease = STATE.names_lease or names_lease(&command)
@@ -216,12 +266,13 @@ cdef int check_step(const Step* step, Write* place) noexcept:
 
 
 cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noexcept:
-    """Validate a transaction that is nested at the position in `parent`."""
+    """Validate a transaction that is nested at the position, and has the database, in `parent`."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
     cdef Write place = parent[0]
+    cdef const uint8_t* header
     cdef int i, _, status = Status.OK
     cursor_init(&cursor, at, nbytes)
     if read_txn_header(&cursor, &txn_header) < 0:
@@ -234,17 +285,24 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
     place.depth += 1
     STATE.transactions += 1
     for _ in range(txn_header.compares):
-        if read_compare(&cursor, &compare) < 0:
+        header = cursor.at
+        if read_compare(&cursor, parent.db, &compare) < 0:
             return Status.INVALID_REQUEST
         status = check_compare(&compare)
         if status != Status.OK:
             return status
-        STATE.compares_deletions = STATE.compares_deletions or compare.what == CompareTarget.DELETION_OF
+        require_db(compare.db, header + 14)
+        require_key_length(max(compare.key_len, compare.end_len))
+        if compare.what == CompareTarget.DELETION_OF:
+            STATE.compares_deletions = True
+            require(COMPARE_DELETION_MIN_VERSION)
     for i in range(txn_header.then + <int>txn_header.otherwise):
         if i == txn_header.then:
             place.branches[place.depth - 1] |= 1
-        if read_step(&cursor, &step) < 0:
+        header = cursor.at
+        if read_step(&cursor, parent.db, &step) < 0:
             return Status.INVALID_REQUEST
+        require_db(step.db, header + 6)
         status = check_step(&step, &place)
         if status != Status.OK:
             return status
@@ -267,32 +325,47 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
     return Status.OK
 
 
-cdef int check_command(
-        const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out,
+cdef int check_request(
+        const Operation* operation, const uint8_t* body, size_t nbytes, uint8_t db, size_t value_limit, Command* out,
         Requirements* needs,
 ) noexcept:
-    cdef Write outermost
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)
     if status != Status.OK:
         return status
-    needs.log, needs.time, needs.deletions = True, bool(out.lease & TTL_FLAG), False
-    needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(out)
-    if out.flags & CommandFlag.COMPARE and operation.decide == NULL:
+    if out.db or out.flags & CommandFlag.LARGE_RESULTS:
+        return Status.INVALID_REQUEST
+    out.db = 0 if operation.argument == Argument.LEASE_REQUEST else db      # leases belong to no database
+    return check_command(operation, out, value_limit, needs)
+
+
+cdef int check_command(
+        const Operation* operation, const Command* command, size_t value_limit, Requirements* needs,
+) noexcept:
+    cdef Write outermost
+    cdef int status
+    needs.log, needs.time = True, bool(command.lease & TTL_FLAG)
+    needs.version, needs.last_db = required_version(operation, command), command.db
+    needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(command)
+    if command.db == PRIVATE_DB:
+        return Status.INVALID_DATABASE
+    if command.flags & CommandFlag.TYPED or command.flags & CommandFlag.COMPARE and operation.decide == NULL:
         return Status.INVALID_REQUEST
     if operation.argument != Argument.STEPS:
         needs.time = needs.time or operation.argument == Argument.LEASE_REQUEST
-        return check_lease(operation, out)
-    if out.flags & CommandFlag.WITH_LEASE:
+        return check_lease(operation, command)
+    if command.flags & CommandFlag.WITH_LEASE:
         return Status.INVALID_REQUEST
     memset(STATE.buckets, 0, sizeof(STATE.buckets))
     STATE.count = STATE.steps = STATE.transactions = 0
     STATE.has_ranges = STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
     STATE.value_limit = value_limit
-    outermost.depth = 0
-    status = check_steps(out.value, out.value_len, &outermost)
-    needs.time, needs.deletions, needs.lease = STATE.needs_time, STATE.compares_deletions, STATE.names_lease
-    needs.log = STATE.writes_any or needs.deletions        # the first such comparison starts deletion tracking
-    return status
+    STATE.version, STATE.last_db = needs.version, command.db
+    outermost.depth, outermost.db = 0, command.db
+    status = check_steps(command.value, command.value_len, &outermost)
+    needs.time, needs.lease = STATE.needs_time, STATE.names_lease
+    needs.version, needs.last_db = STATE.version, STATE.last_db
+    needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking
+    return Status.INVALID_DATABASE if status == Status.OK and needs.last_db == PRIVATE_DB else status
 
 
 cdef void complete_command(
@@ -309,9 +382,9 @@ cdef void complete_command(
         cursor_init(&cursor, end - command.value_len, command.value_len)
         read_txn_header(&cursor, &txn_header)
         for _ in range(txn_header.compares):
-            read_compare(&cursor, &compare)
+            read_compare(&cursor, 0, &compare)
         for _ in range(txn_header.then + <int>txn_header.otherwise):
-            read_step(&cursor, &step)
-            operation = operation_by_opcode(step.opcode)
-            if operation != NULL and parse_command(operation, step.body, step.nbytes, UINT32_MAX, &nested) == Status.OK:
+            read_step(&cursor, 0, &step)
+            operation = read_command_step(&step, &nested)
+            if operation != NULL:
                 complete_command(operation, &nested, <uint8_t*>step.body + step.nbytes, value_limit)

@@ -3,6 +3,7 @@
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
@@ -28,7 +29,7 @@ cdef class Table(Keyspace):
     cdef Sessions sessions
     cdef IdempotencyKeys idempotency_keys
     cdef readonly AuthState auth          # users, roles and tokens
-    cdef tuple system_state               # the three above, leases and deletions: everything stored besides keys
+    cdef object system_state              # everything stored besides keys; see system_records.pyx
     cdef LeaseAccess lease_access
     cdef object store_leased
     cdef size_t cache_bytes
@@ -37,6 +38,8 @@ cdef class Table(Keyspace):
     cdef WriteBuffer txn_payload          # payload of the last transaction
     cdef readonly uint64_t expired_count  # keys expired since this object was created
 
+    # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.
+    cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil
     cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1
     cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1
     cdef int apply_entry(

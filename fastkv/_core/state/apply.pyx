@@ -14,12 +14,17 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_LEASES, RESULT_BYTES, Status
+from fastkv._core.codes cimport (
+    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_LEASES, MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES,
+    RESULT_BYTES, Status,
+)
 from fastkv._core.cursor cimport load_u32, load_u64
+from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
+from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.store_lookup cimport StoreLookup
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
@@ -35,7 +40,7 @@ from fastkv._core.state.transaction cimport TxnUsage, delete_range, apply_txn
 
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
-from fastkv._core.state.state_hash import load_system_state
+from fastkv._core.state.system_records import load_system_state
 from fastkv._core.state.read_view import TableView
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
@@ -88,7 +93,8 @@ cdef class Table(Keyspace):
         self.key_count = key_count
         self.history = History(revision)
         self.system_state = load_system_state(system_records)
-        self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions = self.system_state
+        self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts = (
+            self.system_state)
         self.lease_access = LeaseAccess(self.leases)
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
@@ -99,7 +105,7 @@ cdef class Table(Keyspace):
     # -- historical and transactional reads ----------------------------------------------------------------------------
 
     def get_as_of(self, bytes key not None, uint64_t revision):
-        """Return (status, record) for a key at `revision`. The record is empty unless the status is OK."""
+        """Return (status, record) for an internal key at `revision`. The record is empty unless the status is OK."""
         if revision > self.revision:
             return Status.FUTURE_REVISION, b""
         if revision < self.history.compacted:
@@ -107,14 +113,18 @@ cdef class Table(Keyspace):
         changed, record = self.history.record_at(key, revision)
         if not changed:
             record = self.get(key)
-        return (Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record)
+        if record is None:
+            return Status.KEY_NOT_FOUND, b""
+        return Status.OK, record[:visible_bytes(<const uint8_t*>PyBytes_AS_STRING(record), len(record))]
 
-    def read_txn(self, bytes steps not None, bint blocking=True):
+    def read_txn(self, bytes steps not None, bint blocking=True, uint8_t db=0):
         """Execute a read-only transaction and return (status, payload). May raise WouldBlock unless `blocking`."""
         cdef Result result = Result(0, NULL, 0, Status.OK, 0)
+        cdef Command txn
+        txn.value, txn.value_len, txn.db = <const uint8_t*>PyBytes_AS_STRING(steps), <uint32_t>len(steps), db
         self.blocking, blocking = blocking, self.blocking
         try:
-            if apply_txn(self, <const uint8_t*>PyBytes_AS_STRING(steps), len(steps), self.txn_payload, &result):
+            if apply_txn(self, &txn, MAX_TXN_RESULT_BYTES, self.txn_payload, &result):
                 raise AssertionError("a read-only transaction modified the state")
         finally:
             self.blocking = blocking
@@ -168,32 +178,34 @@ cdef class Table(Keyspace):
             self.blocking = True
         return stop
 
+    cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil:
+        cdef const Operation* operation = operation_by_kind(entry[4])
+        cdef const uint8_t* body = entry + ENTRY_HEADER_BYTES
+        cdef const uint8_t* key = NULL
+        cdef Py_ssize_t key_len = 0
+        if operation != NULL and has_key(operation):
+            key = peek_key(body, load_u32(entry), &key_len)
+        return Key(NULL, 0) if key == NULL else self.internal(body[3], key, key_len)
+
     cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
         """Queue the cold keys of these entries for fetching. Transactions queue theirs when they are applied."""
-        cdef const uint8_t* at
-        cdef const uint8_t* key
-        cdef Py_ssize_t i, key_len = 0
+        cdef Key key
+        cdef Py_ssize_t i
         for i in range(start, stop):
-            at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
-            if operation_by_kind(at[4]) != NULL and has_key(operation_by_kind(at[4])):
-                key = peek_key(at + ENTRY_HEADER_BYTES, load_u32(at), &key_len)
-                if key != NULL:
-                    self.queue_if_cold(key, key_len)
+            key = self.key_of_entry(<const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i])
+            if key.at != NULL:
+                self.queue_if_cold(key.at, key.nbytes)
         return 0
 
     cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
         cdef uint32_t[PREFETCH_BATCH] hashes
-        cdef const uint8_t* at
-        cdef const uint8_t* key
-        cdef Py_ssize_t i, key_len = 0
+        cdef Key key
+        cdef Py_ssize_t i
         cdef int count = 0
         for i in range(start, stop):
-            at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
-            if operation_by_kind(at[4]) == NULL or not has_key(operation_by_kind(at[4])):
-                continue
-            key = peek_key(at + ENTRY_HEADER_BYTES, load_u32(at), &key_len)
-            if key != NULL:
-                hashes[count] = hash_key(key, key_len)
+            key = self.key_of_entry(<const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i])
+            if key.at != NULL:
+                hashes[count] = hash_key(key.at, key.nbytes)
                 count += 1
         if count > 1:
             self.prefetch_keys(hashes, count)
@@ -282,7 +294,10 @@ cdef class Table(Keyspace):
         if operation.decide != NULL:
             changed = self.apply_command(operation, command, result)
         elif operation.argument == Argument.STEPS:
-            changed = apply_txn(self, command.value, command.value_len, self.txn_payload, result)
+            changed = apply_txn(
+                self, command,
+                MAX_TXN_RESULT_BYTES if command.flags & CommandFlag.LARGE_RESULTS else OLD_TXN_RESULT_BYTES,
+                self.txn_payload, result)
         elif operation.argument == Argument.RANGE_END:
             changed = self.apply_range(command, result)
         else:
@@ -290,8 +305,8 @@ cdef class Table(Keyspace):
         return self.finish_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
-        cdef TxnUsage usage = TxnUsage(0, 0, False)
-        result.status = delete_range(self, command.key, command.key_len, command.value, command.value_len, &usage)
+        cdef TxnUsage usage = TxnUsage(0, 0, 0, False)
+        result.status = delete_range(self, command, &usage)
         result.revision = self.revision + usage.changed
         if result.status == Status.OK:
             result.payload, result.payload_len = self.number_payload(usage.keys), 8
@@ -367,7 +382,7 @@ cdef class Table(Keyspace):
     cdef uint64_t hash_now(self) noexcept nogil:
         return (
             self.data_hash + self.sessions.digest + self.idempotency_keys.digest + self.leases.digest + self.auth.digest
-            + self.deletions.digest)
+            + self.deletions.digest + self.key_counts.digest)
 
     @property
     def state_hash(self):

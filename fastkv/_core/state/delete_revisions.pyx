@@ -12,6 +12,7 @@ from cpython.bytearray cimport PyByteArray_AS_STRING
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.cursor cimport load_u16, load_u64, store_u64
+from fastkv._core.internal_key cimport Key, db_of, to_user
 from fastkv._core.state.digest cimport OF_DELETIONS, digest_bytes, digest_numbers
 
 cdef enum:
@@ -21,7 +22,8 @@ KEY = b"D"
 
 
 cdef inline uint16_t group_of(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    return digest_bytes(key, key_len, OF_DELETIONS) % GROUPS
+    cdef Key user_key = to_user(key, key_len)
+    return digest_bytes(user_key.at, user_key.nbytes, OF_DELETIONS + (db_of(key, key_len) << 8)) % GROUPS
 
 
 cdef inline uint8_t* revision_ptr(bytearray revisions, uint16_t group) noexcept:

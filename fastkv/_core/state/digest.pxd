@@ -11,6 +11,9 @@
 
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.internal_key cimport Key, to_short
+from fastkv._core.state.trie cimport CHUNK_BYTES
+
 cdef extern from *:
     """
     #include <stddef.h>
@@ -108,10 +111,28 @@ cdef enum:
     OF_LEASE = 6
     OF_TIME = 7
     OF_DELETIONS = 8
+    OF_EXTENDED_KEY = 9
+    OF_KEY_COUNT = 10
+
+
+cdef inline uint64_t digest_key(const uint8_t* key, Py_ssize_t nbytes) noexcept nogil:
+    """Return the digest of an internal key.
+
+    A key that is not short is digested chunk by chunk, so that the store's trie can be verified entry by entry.
+    """
+    cdef Key short = to_short(key, nbytes)
+    cdef uint64_t seed = OF_EXTENDED_KEY
+    if short.at != NULL:
+        return digest_bytes(short.at, short.nbytes, OF_KEY)
+    while nbytes > CHUNK_BYTES:
+        seed = digest_bytes(key, CHUNK_BYTES, seed)
+        key += CHUNK_BYTES
+        nbytes -= CHUNK_BYTES
+    return digest_bytes(key, nbytes, seed)
 
 
 cdef inline uint64_t digest_record(
     const uint8_t* key, size_t key_bytes, const uint8_t* record, size_t record_bytes,
 ) noexcept nogil:
-    """Return the digest of a record, seeded with the digest of its key."""
-    return digest_bytes(record, record_bytes, digest_bytes(key, key_bytes, OF_KEY))
+    """Return the digest of a record, seeded with the digest of its internal key."""
+    return digest_bytes(record, record_bytes, digest_key(key, key_bytes))

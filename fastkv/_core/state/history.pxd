@@ -7,6 +7,9 @@
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
+from fastkv._core.internal_key cimport to_user
+from fastkv._core.record cimport visible_bytes
+
 
 cpdef enum Cause:
     CHANGED = 1                     # the key has a new record
@@ -18,8 +21,9 @@ cdef enum:
     EVENT_HEADER_BYTES = 24
 
 
-# A decoded change. The stored form, which watchers also receive, is:
+# A decoded change. The stored form is:
 # `u8 cause | u8 0 | u16 key length | u32 record length | u32 prev length | u32 0 | u64 revision | key | prev | record`
+# Watchers receive the same, but with the database in the second byte, the user key, and the visible part of a record.
 cdef struct Event:
     uint64_t revision
     const uint8_t* key
@@ -76,4 +80,6 @@ cdef class History:
 cdef bint in_range(const Event* event, bytes start, bytes end) noexcept
 cdef int encode_event(const Event* event, bint with_prev, uint8_t* at) noexcept nogil
 cdef inline Py_ssize_t event_bytes(const Event* event, bint with_prev) noexcept nogil:
-    return EVENT_HEADER_BYTES + event.key_len + <Py_ssize_t>event.record_len + (event.prev_len if with_prev else 0)
+    return (
+        EVENT_HEADER_BYTES + to_user(event.key, event.key_len).nbytes + visible_bytes(event.record, event.record_len)
+        + (visible_bytes(event.prev, event.prev_len) if with_prev else 0))

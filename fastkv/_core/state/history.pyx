@@ -6,6 +6,8 @@ from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memmove
 
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
+from fastkv._core.internal_key cimport Key, db_of, to_user
+from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.memtable cimport Memtable, compare_keys
 
 cdef Py_ssize_t BLOCK_BYTES = 1 << 20
@@ -225,18 +227,20 @@ cdef bint in_range(const Event* event, bytes start, bytes end) noexcept:
 
 
 cdef int encode_event(const Event* event, bint with_prev, uint8_t* at) noexcept nogil:
-    cdef uint32_t prev_len = event.prev_len if with_prev else 0
+    cdef uint32_t prev_len = <uint32_t>visible_bytes(event.prev, event.prev_len) if with_prev else 0
+    cdef uint32_t record_len = <uint32_t>visible_bytes(event.record, event.record_len)
+    cdef Key key = to_user(event.key, event.key_len)
     at[0] = event.cause
-    at[1] = 0
-    store_u16(at + 2, event.key_len)
-    store_u32(at + 4, event.record_len)
+    at[1] = db_of(event.key, event.key_len)
+    store_u16(at + 2, <uint16_t>key.nbytes)
+    store_u32(at + 4, record_len)
     store_u32(at + 8, prev_len)
     store_u32(at + 12, 0)
     store_u64(at + 16, event.revision)
     at += EVENT_HEADER_BYTES
-    memcpy(at, event.key, event.key_len)
+    memcpy(at, key.at, key.nbytes)
     if prev_len:
-        memcpy(at + event.key_len, event.prev, prev_len)
-    if event.record_len:
-        memcpy(at + event.key_len + prev_len, event.record, event.record_len)
+        memcpy(at + key.nbytes, event.prev, prev_len)
+    if record_len:
+        memcpy(at + key.nbytes + prev_len, event.record, record_len)
     return 0

@@ -1,12 +1,14 @@
 # The keyspace: lookups and mutations over the memtables, the cache and the store. See keyspace.pyx.
 
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.operations cimport Change, Command, Operation
 from fastkv._core.state.delete_revisions cimport DeleteRevisions
 from fastkv._core.state.store_lookup cimport StoreLookup
 from fastkv._core.state.history cimport Cause, History
+from fastkv._core.state.key_counts cimport KeyCounts
 from fastkv._core.state.leases cimport Leases
 from fastkv._core.state.memtable cimport Memtable, Record, Slot
 from fastkv._core.state.record_cache cimport RecordCache
@@ -35,7 +37,9 @@ cdef class Keyspace:
     cdef object store_view
     cdef object borrowed             # keeps a record from the store alive until the next lookup
     cdef readonly uint64_t revision  # of the last entry that changed a key; writes use revision + 1
-    cdef readonly uint64_t key_count
+    cdef readonly uint64_t key_count  # in all databases, including the private one
+    cdef KeyCounts key_counts
+    cdef KeyBuffer key_buffer        # for `internal`
     cdef uint64_t data_hash          # contribution of keys and records to the state hash
     cdef readonly History history
     cdef readonly Leases leases
@@ -43,6 +47,10 @@ cdef class Keyspace:
     cdef WriteBuffer payload         # payload of the last command
     cdef list views                  # revisions of the open views, in opening order
     cdef uint64_t newest_view
+
+    # Return the internal key for a user key, valid until the next call. All other methods take internal keys.
+    cdef inline Key internal(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        return to_internal(db, key, key_len, &self.key_buffer)
 
     # Look up a key. Return 1 and its record (valid until the next lookup or change), or 0 if it does not exist.
     cdef int lookup(
@@ -84,7 +92,8 @@ cdef class Keyspace:
         self, const Operation* operation, const Command* command, uint64_t old_lease, uint64_t* lease) noexcept nogil
     cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, KeyState* old, Cause cause) except -1
     cdef int store(
-        self, const Command* command, const Change* change, KeyState* old, uint64_t lease) except -1
+        self, Key key, uint8_t key_type, const Change* change, KeyState* old, uint64_t lease) except -1
+    cdef void count_key(self, const uint8_t* key, Py_ssize_t key_len, int64_t delta) noexcept nogil
     cdef int restore(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1
     cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1

@@ -4,22 +4,23 @@ A lookup tries `active`, then `flushing` (frozen while a checkpoint writes it), 
 checkpoint calls `rotate`, `flushed` and then `warm_cache` repeatedly, and the frozen memtable is kept until the cache
 has all of it. An outdated record in the cache is therefore always shadowed by a memtable.
 
-A record has the same layout in memory, on disk and in responses:
-`u64 mod revision | u64 create revision | u64 version | u64 lease | value`.
+Keys are internal keys (`_core/internal_key.pyx`), and `_core/record.pxd` has the layout of a record.
 
 The command's operation decides the mutation (see `_core/operations.pyx`), and this module applies it. The caller
 advances the revision, so a transaction can change many keys at one revision.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
 from fastkv._core.codes cimport (
-    CommandFlag, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES, Status,
+    CommandFlag, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, PRIVATE_DB, RECORD_HEADER_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.internal_key cimport Key, db_of
 from fastkv._core.operations cimport Change, Command, Mutation, Found, Operation, KeyAccess
+from fastkv._core.record cimport VERSION_BITS, record_type, record_version
 from fastkv._core.state.digest cimport digest_record
 from fastkv._core.state.store_lookup cimport ON_DISK
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
@@ -146,6 +147,23 @@ cdef class Keyspace:
             return None
         return PyBytes_FromStringAndSize(<const char*>record, nbytes)
 
+    @property
+    def keys_by_db(self):
+        """The number of keys in each database that has any. The private key space is not included."""
+        counts = {0: self.key_count - self.key_counts.total, **self.key_counts.to_dict()}
+        return {db: count for db, count in counts.items() if count and db != PRIVATE_DB}
+
+    @property
+    def user_key_count(self):
+        """The number of keys in all databases, without the private key space."""
+        return self.key_count - self.key_counts.counts[<int>PRIVATE_DB]
+
+    cdef void count_key(self, const uint8_t* key, Py_ssize_t key_len, int64_t delta) noexcept nogil:
+        cdef uint8_t db = db_of(key, key_len)
+        self.key_count = <uint64_t>(<int64_t>self.key_count + delta)
+        if db:
+            self.key_counts.add(db, delta)
+
     cdef int load_key_state(self, const uint8_t* key, Py_ssize_t key_len, KeyState* out) except -1:
         cdef Record* found
         out.slot = self.active.find_slot(key, key_len)
@@ -169,7 +187,8 @@ cdef class Keyspace:
         cdef Found found
         cdef Change change
         cdef uint64_t current, lease = 0
-        self.load_key_state(command.key, command.key_len, &old)
+        cdef Key key = self.internal(command.db, command.key, command.key_len)
+        self.load_key_state(key.at, key.nbytes, &old)
         result.revision = self.revision
         if command.flags & CommandFlag.COMPARE:
             current = load_u64(old.record) if old.record != NULL else 0
@@ -177,6 +196,9 @@ cdef class Keyspace:
                 result.status = Status.PRECONDITION_FAILED
                 result.revision = current
                 return 0
+        if operation.access & KeyAccess.READS and old.record != NULL and record_type(old.record):
+            result.status = Status.WRONG_TYPE
+            return 0
         change.mutation = Mutation.KEEP
         change.status = Status.OK
         change.value_len = change.more_len = change.payload_len = 0
@@ -197,9 +219,9 @@ cdef class Keyspace:
         if old.record == NULL:
             result.flags = FrameFlag.CREATED
         if change.mutation == Mutation.REMOVE:
-            self.erase(command.key, command.key_len, &old, Cause.DELETED)
+            self.erase(key.at, key.nbytes, &old, Cause.DELETED)
         else:
-            self.store(command, &change, &old, lease)
+            self.store(key, command.key_type, &change, &old, lease)
         return 1
 
     cdef int resolve_lease(
@@ -237,7 +259,7 @@ cdef class Keyspace:
         self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0)
         self.deletions.add_pending(key, key_len)
         self.data_hash -= old.digest
-        self.key_count -= 1
+        self.count_key(key, key_len, -1)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key, key_len)
         self.write_tombstone(old.slot, self.revision + 1)
@@ -253,7 +275,7 @@ cdef class Keyspace:
         record.digest = 0
         return 0
 
-    cdef int store(self, const Command* command, const Change* change, KeyState* old, uint64_t lease) except -1:
+    cdef int store(self, Key key, uint8_t key_type, const Change* change, KeyState* old, uint64_t lease) except -1:
         """Write a key's new record."""
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len)
         cdef uint64_t created = self.revision + 1, version = 1, old_lease = 0
@@ -262,33 +284,33 @@ cdef class Keyspace:
         cdef Record* record
         if old.record != NULL:
             created = load_u64(old.record + 8)
-            version = load_u64(old.record + 16) + 1
+            version = record_version(old.record) + 1
             old_lease = load_u64(old.record + 24)
         else:
-            self.key_count += 1
+            self.count_key(key.at, key.nbytes, 1)
         # Copy the old record into the history first, because it may be overwritten in place.
         history_copy = self.history.add(
-            Cause.CHANGED, self.revision + 1, command.key, command.key_len, old.record, old.nbytes, nbytes)
+            Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, old.nbytes, nbytes)
         if old.slot == NULL:
-            old.slot = self.active.add_slot(command.key, command.key_len)
+            old.slot = self.active.add_slot(key.at, key.nbytes)
         record = self.active.put(old.slot, nbytes, False, self.newest_view)
         data = record_bytes(record)
         store_u64(data, self.revision + 1)
         store_u64(data + 8, created)
-        store_u64(data + 16, version)
+        store_u64(data + 16, version | <uint64_t>key_type << VERSION_BITS)
         store_u64(data + 24, lease)
         if change.value_len:        # for an append in place, source and destination overlap
             memmove(data + RECORD_HEADER_BYTES, change.value, change.value_len)
         if change.more_len:
             memcpy(data + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
         memcpy(history_copy, data, nbytes)
-        record.digest = digest_record(command.key, command.key_len, data, nbytes)
+        record.digest = digest_record(key.at, key.nbytes, data, nbytes)
         self.data_hash += record.digest - old.digest
         if old_lease != lease:
             if old_lease:
-                self.leases.detach(command.key, command.key_len)
+                self.leases.detach(key.at, key.nbytes)
             if lease:
-                self.leases.attach(command.key, command.key_len, lease)
+                self.leases.attach(key.at, key.nbytes, lease)
         return 0
 
     # -- ranges and rollback -------------------------------------------------------------------------------------------
@@ -344,7 +366,7 @@ cdef class Keyspace:
         cdef Record* again
         self.load_key_state(key, key_len, &now)
         if now.record != NULL:
-            self.key_count -= 1
+            self.count_key(key, key_len, -1)
             self.data_hash -= now.digest
             if load_u64(now.record + 24):
                 self.leases.detach(key, key_len)
@@ -353,7 +375,7 @@ cdef class Keyspace:
         again = self.active.put(now.slot, nbytes, False, self.newest_view)
         memcpy(record_bytes(again), record, nbytes)
         again.digest = digest_record(key, key_len, record, nbytes)
-        self.key_count += 1
+        self.count_key(key, key_len, 1)
         self.data_hash += again.digest
         if load_u64(record + 24):
             self.leases.attach(key, key_len, load_u64(record + 24))

@@ -16,6 +16,6 @@ cdef class LeaseAccess:
 
     # Return whether the user may use every lease in a valid command, including both branches of a transaction.
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1
-    cdef bint allows_steps(self, const User* user, const uint8_t* at, size_t nbytes) except -1
+    cdef bint allows_steps(self, const User* user, const Command* txn) except -1
     cdef bint controls(self, const User* user, Lease* lease) except -1
     cdef bint may_write_keys(self, const User* user, Lease* lease) except -1

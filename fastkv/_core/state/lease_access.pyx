@@ -9,14 +9,16 @@ The decision depends only on the command, the user and the replicated state, so 
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport UINT32_MAX, uint8_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from fastkv._core.codes cimport CommandFlag, LeaseOp
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
+from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.log.as_user cimport User, may_write, may_write_everything
-from fastkv._core.log.command cimport parse_command
-from fastkv._core.log.txn_codec cimport Compare, TxnHeader, Step, read_compare, read_txn_header, read_step
-from fastkv._core.operations cimport Argument, Command, Operation, operation_by_opcode
+from fastkv._core.log.txn_codec cimport (
+    Compare, TxnHeader, Step, read_command_step, read_compare, read_txn_header, read_step,
+)
+from fastkv._core.operations cimport Argument, Command, Operation
 from fastkv._core.state.leases cimport TTL_FLAG, ExpiringKey, Lease, Leases, entry_key
 from fastkv._core.state.memtable cimport hash_key
 
@@ -37,8 +39,10 @@ cdef class LeaseAccess:
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1:
         cdef Lease* lease
         cdef ExpiringKey* entry
+        cdef KeyBuffer buffer
+        cdef Key key
         if operation.argument == Argument.STEPS:
-            return self.allows_steps(user, command.value, command.value_len)
+            return self.allows_steps(user, command)
         if operation.argument == Argument.LEASE_REQUEST:
             lease = NULL if command.value[0] == LeaseOp.GRANT else self.leases.find(load_u64(command.value + 8))
             if lease == NULL:
@@ -51,12 +55,13 @@ cdef class LeaseAccess:
         lease = self.leases.find(command.lease)
         if lease == NULL:
             return True
-        entry = self.leases.find_key(hash_key(command.key, command.key_len), command.key, command.key_len)
+        key = to_internal(command.db, command.key, command.key_len, &buffer)
+        entry = self.leases.find_key(hash_key(key.at, key.nbytes), key.at, key.nbytes)
         if entry != NULL and entry.lease == lease:
             return True                 # rewriting a key that has this lease attaches nothing
         return self.controls(user, lease)
 
-    cdef bint allows_steps(self, const User* user, const uint8_t* at, size_t nbytes) except -1:
+    cdef bint allows_steps(self, const User* user, const Command* txn) except -1:
         cdef const Operation* operation
         cdef Cursor cursor
         cdef TxnHeader txn_header
@@ -64,17 +69,15 @@ cdef class LeaseAccess:
         cdef Step step
         cdef Command command
         cdef int _
-        cursor_init(&cursor, at, nbytes)
+        cursor_init(&cursor, txn.value, txn.value_len)
         read_txn_header(&cursor, &txn_header)
         for _ in range(txn_header.compares):
-            read_compare(&cursor, &compare)
+            read_compare(&cursor, txn.db, &compare)
         for _ in range(txn_header.then + <int>txn_header.otherwise):
-            read_step(&cursor, &step)
-            operation = operation_by_opcode(step.opcode)
-            if operation != NULL:
-                parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
-                if not self.allows(user, operation, &command):
-                    return False
+            read_step(&cursor, txn.db, &step)
+            operation = read_command_step(&step, &command)
+            if operation != NULL and not self.allows(user, operation, &command):
+                return False
         return True
 
     cdef bint controls(self, const User* user, Lease* lease) except -1:

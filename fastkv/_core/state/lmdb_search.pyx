@@ -2,7 +2,8 @@
 
 That package creates a Python object for every key and record, and blocks the thread when a page is not in memory. This
 module finds records in place, and lets the event loop check first whether a read would block. If so, another thread
-loads the pages into the page cache (`fetch`).
+loads the pages into the page cache (`fetch`). A short key is in the `data` tree, and any other key in the trie of the
+`extended` tree (see `storage/lmdb/extended.py`).
 
 `lmdb_verify.pyx` describes the page format, and has verified the pages that existed at startup. Page pointers are still
 bounds-checked: one that leads outside the map stops the node. The caller must hold a read transaction open, so that
@@ -12,13 +13,19 @@ LMDB does not overwrite any reachable page.
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t, uintptr_t
 from libc.stdlib cimport free, malloc, realloc
-from libc.string cimport memcmp, memset
+from libc.string cimport memcmp, memcpy, memset
 from posix.time cimport clock_gettime, timespec
 
 import mmap
 
 from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.internal_key cimport Key, to_short
 from fastkv._core.state.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup
+from fastkv._core.state.trie cimport (
+    CHUNK_BYTES, ENTRY_KEY_BYTES, LINK_BYTES, MAX_NODE_DEPTH, NODE_BYTES, ROOT_BYTES, node_id_bytes,
+)
+
+from fastkv._core.internal_key import db0_range
 
 cdef extern from "<sys/mman.h>" nogil:
     int mincore(void* at, size_t nbytes, unsigned char* pages)
@@ -48,6 +55,11 @@ cdef uint64_t NO_PAGE = <uint64_t>-1
 cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
 
 
+cdef struct Tree:
+    uint64_t root
+    int depth
+
+
 # The state of a traversal of a Span's pages.
 cdef struct Walk:
     const uint8_t* start
@@ -58,16 +70,19 @@ cdef struct Walk:
     Py_ssize_t left                 # records remaining
     Py_ssize_t left_bytes
     uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
+    int node_depth                  # the number of links followed to this node of the trie; -1 in the `data` tree
+    Key trie_start                  # the span's bounds without the node's prefix; empty if unbounded
+    Key trie_end
 
 
 cdef class LmdbSearch(StoreLookup):
-    """Looks up records in one tree as of one transaction. It finds nothing until `set_tree` is called."""
+    """Looks up records by internal key as of one transaction. It finds nothing until `set_tree` is called."""
 
     cdef const uint8_t* map
     cdef size_t page_bytes
     cdef uint64_t pages
-    cdef uint64_t root
-    cdef int depth
+    cdef Tree data
+    cdef Tree extended
     cdef uint8_t* seen              # per page: the epoch in which it was last resident
     cdef uint64_t seen_pages
     cdef uint64_t corrupt_page
@@ -76,13 +91,13 @@ cdef class LmdbSearch(StoreLookup):
         self.map = self.seen = NULL
         self.page_bytes = 0
         self.pages = self.seen_pages = 0
-        self.root = NO_PAGE
+        self.data = self.extended = Tree(NO_PAGE, 0)
 
     def __dealloc__(self):
         free(self.seen)
 
     def set_tree(self, uintptr_t address, size_t page_bytes, uint64_t pages, uint64_t root, int depth):
-        """Switch to the tree of `depth` levels at page `root`, in a file of `pages` pages.
+        """Switch to the `data` tree of `depth` levels at page `root`, in a file of `pages` pages.
 
         The file must stay mapped at `address` until `close`.
         """
@@ -93,11 +108,16 @@ cdef class LmdbSearch(StoreLookup):
                 raise MemoryError(f"out of memory allocating {pages} pages")
             memset(seen + self.seen_pages, 0, 2 * pages - self.seen_pages)
             self.seen, self.seen_pages = seen, 2 * pages
-        self.map, self.page_bytes, self.pages, self.root, self.depth = <uint8_t*>address, page_bytes, pages, root, depth
+        self.map, self.page_bytes, self.pages = <uint8_t*>address, page_bytes, pages
+        self.data, self.extended = Tree(root, depth), Tree(NO_PAGE, 0)
+
+    def set_extended_tree(self, uint64_t root, int depth):
+        """Add the `extended` tree of the same transaction."""
+        self.extended = Tree(root, depth)
 
     def close(self):
         """Stop using the map. Later lookups find nothing."""
-        self.root = NO_PAGE
+        self.data = self.extended = Tree(NO_PAGE, 0)
 
     def fetch(self, list wanted not None):
         """Read the branch, leaf and overflow pages of these keys and spans. This blocks, so call it from a thread.
@@ -140,14 +160,60 @@ cdef class LmdbSearch(StoreLookup):
         return self.walk(span, current_epoch()) != ON_DISK
 
     cdef int walk(self, span, uint8_t now) except -2:
-        cdef bytes start = span.start, end = span.end
-        cdef Walk walk = Walk(
-            <const uint8_t*>PyBytes_AS_STRING(start), len(start), <const uint8_t*>PyBytes_AS_STRING(end), len(end),
-            span.reverse, span.limit + READ_BEYOND, span.limit_bytes, now)
-        if now:         # on the event loop, keep the GIL: reacquiring it could block
-            return self.visit(&walk, self.root, self.depth)
+        """Traverse a span in both trees, and return a result like `visit`."""
+        cdef Walk walk
+        cdef Key root = Key(<const uint8_t*>b"\0", ROOT_BYTES), start, end
+        cdef int found
+        walk.reverse, walk.now, walk.node_depth = span.reverse, now, -1
+        walk.left, walk.left_bytes = span.limit + READ_BEYOND, span.limit_bytes
+        bounds = db0_range(span.start, span.end)
+        if bounds is not None and self.walk_data(walk, bounds[0], bounds[1]) == ON_DISK:
+            return ON_DISK
+        if self.extended.root == NO_PAGE:
+            return FOUND
+        start, end = borrow(span.start), borrow(span.end)
+        if now:
+            return self.visit_trie_node(&walk, root, start, end)
         with nogil:
-            return self.visit(&walk, self.root, self.depth)
+            found = self.visit_trie_node(&walk, root, start, end)
+        return found
+
+    cdef int walk_data(self, Walk walk, bytes start, bytes end) except -2:
+        walk.start, walk.start_len = <const uint8_t*>PyBytes_AS_STRING(start), len(start)
+        walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
+        if walk.now:    # on the event loop, keep the GIL: reacquiring it could block
+            return self.visit(&walk, self.data.root, self.data.depth)
+        with nogil:
+            return self.visit(&walk, self.data.root, self.data.depth)
+
+    cdef int visit_trie_node(self, Walk* outer, Key node_id, Key start, Key end) noexcept nogil:
+        """Traverse the entries of a trie node that `extended.entry_bounds` selects, and the nodes below them."""
+        cdef uint8_t[ENTRY_KEY_BYTES] low
+        cdef uint8_t[ENTRY_KEY_BYTES] high
+        cdef Walk walk = outer[0]
+        cdef int found
+        walk.node_depth += 1
+        if walk.node_depth > MAX_NODE_DEPTH:
+            return CORRUPT
+        walk.trie_start, walk.trie_end = start, end
+        walk.start, walk.start_len = low, join(low, node_id, start.at, min(start.nbytes, <Py_ssize_t>CHUNK_BYTES))
+        walk.end, walk.end_len = high, join(high, node_id, end.at, min(end.nbytes, <Py_ssize_t>CHUNK_BYTES))
+        if not end.nbytes:
+            memset(high + node_id.nbytes, 0xFF, LINK_BYTES)
+            walk.end_len += LINK_BYTES
+        elif end.nbytes > CHUNK_BYTES:
+            high[walk.end_len] = 1
+            walk.end_len += 1
+        found = self.visit(&walk, self.extended.root, self.extended.depth)
+        outer.left, outer.left_bytes = walk.left, walk.left_bytes
+        return found
+
+    cdef int follow_link(self, Walk* walk, const uint8_t* chunk, const uint8_t* child_id) noexcept nogil:
+        cdef int found = self.visit_trie_node(
+            walk, Key(child_id, NODE_BYTES), after_chunk(walk.trie_start, chunk), after_chunk(walk.trie_end, chunk))
+        if found == ON_DISK or found == CORRUPT:
+            return found
+        return FOUND if walk.left > 0 else NO_RECORD
 
     cdef int visit(self, Walk* walk, uint64_t page, int levels) noexcept nogil:
         """Traverse a subtree. Return FOUND if the span continues, NO_RECORD at its end, ON_DISK or CORRUPT."""
@@ -184,20 +250,27 @@ cdef class LmdbSearch(StoreLookup):
         cdef const uint8_t* value = node + NODE_HEADER + load_u16(node + 6)
         cdef bint below = order_of(node, walk.start, walk.start_len) < 0
         cdef bint above = walk.end_len and order_of(node, walk.end, walk.end_len) >= 0
+        cdef const uint8_t* key = node + NODE_HEADER
         cdef int found
         if above if walk.reverse else below:
             return FOUND
+        if walk.node_depth >= 0 and not below and not above and load_u16(node + 6) == node_id_bytes(key) + LINK_BYTES:
+            if nbytes != NODE_BYTES or value + NODE_BYTES > leaf + self.page_bytes:
+                return CORRUPT
+            return self.follow_link(walk, key + node_id_bytes(key), value)
         if load_u16(node + 4) & BIG:
             if value + 8 > leaf + self.page_bytes:
                 return CORRUPT
             found = self.check_pages(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
             if found != FOUND:
                 return found
+        if below or above:
+            return NO_RECORD
         walk.left -= 1
         walk.left_bytes -= nbytes
         if walk.left_bytes <= 0:
             walk.left = min(walk.left, <Py_ssize_t>READ_BEYOND)
-        return NO_RECORD if below or above or walk.left <= 0 else FOUND
+        return NO_RECORD if walk.left <= 0 else FOUND
 
     cdef int check_pages(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Return FOUND if the pages are resident, or else ON_DISK or CORRUPT. If `now` is 0, read them instead."""
@@ -230,7 +303,32 @@ cdef class LmdbSearch(StoreLookup):
 
         With `load_pages`, read each page on the path in full: a search alone may skip some of its kernel pages.
         """
-        cdef uint64_t page = self.root
+        cdef Key short = to_short(key, key_len), node_id = Key(<const uint8_t*>b"\0", ROOT_BYTES)
+        cdef uint8_t[ENTRY_KEY_BYTES] entry_key
+        cdef Py_ssize_t length
+        cdef int found
+        if short.at != NULL:
+            return self.search_tree(self.data, short.at, short.nbytes, record, nbytes, wait, load_pages)
+        while key_len > CHUNK_BYTES:
+            length = join(entry_key, node_id, key, CHUNK_BYTES)
+            entry_key[length] = 0
+            found = self.search_tree(
+                self.extended, entry_key, length + 1, &node_id.at, &node_id.nbytes, wait, load_pages)
+            if found != FOUND:
+                return found
+            if node_id.nbytes != NODE_BYTES:
+                return self.report_corrupt(<size_t>(node_id.at - self.map) // self.page_bytes)
+            key += CHUNK_BYTES
+            key_len -= CHUNK_BYTES
+        length = join(entry_key, node_id, key, key_len)
+        return self.search_tree(self.extended, entry_key, length, record, nbytes, wait, load_pages)
+
+    cdef int search_tree(
+        self, Tree tree, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
+        bint load_pages,
+    ) noexcept nogil:
+        """Search one tree for an entry, like `locate`."""
+        cdef uint64_t page = tree.root
         cdef const uint8_t* at
         cdef const uint8_t* node
         cdef bint equal = False, is_branch
@@ -238,8 +336,8 @@ cdef class LmdbSearch(StoreLookup):
         cdef uint8_t now = 0 if wait else current_epoch()
         if page == NO_PAGE:
             return NO_RECORD
-        for level in range(self.depth):
-            is_branch = level + 1 < self.depth
+        for level in range(tree.depth):
+            is_branch = level + 1 < tree.depth
             if page >= self.pages:
                 return self.report_corrupt(page)
             if not wait and self.seen[page] != now and not self.pages_resident(page, 1, now):
@@ -336,6 +434,24 @@ cdef bint is_resident(const uint8_t* start, size_t nbytes) noexcept nogil:
                 return False
         at += count * KERNEL_PAGE_BYTES
     return True
+
+
+cdef inline Key borrow(bytes key):
+    return Key(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+
+
+cdef inline Py_ssize_t join(uint8_t* out, Key node_id, const uint8_t* chunk, Py_ssize_t nbytes) noexcept nogil:
+    """Write the key of a trie entry, and return its length."""
+    memcpy(out, node_id.at, node_id.nbytes)
+    memcpy(out + node_id.nbytes, chunk, nbytes)
+    return node_id.nbytes + nbytes
+
+
+cdef inline Key after_chunk(Key bound, const uint8_t* chunk) noexcept nogil:
+    """Return the rest of a bound that starts with this chunk. Any other bound does not limit the child node."""
+    if bound.nbytes > CHUNK_BYTES and not memcmp(bound.at, chunk, CHUNK_BYTES):
+        return Key(bound.at + CHUNK_BYTES, bound.nbytes - CHUNK_BYTES)
+    return Key(bound.at, 0)
 
 
 cdef inline uint64_t child_of(const uint8_t* node) noexcept nogil:

@@ -7,6 +7,7 @@ PROBLEM_MESSAGES: dict[int, str]
 class PageWalk:
     corruption_count: int
     used_count: int
+    links: int
     def __init__(self, fd: int, page_bytes: int, pages: int, *, window_bytes: int = 0) -> None: ...
     def walk(
         self,
@@ -15,6 +16,7 @@ class PageWalk:
         *,
         numbers: bool = False,
         content: bool = False,
+        trie: bool = False,
         items: list[tuple[bytes, int, bytes]] | None = None,
         leased: WriteBuffer | None = None,
     ) -> tuple[int, int, int, int, int]: ...
@@ -23,3 +25,4 @@ class PageWalk:
     def corruptions(self) -> list[tuple[int, str]]: ...
 
 def each_leased(packed: bytes) -> Iterator[tuple[bytes, int]]: ...
+def child_digest(node_id: bytes, chunk: bytes) -> int: ...

@@ -18,12 +18,13 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.errno cimport ENOMEM
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc, realloc
-from libc.string cimport memcmp, memset
+from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
-from fastkv._core.state.digest cimport digest_record
+from fastkv._core.state.digest cimport OF_EXTENDED_KEY, OF_KEY, digest_bytes
 from fastkv._core.state.page_reader cimport END_OF_FILE, BRANCHES, LEAVES, VALUES, Kind, PageReader
+from fastkv._core.state.trie cimport CHUNK_BYTES, LINK_BYTES, NODE_BYTES, ROOT_BYTES, node_id_bytes
 
 cdef enum:
     PAGE_HEADER = 16
@@ -51,6 +52,8 @@ cdef enum Problem:
     USED_TWICE
     BAD_VALUE
     WRONG_DEPTH
+    BAD_TRIE_ENTRY
+    BAD_LINKS
 
 PROBLEM_MESSAGES = {
     BEYOND_END: "is beyond the end of the file",
@@ -64,6 +67,8 @@ PROBLEM_MESSAGES = {
     USED_TWICE: "is used twice",
     BAD_VALUE: "has an invalid value length {}",
     WRONG_DEPTH: "is the root of a tree with an invalid depth",
+    BAD_TRIE_ENTRY: "has an invalid entry of the key trie",
+    BAD_LINKS: "is the root of a key trie whose links do not match its nodes",
 }
 
 
@@ -97,11 +102,14 @@ cdef class PageWalk:
     cdef readonly uint64_t used_count
     # State of the current walk.
     cdef int depth
-    cdef bint numbers, content
+    cdef bint numbers, content, trie
     cdef object items
     cdef WriteBuffer leased
     cdef Key last
     cdef uint64_t branches, leaves, overflows, entries, digest
+    cdef readonly uint64_t links        # the entries of a trie that are not records
+    cdef uint64_t link_balance          # the digests of the IDs that links lead to, less those of the nodes seen
+    cdef uint8_t[NODE_BYTES] node_id    # of the last entry
 
     def __cinit__(self):
         self.used = self.value = NULL
@@ -128,7 +136,7 @@ cdef class PageWalk:
     # -- Python interface ----------------------------------------------------------------------------------------------
 
     def walk(
-        self, uint64_t root, int depth, *, bint numbers=False, bint content=False, list items=None,
+        self, uint64_t root, int depth, *, bint numbers=False, bint content=False, bint trie=False, list items=None,
         WriteBuffer leased=None,
     ):
         """Verify a tree of `depth` levels. Return (branch pages, leaf pages, overflow pages, entries, digest sum).
@@ -136,15 +144,22 @@ cdef class PageWalk:
         With `numbers`, keys are native 64-bit integers. With `content`, every value is read and digested (see
         `digest.pxd`). `items` collects (key, node flags, value) for each entry. `leased` collects the keys that have a
         lease field, in the format that `each_leased` decodes.
+
+        With `trie`, the tree is verified as the `extended` tree, and `leased` omits the keys below a link.
         """
         cdef Key none = Key(NULL, 0)
+        cdef uint64_t known_corruptions = self.corruption_count
         self.depth, self.numbers, self.content, self.items, self.leased = depth, numbers, content, items, leased
         self.branches = self.leaves = self.overflows = self.entries = self.digest = 0
+        self.trie, self.links, self.link_balance = trie, 0, 0
+        memset(self.node_id, 0, NODE_BYTES)
         if not 0 < depth <= LEVELS:
             self.report(root, WRONG_DEPTH, 0)
             return 0, 0, 0, 0, 0
         with nogil:
             self.visit(root, 0, none, none)
+        if self.link_balance and self.corruption_count == known_corruptions:
+            self.report(root, BAD_LINKS, 0)
         self.items = self.leased = None
         return self.branches, self.leaves, self.overflows, self.entries, self.digest
 
@@ -322,14 +337,21 @@ cdef class PageWalk:
         cdef size_t nbytes = self.value_bytes(node)
         cdef const uint8_t* value = key.at + key.nbytes
         cdef bint wanted = self.content or self.items is not None or self.leased is not None
+        cdef uint64_t seed = OF_KEY
+        cdef bint is_whole_key = True
         self.entries += 1
+        if self.trie:
+            if not self.visit_trie_entry(page, node):
+                return 0
+            seed, is_whole_key = prefix_digest(key.at), not key.at[0]
+            key = Key(key.at + node_id_bytes(key.at), key.nbytes - node_id_bytes(key.at))
         if load_u16(node + 4) & BIG:
             if not self.visit_overflow(load_u64(value), nbytes, wanted):
                 return 0
             value = self.value + PAGE_HEADER
         if self.content:
-            self.digest += digest_record(key.at, key.nbytes, value, nbytes)
-        if self.leased is not None and nbytes >= LEASE_AT + 8 and load_u64(value + LEASE_AT):
+            self.digest += digest_bytes(value, nbytes, digest_bytes(key.at, key.nbytes, seed))
+        if self.leased is not None and is_whole_key and nbytes >= LEASE_AT + 8 and load_u64(value + LEASE_AT):
             with gil:
                 self.leased.put_u64(load_u64(value + LEASE_AT))
                 self.leased.put_u16(<uint16_t>key.nbytes)
@@ -341,6 +363,28 @@ cdef class PageWalk:
                     load_u16(node + 4),
                     PyBytes_FromStringAndSize(<const char*>value, nbytes)))
         return 0
+
+    cdef bint visit_trie_entry(self, uint64_t page, const uint8_t* node) noexcept nogil:
+        """Verify the key of an entry of the trie, and all of a link. Return whether the entry is a valid record."""
+        cdef Key key = self.key_of(node)
+        cdef const uint8_t* child = key.at + key.nbytes
+        cdef size_t id_bytes = node_id_bytes(key.at) if key.nbytes else ROOT_BYTES
+        if not id_bytes < key.nbytes <= id_bytes + LINK_BYTES:
+            return self.report(page, BAD_TRIE_ENTRY, 0)
+        if id_bytes == NODE_BYTES and memcmp(self.node_id, key.at, NODE_BYTES):
+            memcpy(self.node_id, key.at, NODE_BYTES)
+            self.link_balance -= digest_bytes(key.at, NODE_BYTES, OF_EXTENDED_KEY)
+        if key.nbytes < id_bytes + LINK_BYTES:
+            return True
+        if key.at[key.nbytes - 1] or load_u16(node + 4) or self.value_bytes(node) != NODE_BYTES:
+            return self.report(page, BAD_TRIE_ENTRY, 0)
+        # A child has a higher number than its parent, so there is no cycle.
+        if memcmp(child, key.at, min(id_bytes, <size_t>8)) <= 0 or (
+                load_u64(child + 8) != digest_bytes(key.at + id_bytes, CHUNK_BYTES, prefix_digest(key.at))):
+            return self.report(page, BAD_TRIE_ENTRY, 0)
+        self.links += 1
+        self.link_balance += digest_bytes(child, NODE_BYTES, OF_EXTENDED_KEY)
+        return False
 
     cdef bint visit_overflow(self, uint64_t page, size_t nbytes, bint wanted) noexcept nogil:
         """Verify a value's overflow pages. If `wanted`, read them into `self.value`, including the page header."""
@@ -373,6 +417,18 @@ cdef class PageWalk:
                 return False
             self.value, self.value_capacity = grown, total_bytes
         return self.read(VALUES, page, self.value, total_bytes)
+
+
+cdef inline uint64_t prefix_digest(const uint8_t* node_id) noexcept nogil:
+    """Return the digest of the chunks that lead to a trie node."""
+    return load_u64(node_id + 8) if node_id[0] else <uint64_t>OF_EXTENDED_KEY
+
+
+def child_digest(bytes node_id not None, bytes chunk not None):
+    """Return the digest for the ID of the trie node that `chunk` leads to from `node_id`."""
+    if not node_id or len(node_id) != node_id_bytes(<const uint8_t*><char*>node_id):
+        raise ValueError(f"invalid ID of a trie node: {node_id!r}")
+    return digest_bytes(<const uint8_t*><char*>chunk, len(chunk), prefix_digest(<const uint8_t*><char*>node_id))
 
 
 def each_leased(bytes packed not None):

@@ -5,6 +5,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.internal_key cimport Key, to_user
+from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.memtable cimport (
     Memtable, TreePosition, Record, Slot, compare_keys, record_bytes, slot_key, step_back, step_forward, visible,
 )
@@ -15,7 +17,7 @@ cdef class TableView:
 
     The view holds the memtables and the store view from when it was opened, and ignores records newer than `revision`.
     A memtable that has since been flushed stays referenced, because the store view does not include its data.
-    `on_close(revision)` is called when the view is closed.
+    `on_close(revision)` is called when the view is closed. All keys are internal keys, except in encoded items.
     """
 
     cdef Memtable newer
@@ -88,13 +90,19 @@ cdef class TableView:
             found.append(merge.record)
         return found
 
+    def range(self, bytes start not None, bytes end not None, bint reverse):
+        """Yield (key, record) like `StoreView.range`. The table must not change between two items."""
+        cdef Merge merge = Merge(self, self.revision, start, end, reverse)
+        while merge.advance():
+            yield merge.key, merge.record
+
     def items(self):
         """Iterate over all (key, record) pairs in order."""
-        return decode_items(self.scan(b"", b"", -1, 0)[0])
+        return iter(list(self.range(b"", b"", False)))
 
 
 def decode_items(bytes page not None):
-    """Yield (key, record) from the items that `TableView.scan` returns."""
+    """Yield (user key, record) from the items that `TableView.scan` returns."""
     cdef Py_ssize_t at = 0, key_len, value_len
     while at < len(page):
         key_len = int.from_bytes(page[at:at + 2], "little")
@@ -110,13 +118,15 @@ cdef bint precedes(bytes a, bytes b, bint reverse):
 
 
 cdef int encode_item(WriteBuffer out, bytes key, bytes record, bint keys_only) except -1:
-    cdef Py_ssize_t value_len = 0 if keys_only else PyBytes_GET_SIZE(record) - RECORD_HEADER_BYTES
-    out.put_u16(<uint16_t>PyBytes_GET_SIZE(key))
+    cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(record)
+    cdef Py_ssize_t value_len = 0 if keys_only else visible_bytes(at, PyBytes_GET_SIZE(record)) - RECORD_HEADER_BYTES
+    cdef Key user_key = to_user(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+    out.put_u16(<uint16_t>user_key.nbytes)
     out.put_u16(0)
     out.put_u32(<uint32_t>value_len)
-    out.put(<const uint8_t*>PyBytes_AS_STRING(record), RECORD_HEADER_BYTES)
-    out.put(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-    out.put(<const uint8_t*>PyBytes_AS_STRING(record) + RECORD_HEADER_BYTES, value_len)
+    out.put(at, RECORD_HEADER_BYTES)
+    out.put(user_key.at, user_key.nbytes)
+    out.put(at + RECORD_HEADER_BYTES, value_len)
     return 0
 
 

@@ -10,13 +10,8 @@ from libc.string cimport memset
 
 from fastkv._core.state.digest cimport digest_record
 
-from fastkv._core.state.delete_revisions import KEY as _DELETIONS, DeleteRevisions
-from fastkv._core.state.idempotency import IdempotencyKeys
-from fastkv._core.state.leases import Leases
-from fastkv._core.state.auth_state import KEY as _AUTH, AuthState
-from fastkv._core.state.sessions import Sessions
+from fastkv._core.state.system_records import load_system_state
 
-FIRST_IDEMPOTENCY_KEY = bytes([0x80, 0, 0, 0, 0, 0, 0, 0])
 
 cdef class HashPoints:
     """The state hash at multiples of 2^6, 2^12 and 2^18 entries: the newest eight samples of each.
@@ -47,22 +42,6 @@ cdef class HashPoints:
                 if self.points[level][i].index:
                     found[self.points[level][i].index] = self.points[level][i].state_hash
         return sorted(found.items())
-
-
-def load_system_state(records):
-    """Load the store's system records, given as (key, record) pairs in any order.
-
-    Returns (Sessions, IdempotencyKeys, Leases, AuthState, DeleteRevisions). Raises ValueError for an invalid record.
-    """
-    sessions, idempotency_keys, leases = Sessions(), IdempotencyKeys(), Leases()
-    auth, deletions = AuthState(), DeleteRevisions()
-    records = list(records)
-    auth.load([pair for pair in records if pair[0] == _AUTH])
-    deletions.load([pair for pair in records if pair[0] == _DELETIONS])
-    leases.load([pair for pair in records if len(pair[0]) != 8 and pair[0] not in (_AUTH, _DELETIONS)])
-    idempotency_keys.load([pair for pair in records if len(pair[0]) == 8 and pair[0] >= FIRST_IDEMPOTENCY_KEY])
-    sessions.load([pair for pair in records if len(pair[0]) == 8 and pair[0] < FIRST_IDEMPOTENCY_KEY])
-    return sessions, idempotency_keys, leases, auth, deletions
 
 
 def hash_of(items, system_records=()):

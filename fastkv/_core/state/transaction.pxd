@@ -1,8 +1,7 @@
 # Transaction execution: all writes happen at one revision, or none do. See transaction.pyx.
 
-from libc.stdint cimport uint8_t
-
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.operations cimport Command
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.result cimport Result
 
@@ -12,13 +11,13 @@ from fastkv._core.state.result cimport Result
 cdef struct TxnUsage:
     Py_ssize_t keys                 # keys deleted by ranges
     Py_ssize_t nbytes               # total size of their records
+    Py_ssize_t result_limit         # the maximum size of the transaction's payload
     bint changed                    # whether any key has changed
 
 
 # Execute a transaction that `txn_codec` has validated, and return whether it changed anything. The payload is written
 # to `out`, and `result` points to it.
-cdef int apply_txn(Keyspace keys, const uint8_t* at, size_t nbytes, WriteBuffer out, Result* result) except -1
-# Delete the keys in [start, end). Return OK, or TOO_MANY_KEYS without changing anything.
-cdef int delete_range(
-    Keyspace keys, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len, TxnUsage* usage,
-) except -1
+cdef int apply_txn(
+    Keyspace keys, const Command* txn, Py_ssize_t result_limit, WriteBuffer out, Result* result) except -1
+# Apply a DELETE_RANGE command. Return OK, or TOO_MANY_KEYS without changing anything.
+cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) except -1

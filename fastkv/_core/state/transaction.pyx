@@ -8,7 +8,7 @@ If a step fails, the earlier steps are rolled back using the history.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -17,11 +17,13 @@ from fastkv._core.codes cimport (
     RESULT_BYTES, Relation, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, store_u32, store_u64
-from fastkv._core.log.command cimport parse_command
+from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end
 from fastkv._core.log.txn_codec cimport (
-    Compare, TxnHeader, ScanStep, Step, read_compare, read_get_step, read_txn_header, read_scan_step, read_step,
+    Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
+    read_step,
 )
-from fastkv._core.operations cimport Command, operation_by_opcode
+from fastkv._core.operations cimport Command, Operation
+from fastkv._core.record cimport record_version, visible_bytes
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.result cimport Result, write_result
@@ -36,18 +38,28 @@ cdef inline bytes as_bytes(const uint8_t* at, Py_ssize_t nbytes):
     return PyBytes_FromStringAndSize(<const char*>at, nbytes)
 
 
-cdef int apply_txn(Keyspace keys, const uint8_t* at, size_t nbytes, WriteBuffer out, Result* result) except -1:
-    cdef Cursor cursor
-    cdef TxnUsage usage = TxnUsage(0, 0, False)
+cdef bytes internal_start(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
+    cdef KeyBuffer buffer
+    return key_bytes(to_internal(db, at, nbytes, &buffer))
+
+
+cdef bytes internal_end(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
+    cdef KeyBuffer buffer
+    return key_bytes(to_internal_end(db, at, nbytes, &buffer))
+
+
+cdef int apply_txn(
+    Keyspace keys, const Command* txn, Py_ssize_t result_limit, WriteBuffer out, Result* result,
+) except -1:
+    cdef TxnUsage usage = TxnUsage(0, 0, result_limit, False)
     cdef int status
-    cursor_init(&cursor, at, nbytes)
     out.clear()
     try:
-        status = run_steps(keys, &cursor, out, &usage)
+        status = run_steps(keys, txn, out, &usage)
     except WouldBlock:                   # retried from the start once its records are in memory
         if usage.changed:
             keys.rollback()
-        queue_txn_reads(keys, at, nbytes)
+        queue_txn_reads(keys, txn)
         raise
     if status != Status.OK:
         if usage.changed:
@@ -59,7 +71,7 @@ cdef int apply_txn(Keyspace keys, const uint8_t* at, size_t nbytes, WriteBuffer 
     return usage.changed
 
 
-cdef int queue_txn_reads(Keyspace keys, const uint8_t* at, size_t nbytes) except -1:
+cdef int queue_txn_reads(Keyspace keys, const Command* txn) except -1:
     """Queue all cold keys and ranges in both branches of a transaction, so that they are fetched together."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
@@ -70,59 +82,67 @@ cdef int queue_txn_reads(Keyspace keys, const uint8_t* at, size_t nbytes) except
     cdef const uint8_t* key = NULL
     cdef uint16_t key_len = 0
     cdef int _
-    cursor_init(&cursor, at, nbytes)
+    cursor_init(&cursor, txn.value, txn.value_len)
     read_txn_header(&cursor, &txn_header)
     for _ in range(txn_header.compares):
-        read_compare(&cursor, &compare)
+        read_compare(&cursor, txn.db, &compare)
         if compare.is_range:
             keys.queue_range_if_cold(
-                as_bytes(compare.key, compare.key_len), as_bytes(compare.end, compare.end_len), False,
-                MAX_KEYS_PER_ENTRY, 0)
+                internal_start(compare.db, compare.key, compare.key_len),
+                internal_end(compare.db, compare.end, compare.end_len), False, MAX_KEYS_PER_ENTRY, 0)
         else:
-            keys.queue_if_cold(compare.key, compare.key_len)
+            queue_key(keys, compare.db, compare.key, compare.key_len)
     for _ in range(txn_header.then + <int>txn_header.otherwise):
-        read_step(&cursor, &step)
+        read_step(&cursor, txn.db, &step)
         if step.opcode == Opcode.GET:
             read_get_step(&step, &key, &key_len)
-            keys.queue_if_cold(key, key_len)
+            queue_key(keys, step.db, key, key_len)
         elif step.opcode == Opcode.SCAN:
             read_scan_step(&step, &scan)
             keys.queue_range_if_cold(
-                as_bytes(scan.start, scan.start_len), as_bytes(scan.end, scan.end_len), scan.flags & ScanFlag.REVERSE,
-                scan.limit or MAX_KEYS_PER_ENTRY, 0 if scan.flags & ScanFlag.KEYS_ONLY else MAX_TXN_RESULT_BYTES)
+                internal_start(step.db, scan.start, scan.start_len), internal_end(step.db, scan.end, scan.end_len),
+                scan.flags & ScanFlag.REVERSE, scan.limit or MAX_KEYS_PER_ENTRY,
+                0 if scan.flags & ScanFlag.KEYS_ONLY else MAX_TXN_RESULT_BYTES)
         else:
-            parse_command(operation_by_opcode(step.opcode), step.body, step.nbytes, UINT32_MAX, &command)
+            read_command_step(&step, &command)
             if step.opcode == Opcode.TXN:
-                queue_txn_reads(keys, command.value, command.value_len)
+                queue_txn_reads(keys, &command)
             elif step.opcode == Opcode.DELETE_RANGE:
                 keys.queue_range_if_cold(
-                    as_bytes(command.key, command.key_len), as_bytes(command.value, command.value_len), False,
-                    MAX_KEYS_PER_ENTRY, 0)
+                    internal_start(step.db, command.key, command.key_len),
+                    internal_end(step.db, command.value, command.value_len), False, MAX_KEYS_PER_ENTRY, 0)
             else:
-                keys.queue_if_cold(command.key, command.key_len)
+                queue_key(keys, step.db, command.key, command.key_len)
     return 0
 
 
-cdef int run_steps(Keyspace keys, Cursor* cursor, WriteBuffer out, TxnUsage* usage) except -1:
-    """Execute a transaction, starting at its header. Return a Status; any but OK aborts the outermost transaction."""
+cdef int queue_key(Keyspace keys, uint8_t db, const uint8_t* at, Py_ssize_t nbytes) except -1:
+    cdef Key key = keys.internal(db, at, nbytes)
+    return keys.queue_if_cold(key.at, key.nbytes)
+
+
+cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage* usage) except -1:
+    """Execute a transaction. Return a Status; any but OK aborts the outermost transaction."""
+    cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
     cdef bint succeeded = True
     cdef int i, status
-    read_txn_header(cursor, &txn_header)
+    cursor_init(&cursor, txn.value, txn.value_len)
+    read_txn_header(&cursor, &txn_header)
     for _ in range(txn_header.compares):
-        read_compare(cursor, &compare)
+        read_compare(&cursor, txn.db, &compare)
         if succeeded:
             status = evaluate_compare(keys, &compare, &succeeded)
             if status != Status.OK:
                 return status
     store_u64(out.extend(8), succeeded)
     for i in range(txn_header.then + <int>txn_header.otherwise):
-        read_step(cursor, &step)
+        read_step(&cursor, txn.db, &step)
         if succeeded == (i < txn_header.then):
             status = run_step(keys, &step, out, usage)
-            if status == Status.OK and out.length > MAX_TXN_RESULT_BYTES:
+            if status == Status.OK and out.length > usage.result_limit:
                 status = Status.TRANSACTION_TOO_LARGE
             if status != Status.OK:
                 return status
@@ -132,7 +152,8 @@ cdef int run_steps(Keyspace keys, Cursor* cursor, WriteBuffer out, TxnUsage* usa
 cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* usage) except -1:
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef Command command
-    cdef Cursor within
+    cdef const Operation* operation
+    cdef Key internal
     cdef const uint8_t* key = NULL
     cdef uint16_t key_len = 0
     cdef Py_ssize_t nbytes = 0, before = usage.keys, begin
@@ -140,29 +161,29 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
     cdef int status
     if step.opcode == Opcode.GET:
         read_get_step(step, &key, &key_len)
-        if keys.lookup(key, key_len, &result.payload, &nbytes):
-            result.payload_len = <uint32_t>nbytes
+        internal = keys.internal(step.db, key, key_len)
+        if keys.lookup(internal.at, internal.nbytes, &result.payload, &nbytes):
+            result.payload_len = <uint32_t>visible_bytes(result.payload, nbytes)
         else:
             result.status = Status.KEY_NOT_FOUND
     elif step.opcode == Opcode.SCAN:
-        return run_scan(keys, step, out)
+        return run_scan(keys, step, usage.result_limit, out)
     else:
-        parse_command(operation_by_opcode(step.opcode), step.body, step.nbytes, UINT32_MAX, &command)
+        operation = read_command_step(step, &command)
         if step.opcode == Opcode.TXN:
             begin = out.length
             out.extend(RESULT_BYTES)
-            cursor_init(&within, command.value, command.value_len)
-            status = run_steps(keys, &within, out, usage)
+            status = run_steps(keys, &command, out, usage)
             result.payload_len = <uint32_t>(out.length - begin - RESULT_BYTES)
             write_head(&result, out.data + begin)
             return status
         if step.opcode == Opcode.DELETE_RANGE:
-            status = delete_range(keys, command.key, command.key_len, command.value, command.value_len, usage)
+            status = delete_range(keys, &command, usage)
             if status != Status.OK:
                 return status
             store_u64(number, usage.keys - before)
             result.payload, result.payload_len = number, 8
-        elif keys.apply_command(operation_by_opcode(step.opcode), &command, &result):
+        elif keys.apply_command(operation, &command, &result):
             usage.changed = True
         elif result.status != Status.OK and result.status != Status.KEY_NOT_FOUND:
             return result.status
@@ -178,7 +199,7 @@ cdef inline void write_head(const Result* result, uint8_t* at) noexcept nogil:
     store_u32(at + 4, result.payload_len)
 
 
-cdef int run_scan(Keyspace keys, const Step* step, WriteBuffer out) except -1:
+cdef int run_scan(Keyspace keys, const Step* step, Py_ssize_t result_limit, WriteBuffer out) except -1:
     """Read the first page of a range. No cursor is returned."""
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef ScanStep scan
@@ -186,8 +207,8 @@ cdef int run_scan(Keyspace keys, const Step* step, WriteBuffer out) except -1:
     cdef bytes items
     read_scan_step(step, &scan)
     items, count, _, _ = keys.scan_now(
-        as_bytes(scan.start, scan.start_len), as_bytes(scan.end, scan.end_len), scan.limit or MAX_KEYS_PER_ENTRY,
-        min(scan.limit_bytes or MAX_TXN_RESULT_BYTES, MAX_TXN_RESULT_BYTES),
+        internal_start(step.db, scan.start, scan.start_len), internal_end(step.db, scan.end, scan.end_len),
+        scan.limit or MAX_KEYS_PER_ENTRY, min(scan.limit_bytes or result_limit, result_limit),
         bool(scan.flags & ScanFlag.REVERSE), bool(scan.flags & ScanFlag.KEYS_ONLY))
     out.extend(RESULT_BYTES)
     out.put_u64(keys.revision)
@@ -207,6 +228,8 @@ cdef bint holds(const Compare* compare, const uint8_t* record, Py_ssize_t nbytes
     """
     cdef Py_ssize_t value_len = nbytes - RECORD_HEADER_BYTES
     cdef int order
+    if compare.what == CompareTarget.VERSION_OF:
+        return holds_for(compare, record_version(record) if record != NULL else 0)
     if compare.what != CompareTarget.VALUE_OF:
         return holds_for(
             compare, load_u64(record + 8 * (compare.what - CompareTarget.MOD_REVISION_OF)) if record != NULL else 0)
@@ -236,16 +259,17 @@ cdef int evaluate_compare(Keyspace keys, const Compare* compare, bint* succeeded
     cdef const uint8_t* at
     cdef Py_ssize_t nbytes = 0
     cdef bytes items, item
+    cdef Key key = keys.internal(compare.db, compare.key, compare.key_len)
     if compare.what == CompareTarget.DELETION_OF:
-        succeeded[0] = holds_for(compare, keys.deletions.last(compare.key, compare.key_len, keys.revision))
+        succeeded[0] = holds_for(compare, keys.deletions.last(key.at, key.nbytes, keys.revision))
         return Status.OK
     if not compare.is_range:
-        if not keys.lookup(compare.key, compare.key_len, &record, &nbytes):
-            record = NULL
-        succeeded[0] = holds(compare, record, nbytes)
+        if not keys.lookup(key.at, key.nbytes, &record, &nbytes):
+            record, nbytes = NULL, 0
+        succeeded[0] = holds(compare, record, visible_bytes(record, nbytes))
         return Status.OK
     items, count, _, more = keys.scan_now(
-        as_bytes(compare.key, compare.key_len), as_bytes(compare.end, compare.end_len), MAX_KEYS_PER_ENTRY, 0, False,
+        key_bytes(key), internal_end(compare.db, compare.end, compare.end_len), MAX_KEYS_PER_ENTRY, 0, False,
         compare.what != CompareTarget.VALUE_OF)
     if more:
         return Status.TOO_MANY_KEYS
@@ -271,12 +295,11 @@ cdef bytes record_of(const uint8_t* item):
 # -- ranges ------------------------------------------------------------------------------------------------------------
 
 
-cdef int delete_range(
-    Keyspace keys, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len, TxnUsage* usage,
-) except -1:
+cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) except -1:
     cdef Py_ssize_t i
     cdef list found = keys.records_now(
-        as_bytes(start, start_len), as_bytes(end, end_len),
+        internal_start(command.db, command.key, command.key_len),
+        internal_end(command.db, command.value, command.value_len),
         MAX_KEYS_PER_ENTRY - usage.keys, MAX_BYTES_PER_ENTRY - usage.nbytes)
     if found is None:
         return Status.TOO_MANY_KEYS

@@ -318,8 +318,8 @@ class BinaryServer:
             return "client certificate required: pass one as `cert` or --cert"
         return ""
 
-    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
-        """Handle a client request that bypasses the ingress."""
+    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
+        """Handle a client request that bypasses the ingress, which has checked `db`."""
         received_us = self._node.outbox.stats.now_us
         if opcode in REQUIRED_PERMISSIONS and not connection.caller.has_permission(REQUIRED_PERMISSIONS[opcode]):
             text = admin_denied(connection.caller, REQUIRED_PERMISSIONS[opcode])
@@ -331,11 +331,11 @@ class BinaryServer:
                     payload = revision.to_bytes(8, "little")
                 self._reply(connection, request_id, Opcode.SCAN, status, payload or status_message(status), received_us)
 
-            self._service.scan(connection.caller, body, deliver)
+            self._service.scan(connection.caller, body, deliver, db)
         elif opcode == Opcode.WATCH:
-            self._watches.handle_request(connection, request_id, body)
+            self._watches.handle_request(connection, request_id, body, db)
         elif opcode == Opcode.LEASES:
-            self._leases(connection, request_id, body)
+            self._leases(connection, request_id, body, db)
         elif opcode == Opcode.ADMIN:
             self._admin(connection, request_id, body)
         elif opcode == Opcode.LOG:
@@ -362,14 +362,14 @@ class BinaryServer:
         else:
             deliver(Status.INVALID_REQUEST, {"error": "invalid ADMIN body: expected a JSON object"})
 
-    def _leases(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
+    def _leases(self, connection: BinaryConnection, request_id: int, body: bytes, db: int) -> None:
         received_us = self._node.outbox.stats.now_us
 
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             self._reply(connection, request_id, Opcode.LEASES, status, payload, received_us)
 
         if len(body) == 8:
-            self._service.leases(connection.caller, int.from_bytes(body, "little"), deliver)
+            self._service.leases(connection.caller, int.from_bytes(body, "little"), deliver, db)
         else:
             deliver(Status.INVALID_REQUEST, 0, 0, b"invalid LEASES body: expected a u64 lease ID")
 

@@ -22,7 +22,7 @@ class BinaryWatches:
         self._flush = flush
         self._ends: dict[BinaryConnection, dict[int, Callable[[], None]]] = {}
 
-    def handle_request(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
+    def handle_request(self, connection: BinaryConnection, request_id: int, body: bytes, db: int) -> None:
         """Start a watch, whose responses carry this request ID, or cancel one."""
         try:
             request = decode_watch(body)
@@ -59,7 +59,7 @@ class BinaryWatches:
             self._flush()
 
         wanted = WatchFilter(request.start, request.end, request.with_prev, request.causes)
-        end = self._service.watch(connection.caller, wanted, request.after, on_events, lambda: connection.unread)
+        end = self._service.watch(connection.caller, wanted, request.after, on_events, lambda: connection.unread, db)
         if not ended:               # it may have been rejected immediately
             watches[request_id] = end
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 from pathlib import Path
 
@@ -13,14 +14,20 @@ from fastkv.version import __version__
 
 KIND = "lmdb-0.9"
 """The storage format of snapshots and backups."""
-FORMAT = 3
+FORMAT = 4
+"""Extends OLD_FORMAT with the `extended` tree, typed records, lease owners and key counts."""
+OLD_FORMAT = 3
+"""A store keeps this format while its cluster can be rolled back to a release that reads no other."""
 UNCHECKED_FORMAT = 2
-"""The same as FORMAT, but without a checksum."""
+"""The same as OLD_FORMAT, but without a checksum."""
+FORMAT_MIN_VERSION = 6
+"""The first protocol version whose state may need FORMAT."""
 META_KEY = b"meta"
 IDENTITY_KEY = b"identity"
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
 DATABASES = (b"data", b"sessions", b"meta")
+EXTENDED_TREE = b"extended"
 NAMED_DATABASES = 4
 _META = struct.Struct("<IIQQQQQ")
 _CHECKSUM_BYTES = 8
@@ -31,14 +38,20 @@ def encode_identity(cluster: str, node_id: str) -> bytes:
     return f"{cluster}\0{node_id}".encode()
 
 
-def encode_meta(meta: StoreMeta) -> bytes:
+def format_for(meta: StoreMeta, *, is_extended: bool) -> int:
+    """Return the oldest format that can hold the state. `is_extended` is whether the `extended` tree exists."""
+    version = re.search(rb'"version":(\d+)', meta.membership)      # see `Membership.encode`
+    return FORMAT if is_extended or (version and int(version[1]) >= FORMAT_MIN_VERSION) else OLD_FORMAT
+
+
+def encode_meta(meta: StoreMeta, *, is_extended: bool = False) -> bytes:
     """Encode the meta record.
 
     `u32 format | u32 m | u64 applied index | u64 applied term | u64 revision | u64 key count | u64 state hash |
     m bytes of membership | u64 xxh3 of the preceding bytes`
     """
     header = _META.pack(
-        FORMAT,
+        format_for(meta, is_extended=is_extended),
         len(meta.membership),
         meta.applied_index,
         meta.applied_term,
@@ -69,12 +82,14 @@ def decode_meta(stored: bytes, path: Path) -> StoreMeta:
             f"{FORMAT}: it was written by a newer release"
         )
     version = int.from_bytes(stored[:4], "little")
-    if version == FORMAT:
+    if version in (OLD_FORMAT, FORMAT):
         stored, checksum = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
         if checksum != xxh3_64_intdigest(stored).to_bytes(_CHECKSUM_BYTES, "little"):
             raise StorageError(f"the store in {path} has a meta record with a wrong checksum")
     elif len(stored) >= 4 and version != UNCHECKED_FORMAT:
-        raise StorageError(f"the store in {path} has format {version}; this release reads format {FORMAT}")
+        raise StorageError(
+            f"the store in {path} has format {version}; this release reads formats {UNCHECKED_FORMAT} to {FORMAT}"
+        )
     if len(stored) < _META.size:
         raise StorageError(f"the store in {path} has an invalid meta record of {len(stored)} bytes")
     _, membership_bytes, applied_index, applied_term, revision, key_count, state_hash = _META.unpack_from(stored)

@@ -40,9 +40,11 @@ from fastkv.storage.fsync import SyncFailed, sync_directory, sync_file
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
+    EXTENDED_TREE,
     IDENTITY_KEY,
     LOCK_FILE,
     META_KEY,
+    NAMED_DATABASES,
     decode_meta,
     encode_identity,
     encode_meta,
@@ -140,7 +142,7 @@ def _checksum(path: Path) -> tuple[int, int]:
 def read_meta(path: Path) -> tuple[StoreMeta, bytes]:
     """Return a snapshot's meta record and identity record. Raises StorageError if the file is not a store."""
     try:
-        environment = lmdb.open(str(path), subdir=False, readonly=True, lock=False, max_dbs=4)
+        environment = lmdb.open(str(path), subdir=False, readonly=True, lock=False, max_dbs=NAMED_DATABASES)
     except lmdb.Error as error:
         raise StorageError(f"{path} is not an LMDB file: {error}") from error
     try:
@@ -276,10 +278,12 @@ def _set_identity(directory: Path, identity: bytes) -> None:
 
 def set_meta(directory: Path, meta: StoreMeta, identity: bytes) -> None:
     """Write the meta and identity records of a store that is not open elsewhere. Raises lmdb.Error or OSError."""
-    with lmdb.open(str(directory), max_dbs=4, map_size=_map_bytes(directory), lock=False) as environment:
+    with lmdb.open(str(directory), max_dbs=NAMED_DATABASES, map_size=_map_bytes(directory), lock=False) as environment:
+        with environment.begin() as transaction:
+            is_extended = transaction.get(EXTENDED_TREE) is not None
         meta_db = environment.open_db(b"meta", create=False)
         with environment.begin(db=meta_db, write=True) as transaction:
-            transaction.put(META_KEY, encode_meta(meta))
+            transaction.put(META_KEY, encode_meta(meta, is_extended=is_extended))
             transaction.put(IDENTITY_KEY, identity)
 
 

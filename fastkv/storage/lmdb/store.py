@@ -19,6 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
@@ -42,8 +43,10 @@ from fastkv.storage.lmdb import startup_check
 from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space, open_error
+from fastkv.storage.lmdb.extended import TrieReader
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
+    EXTENDED_TREE,
     IDENTITY_KEY,
     META_KEY,
     NAMED_DATABASES,
@@ -51,6 +54,7 @@ from fastkv.storage.lmdb.format import (
     encode_identity,
     encode_meta,
 )
+from fastkv.storage.lmdb.key_trees import KeyWriter, read_keys
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
 from fastkv.storage.lmdb.snapshot import (
     KIND,
@@ -61,11 +65,12 @@ from fastkv.storage.lmdb.snapshot import (
     reserve_lock_file,
 )
 from fastkv.storage.lmdb.verify import attach_search, read_leased_keys
-from fastkv.storage.lmdb.write_batches import write_in_batches
+from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
 
 log = logging.getLogger(__name__)
 
+LEASE_FIELD = slice(24, 32)
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
 MIRROR_TIMEOUT_S = 5.0
@@ -79,31 +84,22 @@ class LmdbView:
     """A consistent view of the store, backed by a read transaction. `closed` is called once, after that ends."""
 
     def __init__(
-        self, transaction: lmdb.Transaction[bytes], data: lmdb._Database, *, closed: Callable[[], None]
+        self,
+        transaction: lmdb.Transaction[bytes],
+        data: lmdb._Database,
+        extended: lmdb._Database | None,
+        *,
+        closed: Callable[[], None],
     ) -> None:
         self._transaction: lmdb.Transaction[bytes] | None = transaction
         self._data = data
+        self._extended = extended
         self._closed = closed
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
         """Yield each (key, record) in [start, end), ascending or descending. An empty `end` means no upper bound."""
         assert self._transaction is not None, "the view is closed"
-        cursor: lmdb.Cursor[bytes] = self._transaction.cursor(db=self._data)
-        with cursor:
-            # The cursor's iterators are much faster than one call per step.
-            if reverse:
-                found = cursor.set_range(end) if end else False
-                found = cursor.prev() if found else cursor.last()
-                for item in cursor.iterprev() if found else ():
-                    if item[0] < start:
-                        return
-                    yield item
-            else:
-                found = cursor.set_range(start) if start else cursor.first()
-                for item in cursor.iternext() if found else ():
-                    if end and item[0] >= end:
-                        return
-                    yield item
+        return read_keys(self._transaction, self._data, self._extended, start, end, reverse)
 
     def close(self) -> None:
         """End the transaction. Idempotent."""
@@ -194,6 +190,9 @@ class LmdbStore:
             self.data = self._environment.open_db(b"data")
             self._sessions_db = self._environment.open_db(b"sessions")
             self._meta_db = self._environment.open_db(b"meta")
+            with self._environment.begin() as transaction:
+                is_extended = transaction.get(EXTENDED_TREE) is not None
+            self._extended = self._environment.open_db(EXTENDED_TREE) if is_extended else None
             self._meta = self._open_meta(encode_identity(self._cluster, self._node_id))
         except BaseException as error:
             self._close_environment()
@@ -251,14 +250,19 @@ class LmdbStore:
             return list(cursor)
 
     def leased(self) -> Iterator[tuple[bytes, int]]:
-        """Return each key that has a lease or a TTL, with its record's lease field. Reads the whole store."""
+        """Yield each key that has a lease or a TTL, with its record's lease field. Reads the whole store."""
         with self._environment.begin() as transaction:
-            return read_leased_keys(self._path / DATA_FILE, transaction.id())
+            yield from read_leased_keys(self._path / DATA_FILE, transaction.id())
+            linked = () if self._extended is None else TrieReader(transaction, self._extended).linked()
+            for key, record in linked:
+                if lease := int.from_bytes(record[LEASE_FIELD], "little"):
+                    yield key, lease
 
     def view(self) -> LmdbView:
         """Return a view of the current state, which stays pinned until the view is closed."""
         self._views += 1
-        return LmdbView(self._environment.begin(db=self.data), self.data, closed=self._view_closed)
+        extended = self._extended       # read first: a transaction can use only the trees that existed when it began
+        return LmdbView(self._environment.begin(db=self.data), self.data, extended, closed=self._view_closed)
 
     def _view_closed(self) -> None:
         self._views -= 1
@@ -299,7 +303,7 @@ class LmdbStore:
             began, free_bytes = time.monotonic(), self._free_bytes()
             try:
                 if self._mirror is not None:
-                    full_state = Changes(self._iter_all, lambda: self._iter_all(sessions=True))
+                    full_state = Changes(self._all_keys, self.system_records)
                     self._mirror.write(self._meta, full_state, changes, meta)
                 if self._mirror is None or meta != self._meta:    # otherwise the checkpoint is only for the mirror
                     self._write(changes, meta)
@@ -318,22 +322,31 @@ class LmdbStore:
         self._renew_reader()
         self._meta = meta
 
-    def _iter_all(self, *, sessions: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        database = self._sessions_db if sessions else self.data
-        with self._environment.begin(db=database) as transaction, transaction.cursor() as cursor:
-            yield from cursor
+    def _all_keys(self) -> Iterator[tuple[bytes, bytes]]:
+        with self._environment.begin() as transaction:
+            yield from read_keys(transaction, self.data, self._extended, b"", b"", reverse=False)
 
     def _write(self, changes: Changes, meta: StoreMeta) -> None:
+        extended = self._extended
+
         def urgent() -> bool:
             return self._closed or changes.urgent()
 
+        def open_extended() -> lmdb._Database:
+            nonlocal extended
+            if extended is None:
+                extended = self._environment.open_db(EXTENDED_TREE, txn=transaction)
+            return extended
+
+        flush = partial(write_back, self._fd, self._throttle, urgent)
         transaction = self._environment.begin(write=True)
         try:
-            for database, items in ((self.data, changes.data), (self._sessions_db, changes.system_records)):
-                with transaction.cursor(database) as cursor:
-                    write_in_batches(cursor, items(), urgent, lambda: write_back(self._fd, self._throttle, urgent))
-            transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
+            write_in_batches(KeyWriter(transaction, self.data, open_extended).write, changes.data(), urgent, flush)
+            with transaction.cursor(self._sessions_db) as cursor:
+                write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
+            transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)
             commit(transaction, self._fd, self._throttle, urgent)
+            self._extended = extended       # only now: an aborted transaction closes a tree that it created
         except BaseException:
             if self._streams.reading:       # the lmdb package cannot abort the transaction while a copy is running
                 self._post_to_loop(self._streams.abort_all, TOO_SLOW)

@@ -20,18 +20,20 @@ import os
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
 from fastkv._core.buffer import WriteBuffer
+from fastkv._core.internal_key import internal_key
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.lmdb_verify import PageWalk, each_leased
-from fastkv._core.state.state_hash import load_system_state
+from fastkv._core.state.system_records import load_system_state
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
 from fastkv.storage.lmdb.commit import SECTOR_BYTES, confirmed_sector
-from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
+from fastkv.storage.lmdb.format import EXTENDED_TREE, IDENTITY_KEY, META_KEY, decode_meta
 
 MAGIC = 0xBEEF_C0DE
 VERSION = 1
@@ -44,7 +46,8 @@ SUBTREE_FLAG = 0x02
 NO_PAGE = (1 << 64) - 1
 """The root of an empty tree."""
 MIN_PAGE_BYTES, MAX_PAGE_BYTES = 512, 1 << 15
-NAMES = (b"data", b"sessions", b"meta")
+KEY_TREES = (b"data", EXTENDED_TREE)
+NAMES = (*KEY_TREES, b"sessions", b"meta")
 MAX_REPORTED = 3
 """The maximum number of corruptions that an error message lists."""
 
@@ -190,36 +193,42 @@ def _lmdb_version(page: bytes) -> int:
 
 
 def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]]:
-    """Return each key that has a lease or a TTL, with its record's lease field, as of an open read transaction.
+    """Return each internal key that has a lease or a TTL, with its lease field, as of an open read transaction.
 
-    Raises DamagedStore if a page is corrupt, or OSError.
+    Keys below a link of the `extended` tree are omitted. Raises DamagedStore if a page is corrupt, or OSError.
     """
-    found = WriteBuffer()
+    found = {name: WriteBuffer() for name in KEY_TREES}
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         metas = read_metas(fd, os.fstat(fd).st_size, unconfirmed=True)
         (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
         walk = PageWalk(fd, meta.page_bytes, meta.last_page + 1)
-        data = Tree._make(_TREE.unpack(_items(walk, meta.main)[b"data"]))
-        if data.root != NO_PAGE:
-            walk.walk(data.root, data.depth, leased=found)
+        for name, descriptor in _items(walk, meta.main).items():
+            tree = Tree._make(_TREE.unpack(descriptor))
+            if name in found and tree.root != NO_PAGE:
+                walk.walk(tree.root, tree.depth, trie=name == EXTENDED_TREE, leased=found[name])
         if walk.corruption_count:
             corruptions = [Corruption(page * meta.page_bytes, what) for page, what in walk.corruptions()]
             raise DamagedStore(corruption_message(path, corruptions))
     finally:
         os.close(fd)
-    return each_leased(found.take())
+    short = each_leased(found[b"data"].take())
+    return chain(((internal_key(0, key), lease) for key, lease in short), each_leased(found[EXTENDED_TREE].take()))
 
 
 def attach_search(search: LmdbSearch, fd: int, transaction: int) -> None:
-    """Point `search` at the data tree of an open read transaction. Raises OSError."""
+    """Point `search` at the key trees of an open read transaction. Raises OSError."""
     nbytes = os.fstat(fd).st_size
     metas = read_metas(fd, nbytes, unconfirmed=True)
     (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
     address, pages = _map_address(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
     search.set_tree(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
     data = Tree._make(_TREE.unpack(search(b"data") or b""))
+    descriptor = search(EXTENDED_TREE)
     search.set_tree(address, meta.page_bytes, pages, data.root, data.depth)
+    if descriptor is not None:
+        extended = Tree._make(_TREE.unpack(descriptor))
+        search.set_extended_tree(extended.root, extended.depth)
 
 
 def _map_address(fd: int) -> int:
@@ -347,10 +356,12 @@ class _StoreChecker:
                 self._report(f"the main tree has an unknown or invalid entry {name!r}")
                 continue
             tree = Tree._make(_TREE.unpack(value))
-            kept = None if name == b"data" else records[name]
-            self._walk(walk, tree, f"the tree {name.decode()}", content=self._content and kept is None, items=kept)
-            if name == b"data":
-                entries = tree.entries
+            what, is_trie = f"the tree {name.decode()}", name == EXTENDED_TREE
+            if name in KEY_TREES:
+                self._walk(walk, tree, what, content=self._content, trie=is_trie)
+                entries += tree.entries - (walk.links if is_trie and tree.root != NO_PAGE else 0)
+            else:
+                self._walk(walk, tree, what, items=records[name])
         for page, what in walk.corruptions():
             result.corruptions.append(Corruption(page * meta.page_bytes, f"page {page} {what}"))
         if walk.corruption_count > len(walk.corruptions()):
@@ -367,13 +378,15 @@ class _StoreChecker:
 
     def _walk(
         self, walk: PageWalk, tree: Tree, what: str, *, numbers: bool = False, content: bool = False,
-        items: list[tuple[bytes, int, bytes]] | None = None,
+        trie: bool = False, items: list[tuple[bytes, int, bytes]] | None = None,
     ) -> None:
         expected = (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
         before = walk.corruption_count
         found = (0, 0, 0, 0)
         if tree.root != NO_PAGE:
-            *counts, digest = walk.walk(tree.root, tree.depth, numbers=numbers, content=content, items=items)
+            *counts, digest = walk.walk(
+                tree.root, tree.depth, numbers=numbers, content=content, trie=trie, items=items
+            )
             found = (counts[0], counts[1], counts[2], counts[3])
             self._digest = (self._digest + digest) & NO_PAGE
         if found != expected and walk.corruption_count == before:

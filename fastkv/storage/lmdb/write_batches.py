@@ -24,9 +24,12 @@ the kernel throttles all writers, including the log.
 
 
 def write_in_batches(
-    cursor: lmdb.Cursor[bytes], items: Items, urgent: Callable[[], bool], write_back: Callable[[], None] = lambda: None
+    write: Callable[[list[tuple[bytes, bytes]], list[bytes]], None],
+    items: Items,
+    urgent: Callable[[], bool],
+    write_back: Callable[[], None] = lambda: None,
 ) -> None:
-    """Apply puts and deletes in batches, with pauses unless `urgent()`.
+    """Call `write(written items, deleted keys)` for each batch, with pauses unless `urgent()`.
 
     The lmdb package holds the GIL for each item, and so does the code that copies the items. A continuously running
     thread can be preempted by another process at any time. If it holds the GIL then, the event loop stalls until the
@@ -36,10 +39,15 @@ def write_in_batches(
     for number, (written, deleted) in enumerate(throttled_batches(items, urgent), 1):
         if number % BATCHES_PER_WRITE_BACK == 0:
             write_back()
-        cursor.putmulti(written)
-        for key in deleted:
-            if cursor.set_key(key):
-                cursor.delete()
+        write(written, deleted)
+
+
+def write_entries(cursor: lmdb.Cursor[bytes], written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
+    """Write and delete entries of one tree."""
+    cursor.putmulti(written)
+    for key in deleted:
+        if cursor.set_key(key):
+            cursor.delete()
 
 
 def throttled_batches(

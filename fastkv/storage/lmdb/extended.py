@@ -1,0 +1,144 @@
+"""The `extended` tree: every key that is longer than LMDB allows, or is not in database 0.
+
+The tree holds a trie of internal keys, cut into chunks of 480 bytes. It has two kinds of entries:
+
+    node ID | last chunk of a key, 1 to 480 bytes   →   record
+    node ID | chunk of 480 bytes | u8 0             →   ID of the child node (a *link*)
+
+A link sorts directly after the key that ends with the same chunk, so a depth-first walk visits the keys in byte order,
+however long a prefix they share. A key of up to 480 bytes is a single entry.
+
+The root's ID is a zero byte. Any other ID is `big-endian u64 number | u64 digest of the chunks that lead to the node`.
+Numbers start at 2^63 and are local to this file. The digest lets `lmdb_verify.pyx` check the trie in one pass. A node
+exists only while it has entries. `lmdb_search.pyx` has the compiled lookup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import lmdb
+
+from fastkv._core.state.lmdb_verify import child_digest
+
+CHUNK_BYTES = 480
+ROOT = b"\0"
+FIRST_NUMBER = 1 << 63
+
+Entries = Iterator[tuple[bytes, bytes]]
+
+
+def read_entries(
+    transaction: lmdb.Transaction[bytes], tree: lmdb._Database, start: bytes, end: bytes, reverse: bool
+) -> Entries:
+    """Yield the entries of any tree in [start, end), ascending or descending. An empty `end` means no upper bound."""
+    cursor: lmdb.Cursor[bytes] = transaction.cursor(db=tree)
+    with cursor:
+        # The cursor's iterators are much faster than one call per step.
+        if reverse:
+            found = cursor.set_range(end) if end else False
+            found = cursor.prev() if found else cursor.last()
+            for item in cursor.iterprev() if found else ():
+                if item[0] < start:
+                    return
+                yield item
+        else:
+            found = cursor.set_range(start) if start else cursor.first()
+            for item in cursor.iternext() if found else ():
+                if end and item[0] >= end:
+                    return
+                yield item
+
+
+def entry_bounds(node: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
+    """Return the range of a node's entries that may lead to keys in [start, end), given without the node's prefix."""
+    if len(end) > CHUNK_BYTES:
+        end = end[:CHUNK_BYTES] + b"\1"       # include the link for this chunk
+    return node + start[:CHUNK_BYTES], node + (end or b"\xff" * (CHUNK_BYTES + 1))
+
+
+class TrieReader:
+    """Reads the trie in one transaction."""
+
+    def __init__(self, transaction: lmdb.Transaction[bytes], tree: lmdb._Database) -> None:
+        self._transaction = transaction
+        self._tree = tree
+
+    def range(self, start: bytes, end: bytes, reverse: bool) -> Entries:
+        """Yield (internal key, record) for [start, end), like `StoreView.range`."""
+        return self._walk(ROOT, b"", start, end, reverse)
+
+    def linked(self) -> Entries:
+        """Yield (internal key, record) for the keys that are longer than one chunk."""
+        with self._transaction.cursor(db=self._tree) as cursor:
+            if not cursor.last() or cursor.key().startswith(ROOT):
+                return
+            cursor.first()
+            for entry_key in cursor.iternext(values=False):
+                if not entry_key.startswith(ROOT):
+                    return
+                if len(entry_key) > len(ROOT) + CHUNK_BYTES:
+                    yield from self._walk(cursor.value(), entry_key[len(ROOT) : -1], b"", b"", reverse=False)
+
+    def _walk(self, node: bytes, prefix: bytes, start: bytes, end: bytes, reverse: bool) -> Entries:
+        for entry_key, value in read_entries(self._transaction, self._tree, *entry_bounds(node, start, end), reverse):
+            chunk = entry_key[len(node) :]
+            if len(chunk) > CHUNK_BYTES:
+                chunk = chunk[:CHUNK_BYTES]
+                yield from self._walk(value, prefix + chunk, _after(start, chunk), _after(end, chunk), reverse)
+            elif chunk >= start:
+                yield prefix + chunk, value
+
+
+def _after(bound: bytes, chunk: bytes) -> bytes:
+    """Return the rest of a bound that starts with this chunk. Any other bound does not limit the child node."""
+    return bound[CHUNK_BYTES:] if bound.startswith(chunk) else b""
+
+
+class TrieWriter:
+    """Changes the trie through a cursor of a write transaction."""
+
+    def __init__(self, cursor: lmdb.Cursor[bytes]) -> None:
+        self._cursor = cursor
+        last = cursor.key() if cursor.last() else ROOT
+        self._next_number = FIRST_NUMBER if last.startswith(ROOT) else int.from_bytes(last[:8]) + 1
+
+    def put(self, items: list[tuple[bytes, bytes]]) -> None:
+        """Write (internal key, record) pairs."""
+        self._cursor.putmulti(
+            [(ROOT + key if len(key) <= CHUNK_BYTES else self._add_links(key), record) for key, record in items]
+        )
+
+    def _add_links(self, key: bytes) -> bytes:
+        """Create the missing links that lead to a key, and return the key of its entry."""
+        node = ROOT
+        while len(key) > CHUNK_BYTES:
+            chunk, key = key[:CHUNK_BYTES], key[CHUNK_BYTES:]
+            link = node + chunk + b"\0"
+            child = self._cursor.get(link)
+            if child is None:
+                child = self._next_number.to_bytes(8) + child_digest(node, chunk).to_bytes(8, "little")
+                self._next_number += 1
+                self._cursor.put(link, child)
+            node = child
+        return node + key
+
+    def delete(self, key: bytes) -> None:
+        """Delete a key if it exists, and the links that lead to nothing else."""
+        cursor = self._cursor
+        path: list[tuple[bytes, bytes]] = []        # each link, with the node that it leads to
+        node = ROOT
+        while len(key) > CHUNK_BYTES:
+            link, key = node + key[:CHUNK_BYTES] + b"\0", key[CHUNK_BYTES:]
+            if not cursor.set_key(link):
+                return
+            node = cursor.value()
+            path.append((link, node))
+        if not cursor.set_key(node + key):
+            return
+        cursor.delete()
+        for link, child in reversed(path):
+            if cursor.set_range(child) and cursor.key().startswith(child):
+                return
+            cursor.set_key(link)
+            cursor.delete()
