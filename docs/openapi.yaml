@@ -1244,6 +1244,11 @@ components:
         state_hash: {type: string, pattern: "^[0-9a-f]{16}$"}
         revision: {$ref: "#/components/schemas/Revision"}
         keys: {type: integer, minimum: 0}
+        databases:
+          type: object
+          description: Key counts of the nonempty databases. /health omits this if clients must authenticate
+          additionalProperties: {type: integer, minimum: 1}
+        database_limit: {type: integer, minimum: 1, description: The setting limits.databases}
         log_bytes: {type: integer, minimum: 0}
         engine: {enum: [lmdb, postgres]}
         certificate_days_left: {type: number, description: "With TLS: days until the earliest certificate expiry"}

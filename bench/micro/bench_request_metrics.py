@@ -43,6 +43,7 @@ def node_stats() -> NodeStats:
         refuses_writes=False, snapshots_installed=0, snapshot_bytes_sent=0, snapshot_bytes_received=0,
         fetch_progress=None, alarm="", refusal="", identity_warnings=(), fetch_problem="", time_known=True, leases=2,
         keys_expiring=3, keys_expired=4, watchers=5, watchers_dropped=0, history_bytes=1 << 20, oldest_revision=1,
+        databases={0: 100}, database_limit=16,
     )  # fmt: skip
     return NodeStats(
         node=node, leader_changes=2, store_bytes=1 << 20, disk_bytes=1 << 33, disk_free_bytes=1 << 32,

@@ -65,6 +65,11 @@ class NodeStatus:
 
     revision: int
     keys: int
+    """The number of keys in all databases."""
+    databases: Mapping[int, int]
+    """The number of keys in each database that has any, including those beyond `database_limit`."""
+    database_limit: int
+    """Clients of this node may use the databases with lower numbers."""
     state_hash: int
     store_keeps_up: bool
     """Whether checkpoints are written as fast as the state changes."""
@@ -176,6 +181,8 @@ class StatusBuilder:
             log_has_space=log.has_space(self._ingress.open_limit_bytes),
             revision=machine.revision,
             keys=machine.table.user_key_count,
+            databases=machine.table.keys_by_db,
+            database_limit=self._parameters.databases,
             state_hash=machine.state_hash,
             store_keeps_up=not machine.over_limit,
             store_away=machine.store_away,

@@ -148,6 +148,10 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
     yield _histogram("checkpoint_duration_seconds", "Duration of store checkpoints.", stats.checkpoint_seconds)
     yield _gauge("store_away", "1 while checkpoints cannot be written to PostgreSQL.", bool(node.store_away))
     yield _gauge("keys", "Keys in the store.", node.keys)
+    databases = GaugeMetricFamily(f"{PREFIX}_database_keys", "Keys in a database.", labels=("db",))
+    for db, count in {0: 0, **node.databases}.items():
+        databases.add_metric((str(db),), count)
+    yield databases
     yield _gauge("store_bytes", "Bytes of the store on disk.", stats.store_bytes)
     yield _gauge("wal_bytes", "Bytes of the write-ahead log on disk.", node.log_bytes)
     yield _gauge("disk_bytes", "Size of the data directory's file system.", stats.disk_bytes)

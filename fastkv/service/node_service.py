@@ -482,6 +482,8 @@ class NodeService:
             "state_hash": f"{node.state_hash:016x}",    # a string, because JSON numbers cannot hold 64 bits
             "revision": node.revision,
             "keys": node.keys,
+            "databases": {str(db): count for db, count in node.databases.items()},
+            "database_limit": node.database_limit,
             "log_bytes": node.log_bytes,
             "engine": self.config.storage.engine,
             "problems": [text for text in self._problems(node) if text],
@@ -491,7 +493,7 @@ class NodeService:
 
     def _problems(self, node: NodeStatus) -> list[str]:
         archive = self._archive.problem if self._archive is not None else ""
-        storage_problems = [node.fetch_problem, archive, node.store_away]
+        storage_problems = [node.fetch_problem, archive, node.store_away, _inaccessible_databases(node)]
         tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
         peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
         return [node.alarm, *peer_problems, *storage_problems]
@@ -547,6 +549,17 @@ def _may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
 
 def _may_read_everything(caller: Caller) -> bool:
     return caller.grants is None or caller.grants.covers_everything(KeyAccess.READS)
+
+
+def _inaccessible_databases(node: NodeStatus) -> str:
+    """Describe the problem if a database beyond this node's limit has keys."""
+    last = max(node.databases, default=0)
+    if last < node.database_limit:
+        return ""
+    return (
+        f"database {last} has keys, but limits.databases is {node.database_limit}, so clients of this node cannot "
+        f"access them; set it to at least {last + 1}"
+    )
 
 
 def _checks(node: NodeStatus) -> dict[str, bool]:

@@ -51,6 +51,7 @@ PROMISED = {
     "disk_bytes": "gauge",
     "disk_free_bytes": "gauge",
     "leases": "gauge",
+    "database_keys": "gauge",
     "keys_expiring": "gauge",
     "keys_expired_total": "counter",
     "cluster_time_known": "gauge",
@@ -161,6 +162,12 @@ def test_figures_are_read_at_each_scrape() -> None:
     now.node = status(term=4)
     assert value(node.render(), "raft_term") == 4
     assert value(node.render(), "server_is_leader") == 1
+
+
+def test_keys_are_counted_by_database() -> None:
+    text = NodeMetrics(lambda: figures(node=status(keys=7, databases={3: 7})), ()).render()
+    assert [value(text, "fastkv_database_keys", db=db) for db in "03"] == [0, 7]
+    assert value(text, "fastkv_keys") == 7
 
 
 def test_two_nodes_in_one_process_do_not_meet() -> None:

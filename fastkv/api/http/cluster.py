@@ -103,6 +103,8 @@ def health(context: Context, request: Request) -> None:
     """Handle `GET /health`: return the health report, with status 503 if a check fails."""
     Params(request.query, ())
     report = context.service.health()
+    if context.service.auth_required:       # probes do not authenticate, and a database may belong to one tenant
+        report = {name: value for name, value in report.items() if name != "databases"}
     _respond_health(request, report, report)
 
 

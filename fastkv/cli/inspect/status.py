@@ -57,7 +57,7 @@ def cluster_health(endpoints: str, timeout_s: float) -> dict[str, Any]:
 def _node(endpoint: str, result: dict[str, Any] | FastKVError, known_id: str | None) -> dict[str, Any]:
     if isinstance(result, FastKVError):
         nothing = dict.fromkeys(("term", "commit_index", "applied_index", "revision", "keys", "log_bytes", "engine"))
-        unreachable = {"id": known_id, "address": endpoint, "state": "Unreachable", **nothing}
+        unreachable = {"id": known_id, "address": endpoint, "state": "Unreachable", **nothing, "databases": None}
         return {**unreachable, "health": "unreachable", "problems": [str(result)]}
     from fastkv.cli.node_status import own_state
 
@@ -70,6 +70,7 @@ def _node(endpoint: str, result: dict[str, Any] | FastKVError, known_id: str | N
         "term": health["term"],
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
         "engine": health.get("engine"),     # older releases do not report it
+        "databases": health.get("databases"),
         "health": health["status"],
         "problems": [*(f"check {name!r} failed" for name in failed), *health["problems"]],
     }
@@ -87,4 +88,8 @@ def _show(view: dict[str, Any]) -> None:
     for node in view["nodes"]:
         for problem in node["problems"]:
             click.echo(f"{node['id'] or node['address']}: {problem}")
+    reports = [node for node in view["nodes"] if node["databases"] is not None]
+    databases = max(reports, key=lambda node: node["applied_index"])["databases"] if reports else {}
+    if databases.keys() - {"0"}:
+        click.echo("keys by database: " + ", ".join(f"db{db} {count:,}" for db, count in databases.items()))
     click.echo(f"leader: {view['leader'] or 'none'}")
