@@ -300,9 +300,13 @@ class Limits:
     databases: int = integer(
         16, "databases", 1, 255, "The number of databases. They are numbered from 0, and each has its own keys."
     )
-    value_bytes: int = integer(1 * MIB, "bytes", 1, 16 * MIB, "The maximum size of a value.")
+    value_bytes: int = integer(
+        4 * MIB, "bytes", 1, 16 * MIB,
+        "The maximum size of a value. The default is lower if [other limits](#constraints-between-settings) require "
+        "it.",
+    )
     client_frame_bytes: int = integer(
-        4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The maximum size of a frame from a client."
+        16 * MIB, "bytes", 64 * KIB, 64 * MIB, "The maximum size of a frame from a client."
     )
     peer_frame_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 256 * MIB,
@@ -311,7 +315,7 @@ class Limits:
     hello_bytes: int = integer(
         4096, "bytes", 512, 64 * KIB, "The maximum size of a frame before the handshake is complete."
     )
-    http_body_bytes: int = integer(8 * MIB, "bytes", 1 * KIB, 256 * MIB, "The maximum size of an HTTP request body.")
+    http_body_bytes: int = integer(16 * MIB, "bytes", 1 * KIB, 256 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
         16_384, "connections", 8, 1_000_000, "The maximum number of open connections on each of the two ports."
     )

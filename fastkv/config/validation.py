@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import ipaddress
 
 from fastkv.config.fields import OFF
-from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, NodeConfig
+from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
@@ -14,6 +15,8 @@ ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
+MIN_DEFAULT_VALUE_BYTES = 1 * MIB
+"""The default of `limits.value_bytes` in 0.2. Other limits never lower the default below it."""
 
 
 class Origins:
@@ -34,6 +37,21 @@ class Origins:
 
     def __contains__(self, path: object) -> bool:
         return path in self.locations
+
+
+def fit_default_value_limit(config: NodeConfig, origins: Origins) -> NodeConfig:
+    """Lower an unset `limits.value_bytes` to what the other limits allow, so that files written for 0.2 stay valid."""
+    if "limits.value_bytes" in origins:
+        return config
+    raft, limits = config.raft, config.limits
+    fitting_bytes = min(
+        limits.value_bytes,
+        limits.client_frame_bytes - FRAME_SLACK_BYTES,
+        limits.http_body_bytes,
+        min(limits.peer_frame_bytes, raft.max_uncommitted_bytes) - raft.open_limit_bytes - FRAME_SLACK_BYTES,
+    )
+    value_bytes = max(fitting_bytes, MIN_DEFAULT_VALUE_BYTES)
+    return dataclasses.replace(config, limits=dataclasses.replace(limits, value_bytes=value_bytes))
 
 
 def validate_config(config: NodeConfig, origins: Origins) -> None:
