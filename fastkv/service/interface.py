@@ -18,17 +18,11 @@ from fastkv.config import NodeConfig
 from fastkv.node import NodeStatus
 from fastkv.node.watches import WatchCallback, WatchFilter
 from fastkv.service.authentication import AuthCallback
+from fastkv.service.encoded import Deliver as Deliver
+from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.wire.members import ClusterStatus
-
-Deliver = Callable[[int, int, int, bytes], None]
-"""`deliver(status, flags, revision, payload)` receives the result of a request, exactly once, on the event loop.
-
-`status` is a `Status`, and `flags` are `FrameFlag` bits without RESPONSE. `revision` is the revision of a write's
-result, otherwise 0. `payload` is the response body of a read, or a human-readable UTF-8 message if `status` is an
-error. `deliver` may be called before the method that received it returns.
-"""
 
 
 class Service(Protocol):
@@ -37,6 +31,10 @@ class Service(Protocol):
     @property
     def config(self) -> NodeConfig:
         """The node's configuration."""
+
+    @property
+    def kv(self) -> KeyValueService:
+        """The typed requests on keys, leases and watches."""
 
     @property
     def ready(self) -> bool:

@@ -24,8 +24,9 @@ from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
 from fastkv.service.chunked import map_in_chunks
+from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import HeldMessages
-from fastkv.service.interface import Deliver
+from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
@@ -66,6 +67,7 @@ class NodeService:
         is_draining: Callable[[], bool] = lambda: False,
     ) -> None:
         self.config = config
+        self.kv = KeyValueService(self)
         self._node = node
         self._metrics = metrics
         self._overview = overview

@@ -21,7 +21,7 @@ LONGEST_TTL_MS = 3_162_240_000_000
 """The maximum relative TTL: 100 years."""
 
 _OUTLINE = struct.Struct("<HHHH")
-_COMPARE = struct.Struct("<BBHHHII")
+_COMPARE = struct.Struct("<BBHHHIHH")
 _STEP = struct.Struct("<IBBH")
 _READ = struct.Struct("<IBBHBBH")
 """A step header followed by a GET header."""
@@ -38,11 +38,13 @@ class Compare(NamedTuple):
     relation: Relation
     operand: bytes | int
     end: bytes | None = None
+    db: int | None = None
+    """The database, or None for that of the transaction."""
 
     def encode(self) -> bytes:
         operand = self.operand if isinstance(self.operand, bytes) else self.operand.to_bytes(8, "little")
         end = self.end or b""
-        lengths = len(self.key), len(end), self.end is not None, len(operand), 0
+        lengths = len(self.key), len(end), self.end is not None, len(operand), 0, _db_field(self.db)
         return _COMPARE.pack(self.what, self.relation, *lengths) + self.key + end + operand
 
 
@@ -51,9 +53,15 @@ class Step(NamedTuple):
 
     opcode: int
     body: bytes
+    db: int | None = None
+    """The database, or None for that of the transaction."""
 
     def encode(self) -> bytes:
-        return _STEP.pack(len(self.body), self.opcode, 0, 0) + self.body
+        return _STEP.pack(len(self.body), self.opcode, 0, _db_field(self.db)) + self.body
+
+
+def _db_field(db: int | None) -> int:
+    return 0 if db is None else db + 1
 
 
 def get_step(key: bytes) -> Step:
