@@ -42,6 +42,7 @@ if TYPE_CHECKING:
         CursorExpired,
         FastKVError,
         FutureRevision,
+        InvalidDatabase,
         InvalidKey,
         InvalidTTL,
         KeyTooLarge,
@@ -70,6 +71,7 @@ if TYPE_CHECKING:
         ValueTooLarge,
         WrittenTwice,
         WrongCluster,
+        WrongType,
     )
 
 compiled.configure_imports()
@@ -87,6 +89,7 @@ __all__ = [
     "Deferred",
     "FastKVError",
     "FutureRevision",
+    "InvalidDatabase",
     "InvalidKey",
     "InvalidTTL",
     "Item",
@@ -124,6 +127,7 @@ __all__ = [
     "Written",
     "WrittenTwice",
     "WrongCluster",
+    "WrongType",
     "__version__",
     "connect",
 ]

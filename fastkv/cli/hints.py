@@ -53,6 +53,8 @@ HINTS = {
     # requests
     "INVALID_REQUEST": "",
     "INVALID_KEY": f"a key must be 1 to {MAX_KEY_BYTES} bytes long, and may contain any bytes",
+    "INVALID_DATABASE": "check --db and FASTKV_DB, or raise limits.databases on every node (docs/configuration.md)",
+    "WRONG_TYPE": "use a Redis client for this key, or remove it with `fastkv del KEY`",
     "TOO_LARGE": "split the request, or raise limits.client_frame_bytes on every node",
     "KEY_TOO_LARGE": "use a shorter key, such as a hash of the long one; this limit cannot be changed",
     "VALUE_TOO_LARGE": "split the value across keys, or raise limits.value_bytes on every node (docs/configuration.md)",

@@ -15,7 +15,7 @@ from fastkv.client.bulk_writes import BulkWriter, WriteTally, delete_individuall
 from fastkv.client.cluster import Cluster
 from fastkv.client.coalescing import SMALL_BYTES, RequestCoalescer, unwrap_item, unwrap_revision
 from fastkv.client.connection import Reply
-from fastkv.client.environment import credentials_from_env, endpoints_from_env, tls_from_env
+from fastkv.client.environment import credentials_from_env, db_from_env, endpoints_from_env, tls_from_env
 from fastkv.client.leases import LeaseMixin
 from fastkv.client.marshalling import (
     check_if_revision,
@@ -35,7 +35,7 @@ from fastkv.client.recipes.factory import RecipesMixin
 from fastkv.client.results import ConsistencyName, Duration, Item, Number, Pairs, Text, Written
 from fastkv.client.scan import Scan, scan_request
 from fastkv.client.session import Sessions
-from fastkv.client.settings import Settings
+from fastkv.client.settings import Settings, check_db
 from fastkv.client.tls import ClientCert, ClientTls, TlsOption, create_client_tls, encode_credentials
 from fastkv.client.transaction import (
     AsyncTransaction,
@@ -63,12 +63,15 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     * `Unavailable`, `Overloaded`, `Timeout` or another `NotDone`: nothing was done, so it is safe to retry.
     * `OutcomeUnknown`, for writes only: the write was sent, but no response arrived in time.
     * `Unauthenticated` or `PermissionDenied`, if the cluster requires authentication.
-    * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 511 bytes.
+    * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 4,096 bytes.
+    * `InvalidDatabase`, if the cluster has no database `db`, or `Unsupported`, if it does not support databases yet.
+    * `WrongType`, if a write needs a string and the key holds a Redis collection.
     * `ClientClosed`, after `close`.
 
     Args:
         endpoints: Binary protocol addresses, as `"h1:9001,h2:9001"` or a list. One reachable node is enough.
             The default is `"localhost:9001"`.
+        db: The database that the client's keys, watches and recipes are in; 0 by default.
         timeout: The default time limit of a call in seconds, including retries. It starts when the call gets an
             in-flight slot; a queued call times out only if no request is answered for this long. A method's own
             `timeout` argument covers the whole call, including queueing.
@@ -86,8 +89,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         follow_leader: If False, use only the given endpoints. This is for tools that inspect one node.
         exactly_once: If True, open a session before the first write, so that a write whose response is lost can be
             resent and is applied only once. If False, such a write raises `OutcomeUnknown`.
-        from_env: If True, take the endpoints, `tls`, `cert` and the credentials from the command line's `FASTKV_…`
-            environment variables, unless they are given as arguments.
+        from_env: If True, take the endpoints, `db`, `tls`, `cert` and the credentials from the command line's
+            `FASTKV_…` environment variables, unless they are given as arguments.
 
     Raises:
         ValueError: An argument is invalid, or two arguments conflict.
@@ -102,6 +105,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         self,
         endpoints: str | Iterable[str] | None = None,
         *,
+        db: int | None = None,
         timeout: float = 5.0,
         connect_timeout: float = 1.0,
         max_in_flight: int = 4096,
@@ -118,6 +122,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     ) -> None:
         if endpoints is None:
             endpoints = (from_env and endpoints_from_env()) or DEFAULT_ENDPOINT
+        if db is None:
+            db = db_from_env() if from_env else 0
         if from_env:
             tls, cert = tls_from_env(tls, cert)
             if not (credentials or user or password or token):
@@ -130,6 +136,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             credentials=text_bytes(credentials, "credentials") or encode_credentials(user, password, token),
             tls=create_client_tls(tls, cert),
             follow_leader=follow_leader,
+            db=db,
         )
         self._cluster = Cluster(parse_endpoints(endpoints), settings)
         self._sessions = Sessions(self._cluster, max_in_flight) if exactly_once else None
@@ -148,7 +155,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             Unavailable: No node responded in time.
             WrongCluster: The nodes belong to a different cluster.
             Unauthenticated: The credentials were rejected.
-            Unsupported: The nodes do not support this client's protocol version.
+            Unsupported: The nodes do not support this client's protocol version, or a `db` other than 0.
 
         Example:
             kv = fastkv.AsyncClient("localhost:9001")
@@ -199,7 +206,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """Store a value. Without `ttl` or `lease`, this clears any expiry that the key had.
 
         Args:
-            key: The key, 1 to 511 bytes.
+            key: The key, 1 to 4,096 bytes.
             value: The value.
             if_revision: Write only if the key is at this revision. 0 means that the key must not exist.
             ttl: Expire the key after this many seconds.
@@ -276,8 +283,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     ) -> list[Item]:
         """Read many keys.
 
-        A linearizable read of up to 1024 keys is atomic if the values total less than 4 MiB. Otherwise each key is read
-        separately.
+        A linearizable read of up to 1024 keys is atomic if the values total less than 20 MiB. Otherwise each key is
+        read separately.
 
         Args:
             keys: The keys to read. A single `str` causes a warning, because each character would be a key.
@@ -569,6 +576,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         keys_only: bool = False,
         consistency: ConsistencyName = "linearizable",
         revision: int | None = None,
+        db: int | None = None,
         timeout: float | None = None,
     ) -> Scan:
         """Iterate over a range of keys in byte order; by default, over all keys.
@@ -584,6 +592,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             keys_only: Omit the values.
             consistency: "linearizable", "lease" or "stale"; see `get`.
             revision: Scan the keys as they were at this revision.
+            db: Scan this database instead of the client's. All databases share one revision counter.
             timeout: The time limit for each page, in seconds.
 
         Returns:
@@ -600,7 +609,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         """
         request = scan_request(prefix, start, end, limit, reverse, keys_only, consistency_code(consistency))
         request = replace(request, revision=past_revision(revision))
-        return Scan(self._cluster, request, limit, timeout)
+        return Scan(self._cluster, request, limit, timeout, None if db is None else check_db(db))
 
     def txn(self, *, timeout: float | None = None) -> AsyncTransaction:
         """Create a transaction that is committed at the end of its `async with` block.

@@ -86,8 +86,10 @@ class Cluster:
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
-    async def request(self, opcode: int, body: bytes, *, writes: bool, timeout_s: float | None = None) -> Reply:
-        """Execute one request, with retries. The reply never has a retryable status.
+    async def request(
+        self, opcode: int, body: bytes, *, writes: bool, timeout_s: float | None = None, db: int | None = None
+    ) -> Reply:
+        """Execute one request, with retries, in `db` or the client's database. The reply never has a retryable status.
 
         Raises Timeout, Unavailable or Overloaded if the request was not done by its deadline, OutcomeUnknown for a
         write that was sent but not answered, and ClientClosed after `close`.
@@ -96,7 +98,7 @@ class Cluster:
         try:
             if not isinstance(deadline, float):
                 deadline = await deadline
-            return await self.request_with_retries(deadline, opcode, body, RetryState(writes=writes))
+            return await self.request_with_retries(deadline, opcode, body, RetryState(writes=writes), db=db)
         finally:
             self.release_slot(deadline)
 
@@ -142,7 +144,9 @@ class Cluster:
         bypass._leader_address = self._leader_address
         return bypass
 
-    async def follow_up(self, before: Connection, opcode: int, body: bytes, *, timeout_s: float | None = None) -> Reply:
+    async def follow_up(
+        self, before: Connection, opcode: int, body: bytes, *, timeout_s: float | None = None, db: int | None = None
+    ) -> Reply:
         """Send a read that only the node behind connection `before` can serve. Raises Unavailable if it is down."""
         deadline = self.acquire_slot(timeout_s)
         try:
@@ -154,7 +158,7 @@ class Cluster:
                 raise Unavailable(f"{before.address} is now node {connection.hello.node_id!r}")
             if connection is not before:
                 asyncio.get_running_loop().call_later(FOLLOW_UP_LINGER_S, connection.retire)
-            return await connection.request(opcode, body, deadline)
+            return await connection.request(opcode, body, deadline, db=db)
         except (OSError, ConnectionLostError) as error:
             raise Unavailable(f"connection to {before.address} lost: {error}") from None
         except DeadlinePassedError:
@@ -214,7 +218,13 @@ class Cluster:
         self._loop = loop
 
     async def request_with_retries(
-        self, deadline: float, opcode: int, body: bytes, retry: RetryState, attempt: AttemptResult = None
+        self,
+        deadline: float,
+        opcode: int,
+        body: bytes,
+        retry: RetryState,
+        attempt: AttemptResult = None,
+        db: int | None = None,
     ) -> Reply:
         """Execute a request that holds a slot, retrying until its deadline as far as `retry` allows.
 
@@ -231,7 +241,7 @@ class Cluster:
                     except FastKVError as error:
                         raise retry.outcome(error) from None
                 try:
-                    attempt = await connection.request(opcode, body, deadline, idempotent=retry.safe_to_resend)
+                    attempt = await connection.request(opcode, body, deadline, idempotent=retry.safe_to_resend, db=db)
                 except (DeadlinePassedError, ConnectionLostError) as failed:
                     attempt = failed
             if isinstance(attempt, DeadlinePassedError):

@@ -23,10 +23,27 @@ from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
 from fastkv.client.timer import Timer
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
-from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, dispatch_responses, encode_frame
-from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
+from fastkv.codec import (
+    DATABASE_MIN_VERSION,
+    Batch,
+    FrameFlag,
+    FrameReader,
+    FrameTooLarge,
+    Opcode,
+    Status,
+    dispatch_responses,
+    encode_frame,
+)
+from fastkv.errors import FastKVError, ProtocolError, TooLarge, Unsupported, error_for
 from fastkv.net.certificates import describe_tls_error
-from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body
+from fastkv.wire.client import (
+    ANSWER_LIMIT_BYTES,
+    CLIENT_ROLE,
+    CLIENT_VERSION,
+    HelloReply,
+    decode_hello_reply,
+    encode_hello_body,
+)
 from fastkv.wire.watches import MORE_PARTS
 
 HELLO_LIMIT_BYTES = 64 * 1024
@@ -37,6 +54,8 @@ STALL_THRESHOLD_S = 0.1
 """If a timer fires or a request is sent this late, this process itself was stalled."""
 SLOW_LINK_BYTES_PER_S = 1 << 20
 """The upload rate at which a large request must not make a node look unresponsive."""
+_WITHOUT_DATABASE = frozenset({Opcode.HELLO, Opcode.SESSION, Opcode.STATUS, Opcode.ADMIN, Opcode.LOG, Opcode.BACKUP})
+"""Requests that concern the whole cluster, and so work even if the client's database does not exist."""
 
 
 class Reply(NamedTuple):
@@ -92,6 +111,7 @@ class Connection(asyncio.BufferedProtocol):
         """Done once the socket is closed."""
         self._loop = asyncio.get_running_loop()
         self._settings = settings
+        self._db = settings.db
         self._on_lost = on_lost
         self._on_silent = on_silent
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
@@ -176,7 +196,8 @@ class Connection(asyncio.BufferedProtocol):
         return host, port
 
     async def _handshake(self) -> None:
-        hello = encode_hello_body(CLIENT_ROLE, "", self._settings.cluster, self._settings.credentials)
+        version = DATABASE_MIN_VERSION if self._db else CLIENT_VERSION
+        hello = encode_hello_body(CLIENT_ROLE, "", self._settings.cluster, self._settings.credentials, version=version)
         try:
             reply = await self.request(Opcode.HELLO, hello, self._loop.time() + self._settings.hello_timeout_s)
         except ConnectionLostError as lost:
@@ -189,9 +210,18 @@ class Connection(asyncio.BufferedProtocol):
             self.hello = decode_hello_reply(reply.body)
         except ValueError as error:
             raise ProtocolError(f"invalid HELLO response from {self.address}: {error}") from None
+        self._check_db_support(self._db)
         self._handshake_done = True
         self._frame_limit_bytes = self.hello.max_frame_bytes
         self._reader.limit_bytes = ANSWER_LIMIT_BYTES
+
+    def _check_db_support(self, db: int) -> None:
+        """Raise Unsupported if the node would ignore the database of a request, and use database 0 instead."""
+        if db and self.hello.newest < DATABASE_MIN_VERSION:
+            raise Unsupported(
+                f"cannot use database {db}: it requires protocol version {DATABASE_MIN_VERSION}, but {self.address} "
+                f"uses version {self.hello.newest or 1}; upgrade every node, and unpin cluster.protocol_version"
+            )
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -200,8 +230,10 @@ class Connection(asyncio.BufferedProtocol):
         """Whether the connection accepts new requests."""
         return self._reason is None and not self._retired
 
-    async def request(self, opcode: int, body: bytes, deadline: float, *, idempotent: bool = False) -> Reply:
-        """Send a request and wait for its response until `deadline`, in loop time.
+    async def request(
+        self, opcode: int, body: bytes, deadline: float, *, idempotent: bool = False, db: int | None = None
+    ) -> Reply:
+        """Send a request and wait for its response until `deadline`, in loop time. `db` overrides the client's.
 
         If the node stops responding and another node is known, an `idempotent` request fails early with
         ConnectionLostError. That error and DeadlinePassedError report whether the request was sent.
@@ -209,9 +241,13 @@ class Connection(asyncio.BufferedProtocol):
         A cancelled request that is still unsent is never sent, and a late response to it is ignored.
         """
         self._check(len(body))
+        if db is None:
+            db = self._db if self._db and opcode not in _WITHOUT_DATABASE else 0
+        else:
+            self._check_db_support(db)
         self._last_id += 1
         request_id = self._last_id
-        frame = encode_frame(opcode, 0, 0, request_id, body)
+        frame = encode_frame(opcode, 0, db, request_id, body)
         pending = self._begin(request_id, PendingRequest(opcode, frame, self._loop, deadline, idempotent))
         try:
             outcome: Reply | Exception = await pending.future
@@ -230,7 +266,7 @@ class Connection(asyncio.BufferedProtocol):
         self._check(batch.max_body_bytes)
         request_id = self._last_id + 1
         self._last_id += len(batch)
-        batch.assign_ids(request_id)
+        batch.assign_ids(request_id, self._db)
         pending = PendingRequest(batch.opcode, batch.frames, self._loop, deadline, idempotent)
         self._batches.append((batch, self._begin(request_id, pending)))
         try:
@@ -271,7 +307,7 @@ class Connection(asyncio.BufferedProtocol):
             raise ConnectionLostError(self._reason or ClientClosed(), sent=False)
         self._last_id += 1
         self._subscriptions[self._last_id] = on_reply
-        self._transport.write(encode_frame(opcode, 0, 0, self._last_id, body))
+        self._transport.write(encode_frame(opcode, 0, self._db, self._last_id, body))
         self._keepalive.wake()
         return self._last_id
 

@@ -17,6 +17,15 @@ def endpoints_from_env() -> str:
     return os.environ.get("FASTKV_ENDPOINTS", "")
 
 
+def db_from_env() -> int:
+    """Return FASTKV_DB, or 0. Raises ValueError if it is not a number."""
+    text = os.environ.get("FASTKV_DB") or "0"
+    try:
+        return int(text)
+    except ValueError:
+        raise ValueError(f"FASTKV_DB must be a database number, got {text!r}") from None
+
+
 def tls_from_env(
     tls: TlsOption | ClientTls, cert: ClientCert | None
 ) -> tuple[TlsOption | ClientTls, ClientCert | None]:

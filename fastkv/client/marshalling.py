@@ -10,6 +10,7 @@ from datetime import timedelta
 from fastkv.client.connection import Reply
 from fastkv.client.results import ConsistencyName, Duration, Item, Number, Text
 from fastkv.codec import MAX_KEY_BYTES, Consistency, FrameFlag, ItemFactory, Status
+from fastkv.codec.record import encode_record
 from fastkv.errors import (
     AnswerLost,
     Compacted,
@@ -30,7 +31,6 @@ from fastkv.wire.client import (
     decode_write_result,
 )
 from fastkv.wire.counter import decode_number
-from fastkv.wire.transactions import TTL_FLAG
 
 _CONSISTENCY: dict[str, Consistency] = {
     "linearizable": Consistency.LINEARIZABLE,
@@ -120,15 +120,8 @@ def number_of(reply: Reply) -> Number:
 
 def item_of(key: bytes, record: Record, *, with_value: bool = True) -> Item:
     """Convert a wire record to an `Item`."""
-    return Item(
-        key=key,
-        value=record.value if with_value else None,
-        revision=record.mod_revision,
-        version=record.version,
-        create_revision=record.create_revision,
-        lease=0 if record.lease & TTL_FLAG else record.lease,
-        deadline_ms=record.lease ^ TTL_FLAG if record.lease & TTL_FLAG else 0,
-    )
+    item = ITEMS.from_record(key, encode_record(record))
+    return item if with_value else replace(item, value=None)
 
 
 def previous_item(key: bytes, reply: Reply) -> Item:

@@ -29,10 +29,13 @@ RemainingTimeout = Callable[[], float | None]
 async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: float | None) -> list[Item] | None:
     """Read up to `MAX_ATOMIC_READ_KEYS` keys at one revision.
 
-    Returns None if the values are too large for one response, or the cluster does not support transactions yet.
+    Returns None if the keys or the values are too large for one frame, or the cluster has no transactions yet.
     """
     command = encode_command(Kind.ENTRY_TXN, b"", encode_reads(keys))
-    reply = await cluster.request(Opcode.TXN, command, writes=False, timeout_s=timeout_s)
+    try:
+        reply = await cluster.request(Opcode.TXN, command, writes=False, timeout_s=timeout_s)
+    except TooLarge:
+        return None
     if reply.status != Status.OK:
         error = error_from_reply(reply)
         if isinstance(error, (TooLarge, Unsupported)):

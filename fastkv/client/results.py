@@ -20,6 +20,9 @@ Duration = float | timedelta
 ConsistencyName = Literal["linearizable", "lease", "stale"]
 """The consistency level of a read; see `AsyncClient.get`."""
 
+TypeName = Literal["string", "list", "hash", "set", "zset", "stream", "unknown"]
+"""The type of a key, as Redis names it. `unknown` is a type of a later release."""
+
 
 @dataclass(frozen=True, slots=True)
 class Item:
@@ -31,7 +34,7 @@ class Item:
 
     key: bytes
     value: bytes | None
-    """The value; None if the key does not exist, and in scans with `keys_only`."""
+    """The value; None if the key does not exist or is not a string, and in scans with `keys_only`."""
     revision: int = 0
     """The revision of the key's last write. Pass it as `if_revision` for a compare-and-swap."""
     version: int = 0
@@ -48,6 +51,8 @@ class Item:
     """For `get_and_set` and `get_and_delete`, the revision of the write that replaced this item. Otherwise None."""
     deadline_ms: int = 0
     """For a key with its own TTL, the expiry in Unix milliseconds of cluster time. Otherwise 0."""
+    type: TypeName = "string"
+    """`string`, unless the key holds a Redis collection, whose elements only the Redis API can read."""
 
     def __bool__(self) -> bool:
         return self.exists
@@ -110,8 +115,13 @@ class Change:
 
     @property
     def value(self) -> bytes | None:
-        """The new value, or None if the key was deleted."""
+        """The new value, or None if the key was deleted or is not a string."""
         return self.item.value
+
+    @property
+    def type(self) -> TypeName:
+        """The type of the key after the change; see `Item.type`."""
+        return self.item.type
 
     @property
     def text(self) -> str | None:

@@ -33,7 +33,10 @@ ITERATIONS_TO_SEND = 2
 class Scan:
     """An asynchronous iterator over the items of a range, in order. Created by `AsyncClient.scan`."""
 
-    def __init__(self, cluster: Cluster, request: ScanRequest, limit: int | None, timeout_s: float | None) -> None:
+    def __init__(
+        self, cluster: Cluster, request: ScanRequest, limit: int | None, timeout_s: float | None, db: int | None = None
+    ) -> None:
+        self._db = db  # None for the client's database
         self._cluster = cluster
         self._request = request
         self._left = limit  # items still wanted; None for all
@@ -108,10 +111,12 @@ class Scan:
     async def _request_page(self) -> Reply:
         body = encode_scan_request(self._request)
         if self._connection is None:
-            reply = await self._cluster.request(Opcode.SCAN, body, writes=False, timeout_s=self._timeout_s)
+            reply = await self._cluster.request(Opcode.SCAN, body, writes=False, timeout_s=self._timeout_s, db=self._db)
         else:
             try:
-                reply = await self._cluster.follow_up(self._connection, Opcode.SCAN, body, timeout_s=self._timeout_s)
+                reply = await self._cluster.follow_up(
+                    self._connection, Opcode.SCAN, body, timeout_s=self._timeout_s, db=self._db
+                )
             except Unavailable:
                 self._connection = None     # it may be behind a load balancer; any node can forward to it
                 return await self._request_page()

@@ -5,9 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from fastkv.client.tls import ClientTls
+from fastkv.codec import PRIVATE_DB
 
 PASSWORD_CHECK_S = 4.0
 """Extra time for a handshake with a password. Hashing is deliberately slow, and much slower on a busy node."""
+
+
+def check_db(db: int) -> int:
+    """Return a database number. Raises TypeError or ValueError if no cluster can have that database."""
+    if not isinstance(db, int) or isinstance(db, bool):
+        raise TypeError(f"db must be an int, not {type(db).__name__}")
+    if not 0 <= db < PRIVATE_DB:
+        raise ValueError(f"db must be from 0 to {PRIVATE_DB - 1}, got {db}")
+    return db
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +43,8 @@ class Settings:
     """The source of TLS contexts, or None for plaintext."""
     follow_leader: bool = True
     """Whether to switch to the leader. If False, only the endpoints are used, and followers forward requests."""
+    db: int = 0
+    """The database that requests apply to."""
 
     @property
     def hello_timeout_s(self) -> float:
@@ -40,6 +52,7 @@ class Settings:
         return self.connect_timeout_s + (PASSWORD_CHECK_S if self.credentials.startswith(b"Basic ") else 0)
 
     def __post_init__(self) -> None:
+        check_db(self.db)
         for name in ("timeout_s", "connect_timeout_s", "max_in_flight", "ping_after_s", "answer_limit_s"):
             if not getattr(self, name) > 0:
                 raise ValueError(f"{name} must be greater than 0, got {getattr(self, name)!r}")

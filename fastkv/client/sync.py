@@ -248,6 +248,7 @@ class Client(BlockingRecipesMixin):
         keys_only: bool = False,
         consistency: ConsistencyName = "linearizable",
         revision: int | None = None,
+        db: int | None = None,
         timeout: float | None = None,
     ) -> SyncScan:
         """Return an iterator over a range of keys, from one consistent view. See `AsyncClient.scan`.
@@ -265,6 +266,7 @@ class Client(BlockingRecipesMixin):
             keys_only=keys_only,
             consistency=consistency,
             revision=revision,
+            db=db,
             timeout=timeout,
         )
         return SyncScan(self._call, scan)

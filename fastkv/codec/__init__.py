@@ -22,6 +22,7 @@ if TYPE_CHECKING or COMPILED:
     from fastkv._core.client.escape import escape, escape_bytes, format_page
     from fastkv._core.client.items import ItemFactory
     from fastkv._core.codes import (
+        DATABASE_MIN_VERSION,
         FRAME_HEADER_BYTES,
         HELLO_RESTORED_MIN_VERSION,
         MAX_DEPTH,
@@ -29,6 +30,7 @@ if TYPE_CHECKING or COMPILED:
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
         OPEN_SESSION,
+        PRIVATE_DB,
         RESULT_BYTES,
         SESSION_ENTRY_BYTES,
         SESSION_WINDOW,
@@ -49,6 +51,7 @@ if TYPE_CHECKING or COMPILED:
 else:
     from fastkv.codec.batch import Batch, dispatch_responses, encode_reads, encode_writes
     from fastkv.codec.codes import (
+        DATABASE_MIN_VERSION,
         FRAME_HEADER_BYTES,
         HELLO_RESTORED_MIN_VERSION,
         MAX_DEPTH,
@@ -56,6 +59,7 @@ else:
         MAX_KEYS_PER_ENTRY,
         MAX_STEPS,
         OPEN_SESSION,
+        PRIVATE_DB,
         RESULT_BYTES,
         SESSION_ENTRY_BYTES,
         SESSION_WINDOW,
@@ -76,9 +80,10 @@ else:
     from fastkv.codec.items import ItemFactory
 
 __all__ = [
-    "COMPILED", "FRAME_HEADER_BYTES", "HELLO_RESTORED_MIN_VERSION", "MAX_DEPTH", "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES",
-    "MAX_STEPS", "OPEN_SESSION", "OPERATIONS", "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "Batch",
-    "Cause", "CompareTarget", "Consistency", "FrameFlag", "FrameReader", "FrameTooLarge", "ItemFactory", "Kind",
-    "LeaseOp", "Opcode", "Relation", "ScanFlag", "Status", "dispatch_responses", "encode_command", "encode_frame",
-    "encode_pairs", "encode_reads", "encode_writes", "escape", "escape_bytes", "format_page", "prefix_end",
+    "COMPILED", "DATABASE_MIN_VERSION", "FRAME_HEADER_BYTES", "HELLO_RESTORED_MIN_VERSION", "MAX_DEPTH",
+    "MAX_KEYS_PER_ENTRY", "MAX_KEY_BYTES", "MAX_STEPS", "OPEN_SESSION", "OPERATIONS", "PRIVATE_DB", "RESULT_BYTES",
+    "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "Batch", "Cause", "CompareTarget", "Consistency", "FrameFlag",
+    "FrameReader", "FrameTooLarge", "ItemFactory", "Kind", "LeaseOp", "Opcode", "Relation", "ScanFlag", "Status",
+    "dispatch_responses", "encode_command", "encode_frame", "encode_pairs", "encode_reads", "encode_writes", "escape",
+    "escape_bytes", "format_page", "prefix_end",
 ]  # fmt: skip

@@ -49,6 +49,7 @@ class Batch:
         self._keys = keys
         self._factory = factory
         self._first_id = 0
+        self._db = 0
 
     def __len__(self) -> int:
         return len(self.results)
@@ -57,12 +58,12 @@ class Batch:
     def frames(self) -> bytes:
         """The encoded requests; valid after `assign_ids`."""
         numbered = enumerate(self._bodies, self._first_id)
-        return b"".join([encode_frame(self.opcode, 0, 0, request_id, body) for request_id, body in numbered])
+        return b"".join([encode_frame(self.opcode, 0, self._db, request_id, body) for request_id, body in numbered])
 
-    def assign_ids(self, first_id: int) -> None:
-        """Assign consecutive request ids from `first_id`. Call once, before sending."""
+    def assign_ids(self, first_id: int, db: int = 0) -> None:
+        """Assign consecutive request ids from `first_id`, and the database. Call once, before sending."""
         assert not self._first_id, "a batch can be sent only once"
-        self._first_id = first_id
+        self._first_id, self._db = first_id, db
 
     def covers(self, request_id: int) -> bool:
         """Return whether the id belongs to one of the requests."""

@@ -6,9 +6,13 @@ import struct
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from fastkv.codec.record import RECORD_HEADER, TTL_FLAG, decode_record
+from fastkv.codec.record import RECORD_HEADER, TTL_FLAG
 
 _Item = TypeVar("_Item")
+
+VERSION_BITS = 56
+"""The rest of a record's version field is the key's type."""
+TYPE_NAMES = ("string", "list", "hash", "set", "zset", "stream")
 
 PAGE = struct.Struct("<QIHxx")
 """Revision, number of items, cursor length. The cursor and the items follow."""
@@ -44,12 +48,16 @@ class ItemFactory(Generic[_Item]):
     def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> _Item:
         """Create an item from the fields of a record."""
         lease_id, deadline_ms = (0, lease ^ TTL_FLAG) if lease & TTL_FLAG else (lease, 0)
-        return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms)
+        key_type, version = divmod(version, 1 << VERSION_BITS)
+        name = TYPE_NAMES[key_type] if key_type < len(TYPE_NAMES) else "unknown"
+        value = None if key_type else value
+        return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms, type=name)
 
     def from_record(self, key: bytes, record: bytes) -> _Item:
         """Decode the record of a key. Raises ValueError if the record is too short."""
-        found = decode_record(record)
-        return self.make(key, found.value, found.mod_revision, found.create_revision, found.version, found.lease)
+        if len(record) < RECORD_HEADER.size:
+            raise ValueError(f"record must be at least {RECORD_HEADER.size} bytes, got {len(record)}")
+        return self.make(key, record[RECORD_HEADER.size :], *RECORD_HEADER.unpack_from(record))
 
     def from_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[_Item]]:
         """Decode a SCAN response into its revision, cursor and items. Raises ValueError if it is invalid."""

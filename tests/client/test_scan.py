@@ -184,7 +184,7 @@ async def test_contradictory_parameters_are_refused() -> None:
     with pytest.raises(ValueError, match="limit"):
         kv.scan(limit=-1)
     with pytest.raises(fastkv.KeyTooLarge):
-        kv.scan(prefix="a" * 512)
+        kv.scan(prefix="a" * 4097)
     await kv.close()
 
 

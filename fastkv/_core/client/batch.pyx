@@ -44,7 +44,7 @@ cdef class Batch:
         return len(self.results)
 
     cdef uint8_t* add_frame(self, WriteBuffer out, Py_ssize_t body_bytes) except NULL:
-        """Append a frame header and return the space for its body. `assign_ids` sets the request id later."""
+        """Append a frame header and return the space for its body. `assign_ids` sets the database and the id."""
         cdef uint8_t* at
         if body_bytes > 0xFFFF_FFFF:
             raise ValueError(f"frame body must be smaller than 4 GiB, got {body_bytes} bytes")
@@ -52,7 +52,6 @@ cdef class Batch:
         store_u32(at, <uint32_t>body_bytes)
         at[4] = <uint8_t>self.opcode
         at[5] = 0
-        store_u16(at + 6, 0)
         self.max_body_bytes = max(self.max_body_bytes, body_bytes)
         return at + FRAME_HEADER_BYTES
 
@@ -62,13 +61,14 @@ cdef class Batch:
         self.outstanding = count
         return self
 
-    def assign_ids(self, uint64_t first_id):
-        """Assign consecutive request ids from `first_id`. Call once, before sending."""
+    def assign_ids(self, uint64_t first_id, uint16_t db=0):
+        """Assign consecutive request ids from `first_id`, and the database. Call once, before sending."""
         cdef uint8_t* at = <uint8_t*>PyBytes_AS_STRING(self.frames)     # safe to mutate: not shared yet
         cdef Py_ssize_t number
         assert not self.first_id, "a batch can be sent only once"
         self.first_id = first_id
         for number in range(len(self.results)):
+            store_u16(at + 6, db)
             store_u64(at + 8, first_id + <uint64_t>number)
             at += FRAME_HEADER_BYTES + load_u32(at)
 

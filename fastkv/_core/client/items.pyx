@@ -13,6 +13,7 @@ from cpython.object cimport Py_TYPE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
+from fastkv._core.record cimport VERSION_BITS
 from fastkv._core.state.leases cimport TTL_FLAG
 
 cdef extern from "Python.h":
@@ -24,11 +25,12 @@ cdef enum:
     RECORD_BYTES = 32       # the header; the value follows
 
 
-# The slots of an item, in order. The last three are always None here.
+# The slots of an item, in order. Those of stale reads and `replaced_at` are always None here.
 FIELDS = (
     "key", "value", "revision", "version", "create_revision", "lease", "deadline_ms", "applied_index", "age_ms",
-    "replaced_at",
+    "replaced_at", "type",
 )
+cdef tuple TYPE_NAMES = ("string", "list", "hash", "set", "zset", "stream") + ("unknown",) * 250    # by KeyType
 
 
 cdef inline int set_slot(object slot, object item, object value) except -1:
@@ -56,16 +58,18 @@ cdef class ItemFactory:
     cdef object make(self, object key, object value, uint64_t mod, uint64_t version, uint64_t create, uint64_t lease):
         cdef object item = PyType_GenericAlloc(self.item_class, 0)
         cdef tuple slots = self.slots
+        cdef uint8_t key_type = <uint8_t>(version >> VERSION_BITS)
         set_slot(slots[0], item, key)
-        set_slot(slots[1], item, value)
+        set_slot(slots[1], item, None if key_type else value)
         set_slot(slots[2], item, mod)
-        set_slot(slots[3], item, version)
+        set_slot(slots[3], item, version & ((<uint64_t>1 << VERSION_BITS) - 1))
         set_slot(slots[4], item, create)
         set_slot(slots[5], item, 0 if lease & TTL_FLAG else lease)
         set_slot(slots[6], item, lease ^ TTL_FLAG if lease & TTL_FLAG else 0)
         set_slot(slots[7], item, None)
         set_slot(slots[8], item, None)
         set_slot(slots[9], item, None)
+        set_slot(slots[10], item, TYPE_NAMES[key_type])
         PyObject_GC_UnTrack(<void*>item)
         return item
 
