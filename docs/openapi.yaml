@@ -564,8 +564,8 @@ paths:
                   properties:
                     set: {type: string, enum: [role]}
                     name: {$ref: "#/components/schemas/Name"}
-                    read: {type: array, items: {type: string}, description: "Keys; a trailing * matches a prefix"}
-                    write: {type: array, items: {type: string}}
+                    read: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+                    write: {type: array, items: {$ref: "#/components/schemas/Grant"}}
                     rights: {type: array, items: {type: string, enum: [status, log, backup, members, users]}}
                 - type: object
                   required: [set, name, user, sha256]
@@ -1225,6 +1225,17 @@ components:
               promote: {type: boolean}
               match: {type: [integer, "null"]}
               is_leader: {type: boolean}
+    Grant:
+      oneOf:
+        - type: string
+          description: A key of database 0, or a prefix with a trailing *. A lone * covers every database
+        - type: object
+          description: A key, a prefix or all keys of one database
+          required: [keys, db]
+          additionalProperties: false
+          properties:
+            keys: {type: string}
+            db: {type: integer, minimum: 0, maximum: 254}
     Checks:
       type: object
       additionalProperties: {type: boolean}

@@ -17,6 +17,7 @@ from fastkv.cli.output import exit_on_error, print_json, print_table
 
 SECRET_BYTES = 32
 ADMIN = "admin"
+LAST_DB = 254
 
 
 @click.group()
@@ -117,6 +118,11 @@ def role() -> None:
 @click.option("--read", multiple=True, metavar="KEYS", help="Allow reading a key or a prefix ('app/*'). Repeatable.")
 @click.option("--write", multiple=True, metavar="KEYS", help="Allow writing and deleting a key or prefix. Repeatable.")
 @click.option(
+    "--db", "databases", multiple=True, type=click.IntRange(0, LAST_DB), metavar="N",
+    help="Apply --read and --write to this database only. Repeatable. Without it, '*' covers every database, and "
+    "other keys are in database 0.",
+)  # fmt: skip
+@click.option(
     "--right", "rights", multiple=True, type=click.Choice(["status", "log", "backup", "members", "users"]),
     help="Grant a cluster permission: status (metrics and console), log, backup, members (also leadership "
     "transfer) or users. Repeatable.",
@@ -126,6 +132,7 @@ def set_role(
     name: str,
     read: tuple[str, ...],
     write: tuple[str, ...],
+    databases: tuple[int, ...],
     rights: tuple[str, ...],
     endpoints: str,
     timeout_s: float,
@@ -139,8 +146,15 @@ def set_role(
     Example:
       fastkv role set app --read 'app/*' --write 'app/*'
       fastkv role set watcher --read '*' --right status
+      fastkv role set cache --db 1 --read '*' --write '*'
     """
-    request = {"set": "role", "name": name, "read": list(read), "write": list(write), "rights": list(rights)}
+    if databases and not (read or write):
+        raise click.UsageError("--db requires --read or --write; a --right always applies to the whole cluster")
+
+    def ranges(patterns: tuple[str, ...]) -> list[Any]:
+        return [{"keys": keys, "db": db} for db in databases for keys in patterns] if databases else list(patterns)
+
+    request = {"set": "role", "name": name, "read": ranges(read), "write": ranges(write), "rights": list(rights)}
     _change_rules(request, endpoints, timeout_s, as_json)
 
 
@@ -264,6 +278,8 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
     def cell(column: str, value: Any) -> str:
         if column == "ends_ms":
             return _format_expiry(value)
+        if column in ("read", "write"):
+            value = [each if isinstance(each, str) else f"{each['keys']} (db {each['db']})" for each in value]
         return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
 
     rows = [((name, *(cell(column, each[column]) for column in columns[1:])), None) for name, each in found.items()]

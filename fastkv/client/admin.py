@@ -37,6 +37,7 @@ class AdminMixin:
 
         Example:
             await kv.admin({"do": "transfer", "to": "node-2"})
+            await kv.admin({"do": "rules", "set": "role", "name": "cache", "read": [{"keys": "*", "db": 1}]})
         """
         is_read = request.get("do") in ("members", "access")
         reply = await self._cluster.request(

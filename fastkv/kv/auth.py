@@ -13,6 +13,7 @@ from typing import Any
 
 import orjson
 
+from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, MAX_KEY_BYTES, PRIVATE_DB
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import prefix_end
 
@@ -25,9 +26,10 @@ leader, and manage users.
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
-Range = tuple[bytes, bytes]
-"""The keys in [start, end). An empty end means unbounded."""
+Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
+"""The keys in [start, end) of the database that follows, or else of database 0. An empty end means unbounded."""
 ALL_KEYS: Range = (b"", b"")
+"""All keys of every database: the only range without a database that is not limited to database 0."""
 
 
 class AuthChangeRefusedError(Exception):
@@ -83,6 +85,12 @@ class AuthDocument:
             frozenset().union(*(role.rights for role in roles)),
         )
 
+    @property
+    def min_version(self) -> int:
+        """The protocol version that all nodes need to decode this document."""
+        names_database = any(len(each) > 2 for role in self.roles.values() for each in (*role.reads, *role.writes))
+        return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
+
     def encode(self) -> bytes:
         """Encode the document for the log. Keys are written as Latin-1, which maps every byte to a character."""
         roles = {
@@ -111,15 +119,15 @@ class AuthDocument:
         )
 
     def describe(self) -> dict[str, Any]:
-        """Return the document for display: without hashes, and with ranges in the syntax of `parse_key_range`."""
+        """Return the document for display: without hashes, and with ranges in the form that `apply_change` takes."""
         return {
             "users": {
                 name: {"roles": list(user.roles), "password": bool(user.password)} for name, user in self.users.items()
             },
             "roles": {
                 name: {
-                    "read": _format_ranges(role.reads),
-                    "write": _format_ranges(role.writes),
+                    "read": [_format_range(each) for each in role.reads],
+                    "write": [_format_range(each) for each in role.writes],
                     "rights": sorted(role.rights),
                 }
                 for name, role in {ADMIN: ADMINISTRATOR, **self.roles}.items()
@@ -131,28 +139,33 @@ class AuthDocument:
         }
 
 
-def _encode_ranges(ranges: tuple[Range, ...]) -> list[list[str]]:
-    return [[start.decode("latin-1"), end.decode("latin-1")] for start, end in ranges]
+def _encode_ranges(ranges: tuple[Range, ...]) -> list[list[Any]]:
+    return [[each[0].decode("latin-1"), each[1].decode("latin-1"), *each[2:]] for each in ranges]
 
 
-def _decode_ranges(texts: list[list[str]]) -> tuple[Range, ...]:
-    return tuple((start.encode("latin-1"), end.encode("latin-1")) for start, end in texts)
+def _decode_ranges(encoded: list[list[Any]]) -> tuple[Range, ...]:
+    return tuple((start.encode("latin-1"), end.encode("latin-1"), *db) for start, end, *db in encoded)
 
 
-def _format_ranges(ranges: tuple[Range, ...]) -> list[str]:
-    """Format prefixes with a trailing `*` and single keys without. No other ranges can be granted."""
-    return [
-        start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*") for start, end in ranges
-    ]
+def _format_range(granted: Range) -> str | dict[str, Any]:
+    """Format a prefix with a trailing `*` and a single key without. No other ranges can be granted."""
+    start, end = granted[:2]
+    keys = start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*")
+    return keys if len(granted) == 2 else {"keys": keys, "db": granted[2]}
 
 
-def parse_key_range(text: str) -> Range:
-    """Parse a key pattern: `app/*` is a prefix, `*` is all keys, and `app` is a single key."""
-    if text.endswith("*"):
-        prefix = text[:-1].encode(errors="surrogateescape")
-        return prefix, prefix_end(prefix)
-    key = text.encode(errors="surrogateescape")
-    return key, key + b"\0"
+def parse_key_range(text: str, db: int | None = None) -> Range:
+    """Parse a key pattern: `app/*` is a prefix, `*` is all keys, and `app` is a single key.
+
+    Without `db`, `*` covers every database, and any other pattern is in database 0.
+    """
+    start = text.removesuffix("*").encode(errors="surrogateescape")
+    if len(start) > MAX_KEY_BYTES:
+        raise ValueError(f"invalid key or prefix {text[:32]!r}...: {len(start)} bytes; the limit is {MAX_KEY_BYTES}")
+    end = prefix_end(start) if text.endswith("*") else start + b"\0"
+    if db is None or (db == 0 and (start, end) != ALL_KEYS):    # this form needs no newer protocol version
+        return start, end
+    return start, end, db
 
 
 # -- changes -----------------------------------------------------------------------------------------------------------
@@ -213,8 +226,7 @@ def _build_role(document: AuthDocument, name: str, request: Mapping[str, Any]) -
     rights = frozenset(_list_field(request, "rights"))
     if not rights <= set(RIGHTS):
         raise ValueError(f'"rights" may only contain {", ".join(RIGHTS)}')
-    reads, writes = (tuple(parse_key_range(text) for text in _list_field(request, key)) for key in ("read", "write"))
-    return Role(reads, writes, rights)
+    return Role(_ranges_field(request, "read"), _ranges_field(request, "write"), rights)
 
 
 def _build_token(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Token:
@@ -226,6 +238,25 @@ def _build_token(document: AuthDocument, name: str, request: Mapping[str, Any]) 
     if not re.fullmatch("[0-9a-f]{64}", sha256) or type(ends_ms) is not int:
         raise ValueError('invalid token: "sha256" must be the hex SHA-256 of its secret, and "ends_ms" an integer')
     return Token(user, sha256, ends_ms, _string_field(request, "note"))
+
+
+def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
+    """Parse a list of patterns. A database is part of an item, because an older leader would ignore a new field."""
+    invalid = f'"{name}" must be a list of strings, or of objects such as {{"keys": "app/*", "db": 1}}'
+    items = request.get(name, [])
+    if not isinstance(items, list):
+        raise ValueError(invalid)
+    ranges = []
+    for item in items:
+        if isinstance(item, str):
+            ranges.append(parse_key_range(item))
+        elif not isinstance(item, dict) or item.keys() != {"keys", "db"} or not isinstance(item["keys"], str):
+            raise ValueError(invalid)
+        elif type(item["db"]) is not int or not 0 <= item["db"] < PRIVATE_DB:
+            raise ValueError(f'invalid database in "{name}": "db" must be an integer from 0 to {PRIVATE_DB - 1}')
+        else:
+            ranges.append(parse_key_range(item["keys"], item["db"]))
+    return tuple(ranges)
 
 
 def _list_field(request: Mapping[str, Any], name: str) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
 Deliver = Callable[[int, dict[str, Any]], None]
 CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
 AUTH_UNSUPPORTED = "some nodes do not support users and roles yet: upgrade them first; nothing was done"
+DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
 
 
 @dataclass(slots=True)
@@ -29,9 +30,12 @@ class _PendingChange:
 
 @dataclass(slots=True)
 class _DeferredChange:
-    """A request that waits until the cluster's protocol version supports auth. A new cluster needs a moment."""
+    """A request that waits until the cluster's protocol version supports it. A new cluster needs a moment."""
 
     request: Mapping[str, Any]
+    min_version: int
+    auth_version: int
+    """The version of the permissions that authorized the request."""
     deadline: int
     deliver: Deliver
 
@@ -48,11 +52,15 @@ class AuthChanges:
         self._deferred: list[_DeferredChange] = []
 
     def submit(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
-        """Execute a change on the leader, or defer it until every node supports auth."""
+        """Execute a change on the leader, or defer it until every node supports it."""
         if self._raft.membership.version < AUTH_MIN_VERSION:
-            self._deferred.append(_DeferredChange(request, now + self._timeout_ticks, deliver))
+            self._defer(request, AUTH_MIN_VERSION, deliver, now + self._timeout_ticks)
         else:
             self._execute(request, deliver, now)
+
+    def _defer(self, request: Mapping[str, Any], min_version: int, deliver: Deliver, deadline: int) -> None:
+        auth_version = self._machine.table.auth.version
+        self._deferred.append(_DeferredChange(request, min_version, auth_version, deadline, deliver))
 
     def _execute(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
         rules = self._machine.table.auth
@@ -60,12 +68,17 @@ class AuthChanges:
             deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
             return
         try:
-            document = apply_change(AuthDocument.decode(rules.document), request).encode()
+            changed = apply_change(AuthDocument.decode(rules.document), request)
+            document = changed.encode()
         except AuthChangeRefusedError as reason:
             deliver(Status.CHANGE_REFUSED, {"error": str(reason)})
             return
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
+            return
+        if changed.min_version > self._raft.membership.version:
+            # Half the timeout, so that the refusal arrives before the sender gives up with an unknown outcome.
+            self._defer(request, changed.min_version, deliver, now + self._timeout_ticks // 2)
             return
         builder = BatchBuilder()
         builder.append(Kind.ENTRY_RULES, rules.version.to_bytes(8, "little") + document)
@@ -94,10 +107,13 @@ class AuthChanges:
         """Start deferred changes, and fail the changes that have timed out. Called each tick."""
         deferred, self._deferred = self._deferred, []
         for item in deferred:
-            if self._raft.membership.version >= AUTH_MIN_VERSION:
+            if self._machine.table.auth.version != item.auth_version:       # its sender may have lost permission
+                item.deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
+            elif self._raft.membership.version >= item.min_version:
                 self._execute(item.request, item.deliver, now)
             elif item.deadline <= now:
-                item.deliver(Status.UNSUPPORTED, {"error": AUTH_UNSUPPORTED})
+                reason = AUTH_UNSUPPORTED if item.min_version == AUTH_MIN_VERSION else DATABASES_UNSUPPORTED
+                item.deliver(Status.UNSUPPORTED, {"error": reason})
             else:
                 self._deferred.append(item)
         for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:

@@ -112,3 +112,38 @@ def test_no_user_gets_more_ranges_than_the_front_end_supports() -> None:
     ):
         with pytest.raises(AuthChangeRefusedError, match="user bob exceed the key range limits: at most 64"):
             apply_change(access, asked)
+
+
+def role_with(*reads: object) -> AuthDocument:
+    return apply_change(AuthDocument(), {"set": "role", "name": "r", "read": list(reads)})
+
+
+def test_a_range_can_name_a_database() -> None:
+    reads = ["a", {"keys": "b/*", "db": 254}, {"keys": "*", "db": 0}, "*"]
+    access = role_with(*reads)
+    assert access.roles["r"].reads == ((b"a", b"a\0"), (b"b/", b"b0", 254), (b"", b"", 0), ALL_KEYS)
+    assert AuthDocument.decode(access.encode()) == access
+    assert access.describe()["roles"]["r"]["read"] == reads
+    assert access.min_version == role_with({"keys": "*", "db": 0}).min_version == 7
+
+
+def test_a_document_without_databases_keeps_its_encoding() -> None:
+    access = role_with("*", {"keys": "b/*", "db": 0})
+    roles = b'{"r":{"reads":[["",""],["b/","b0"]],"writes":[],"rights":[]}}'
+    assert access.encode() == b'{"users":{},"roles":%b,"tokens":{}}' % roles
+    assert access.min_version == 3
+
+
+@pytest.mark.parametrize(
+    "item",
+    [
+        *({"keys": "*", "db": db} for db in (-1, 255, True, "1", None)),
+        {"keys": "*"},
+        {"keys": 1, "db": 1},
+        {"keys": "*", "db": 1, "more": 1},
+        pytest.param("k" * 4097, id="long"),
+    ],
+)
+def test_an_invalid_range_is_rejected(item: object) -> None:
+    with pytest.raises(ValueError, match=r"invalid|must be a list"):
+        role_with(item)

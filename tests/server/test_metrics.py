@@ -166,8 +166,8 @@ def test_figures_are_read_at_each_scrape() -> None:
 
 def test_keys_are_counted_by_database() -> None:
     text = NodeMetrics(lambda: figures(node=status(keys=7, databases={3: 7})), ()).render()
-    assert [value(text, "fastkv_database_keys", db=db) for db in "03"] == [0, 7]
-    assert value(text, "fastkv_keys") == 7
+    assert [value(text, "database_keys", db=db) for db in "03"] == [0, 7]
+    assert value(text, "keys") == 7
 
 
 def test_two_nodes_in_one_process_do_not_meet() -> None:

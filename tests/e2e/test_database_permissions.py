@@ -1,0 +1,272 @@
+"""Permissions on databases and long keys, checked with frames that are sent to a follower, and the key counts."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import struct
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Protocol
+
+import pytest
+import redis
+
+from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, Status
+from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.log.command import encode_command
+from fastkv.errors import FastKVError
+from fastkv.version import PROTOCOL_VERSION
+from fastkv.wire.client import (
+    CLIENT_ROLE,
+    ScanRequest,
+    decode_scan_page,
+    encode_get,
+    encode_get_as_of,
+    encode_hello_body,
+    encode_scan_request,
+)
+from fastkv.wire.transactions import Compare, encode_lease_argument
+from fastkv.wire.watches import WatchRequest, decode_leases, encode_watch
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.e2e.test_permissions_on_followers import add_user, as_admin, as_redis, authority_of, change, started
+
+pytestmark = pytest.mark.e2e
+
+Request = tuple[int, bytes]
+LONG = "L" * 4094
+GRANTS: dict[str, list[object]] = {
+    "prefix": ["p/*"],
+    "zero": [{"keys": "*", "db": 0}],
+    "one": [{"keys": "*", "db": 1}],
+    "some": [{"keys": "p/*", "db": 1}, {"keys": "p/*", "db": 2}],
+    "all": ["*"],
+    "long": [{"keys": f"{LONG}{number:02}", "db": 3} for number in range(64)],
+}
+DATABASES = {"prefix": {0}, "zero": {0}, "one": {1}, "some": {1, 2}, "all": {0, 1, 2, 15}}
+"""The databases, of those that the tests try, in which each user may access `p/*`."""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    for cluster in started(tmp_path_factory, PROTOCOL_VERSION, users=""):
+        for name, ranges in GRANTS.items():
+            change(cluster, set="role", name=name, read=ranges, write=ranges)
+            add_user(cluster, name, name)
+        add_user(cluster, "root", "admin")
+        yield cluster
+
+
+@pytest.fixture
+def node(cluster: Cluster) -> Node:
+    return cluster.followers()[0]
+
+
+class Ask(Protocol):
+    def __call__(self, db: int, request: Request) -> tuple[int, bytes]:
+        """Send a request to a database, and return the status and the body of its first response."""
+
+
+@contextmanager
+def connected(node: Node, user: str = "") -> Iterator[Ask]:
+    raw = socket.create_connection(("127.0.0.1", node.raft_port), 60)
+    if node.tls is not None:
+        raw = node.tls.wrap_socket(raw, server_hostname="127.0.0.1")
+    request_ids = iter(range(1 << 32))
+    with closing(raw), raw.makefile("rb") as replies:
+
+        def ask(db: int, request: Request) -> tuple[int, bytes]:
+            request_id = next(request_ids)
+            raw.sendall(encode_frame(request[0], 0, db, request_id, request[1]))
+            while True:     # skips the events of earlier watches
+                length, _, _, status, replied_to = struct.unpack("<IBBHQ", replies.read(16))
+                body = replies.read(length)
+                if replied_to == request_id:
+                    return status, body
+
+        credentials = f"Bearer {user}.secret".encode() if user else b""
+        assert ask(0, (Opcode.HELLO, encode_hello_body(CLIENT_ROLE, "", "", credentials)))[0] == Status.OK
+        yield ask
+
+
+def put(key: bytes, lease: int | None = None) -> Request:
+    return Opcode.PUT, encode_command(Kind.ENTRY_PUT, key, b"v", lease=lease)
+
+
+def get(key: bytes) -> Request:
+    return Opcode.GET, encode_get(key)
+
+
+def scan(request: ScanRequest) -> Request:
+    return Opcode.SCAN, encode_scan_request(request)
+
+
+def lease_request(op: int, lease: int = 0) -> Request:
+    argument = encode_lease_argument(op, lease, 0 if lease else 600_000)
+    return Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", argument)
+
+
+def grant(ask: Ask) -> int:
+    status, body = ask(0, lease_request(LeaseOp.GRANT))
+    assert status == Status.OK
+    return int.from_bytes(body[-8:], "little")
+
+
+def leases(lease: int = 0) -> Request:
+    return Opcode.LEASES, lease.to_bytes(8, "little")
+
+
+def step_in(db: int | None, request: Request, *, otherwise: bool = False) -> Request:
+    """Return a transaction with one step, which names `db` unless that is None."""
+    step = struct.pack("<IBBH", len(request[1]), request[0], 0, 0 if db is None else db + 1) + request[1]
+    header = struct.pack("<HHHH", 0, not otherwise, otherwise, 0)
+    return Opcode.TXN, encode_command(Kind.ENTRY_TXN, b"", header + step)
+
+
+def comparison_in(db: int, end: bytes | None) -> Request:
+    encoded = bytearray(Compare(b"p/k", CompareTarget.VERSION_OF, Relation.EQUAL, 0, end).encode())
+    struct.pack_into("<H", encoded, 14, db + 1)
+    return Opcode.TXN, encode_command(Kind.ENTRY_TXN, b"", struct.pack("<HHHH", 1, 0, 0, 0) + encoded)
+
+
+@pytest.mark.parametrize("user", DATABASES)
+def test_each_request_is_checked_in_its_database(node: Node, user: str) -> None:
+    delete_range = Opcode.DELETE_RANGE, encode_command(Kind.ENTRY_DELETE_RANGE, b"p/", b"p0")
+    steps = [put(b"p/k"), get(b"p/k"), scan(ScanRequest(b"p/", b"p0")), delete_range]
+    others = [
+        (Opcode.GET, encode_get_as_of(b"p/k", 1)),
+        (Opcode.WATCH, encode_watch(WatchRequest(b"p/k"))),
+        (Opcode.WATCH, encode_watch(WatchRequest(b"p/", b"p0"))),
+    ]
+    home = min(DATABASES[user])
+    with connected(node, user) as ask:
+        for db in DATABASES["all"]:
+            attempts = [(db, request) for request in (*steps, *others, step_in(None, put(b"p/k")))]
+            attempts += [(home, step_in(db, step)) for step in steps]
+            attempts += [(home, step_in(db, put(b"p/k"), otherwise=True))]
+            attempts += [(home, step_in(db, step_in(None, put(b"p/k"))))]
+            attempts += [(home, comparison_in(db, end)) for end in (None, b"p0")]
+            for number, attempt in enumerate(attempts):
+                status, body = ask(*attempt)
+                if db in DATABASES[user]:
+                    assert status in (Status.OK, Status.KEY_NOT_FOUND), (db, number, body)
+                else:
+                    assert status == Status.PERMISSION_DENIED, (db, number)
+                    assert (f"in database {db};".encode() in body) == (db != 0), body
+
+
+def test_no_key_or_range_of_database_0_reaches_another_database(node: Node) -> None:
+    with connected(node, "one") as one, connected(node, "zero") as zero:
+        assert one(1, put(b"secret"))[0] == Status.OK
+        assert zero(0, get(b"\xff\x01secret"))[0] == Status.KEY_NOT_FOUND
+        assert zero(0, put(b"\xff\xff"))[0] == Status.OK
+        page = decode_scan_page(zero(0, scan(ScanRequest(b"\xff")))[1])
+        assert [key for key, _ in page.items] == [b"\xff\xff"]
+        assert zero(0, (Opcode.DELETE_RANGE, encode_command(Kind.ENTRY_DELETE_RANGE, b"\0", b"")))[0] == Status.OK
+        assert one(1, get(b"secret"))[0] == Status.OK
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_cursor_reveals_nothing_of_the_database_that_it_came_from(cluster: Cluster, reverse: bool) -> None:
+    request = ScanRequest(b"c/", b"c0", limit=1, reverse=reverse)
+    with connected(cluster.leader(), "all") as owner:
+        for db, key in ((2, b"c/a"), (2, b"c/b"), (2, b"c/z"), (1, b"c/m")):
+            assert owner(db, put(key))[0] == Status.OK
+        for node in cluster:
+            continued = scan(replace(request, cursor=decode_scan_page(owner(2, scan(request))[1]).cursor))
+            with connected(node, "one") as one:
+                assert one(2, continued)[0] == Status.PERMISSION_DENIED
+                assert [key for key, _ in decode_scan_page(one(1, continued)[1]).items] == [b"c/m"]
+
+
+def test_a_lease_is_protected_by_the_databases_of_its_keys(node: Node) -> None:
+    with connected(node, "some") as owner, connected(node, "one") as one, connected(node, "zero") as zero:
+        lease = grant(owner)
+        revoke = lease_request(LeaseOp.REVOKE, lease)
+        for other in (one, zero):       # all keys of one database are not all keys
+            for request in (revoke, leases(), leases(lease)):
+                assert other(1, request)[0] == Status.PERMISSION_DENIED
+        assert owner(1, put(b"p/in-1", lease))[0] == Status.OK
+        assert zero(0, revoke)[0] == zero(0, put(b"p/in-1", lease))[0] == Status.PERMISSION_DENIED
+        assert one(1, lease_request(LeaseOp.KEEP_ALIVE, lease))[0] == Status.OK
+        assert owner(2, put(b"p/in-2", lease))[0] == Status.OK
+        assert one(1, revoke)[0] == one(0, step_in(1, put(b"p/more", lease)))[0] == Status.PERMISSION_DENIED
+        assert [decode_leases(owner(db, leases(lease))[1]).keys for db in range(3)] == [[], [b"p/in-1"], [b"p/in-2"]]
+        with connected(node, "all") as everything:
+            assert everything(0, leases())[0] == everything(0, revoke)[0] == Status.OK
+        assert owner(2, get(b"p/in-2"))[0] == Status.KEY_NOT_FOUND
+
+
+def test_grants_tell_long_keys_apart(node: Node) -> None:
+    granted, other = f"{LONG}63".encode(), f"{LONG}64".encode()
+    with connected(node, "long") as ask, connected(node, "all") as everything:
+        assert ask(3, put(granted))[0] == ask(3, get(granted))[0] == Status.OK
+        assert ask(3, (Opcode.WATCH, encode_watch(WatchRequest(granted))))[0] == Status.OK
+        for db, key in ((3, other), (3, granted[:-1]), (0, granted)):
+            assert ask(db, put(key))[0] == ask(db, get(key))[0] == Status.PERMISSION_DENIED
+        for key, expected in ((granted, Status.OK), (other, Status.PERMISSION_DENIED)):
+            lease = grant(everything)
+            assert everything(3, put(key, lease))[0] == Status.OK
+            assert ask(3, lease_request(LeaseOp.REVOKE, lease))[0] == expected
+
+
+def test_channels_need_permission_in_database_0(node: Node) -> None:
+    with as_redis(node, "zero") as zero, as_redis(node, "one") as one:
+        assert zero.publish("p/news", "hello") == 0
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            one.publish("p/news", "hello")
+
+
+def fastkv_command(node: Node, *arguments: str) -> str:
+    environment = {**os.environ, "FASTKV_ACCESS_TOKEN": "root.secret", "FASTKV_CA": str(authority_of(node))}
+    command = [sys.executable, "-m", "fastkv", *arguments, "--endpoints", node.endpoint]
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=True).stdout
+
+
+def test_roles_name_databases_on_the_command_line_and_over_http(node: Node) -> None:
+    fastkv_command(node, "role", "set", "cli", "--read", "a/*", "--db", "0", "--db", "5")
+    role = node.request("GET", "/cluster/access")[1]["roles"]["cli"]
+    assert role["read"] == ["a/*", {"keys": "a/*", "db": 5}]
+    body = json.dumps({"set": "role", "name": "http", **role}).encode()
+    assert node.request("POST", "/cluster/access", body, {"Content-Type": "application/json"})[0] == 200
+    assert fastkv_command(node, "role", "list").count("a/*, a/* (db 5)") == 2
+
+
+def test_only_authenticated_clients_see_the_key_counts(node: Node) -> None:
+    with connected(node, "all") as ask, as_admin(node) as admin:
+        assert ask(9, put(b"k"))[0] == ask(9, get(b"k"))[0] == Status.OK
+        assert admin.status()["health"]["databases"]["9"] == 1
+    assert node.request("GET", "/cluster/overview")[1]["health"]["databases"]["9"] == 1
+    assert "databases" not in node.request("GET", "/health")[1]
+    assert "db9 1" in fastkv_command(node, "inspect", "status")
+
+
+@pytest.mark.long
+def test_a_role_cannot_name_a_database_before_version_7(tmp_path_factory: pytest.TempPathFactory) -> None:
+    for cluster in started(tmp_path_factory, 6, users=""):
+        followers = cluster.followers()
+        with pytest.raises(FastKVError, match="do not support permissions on databases"):
+            change(followers, set="role", name="new", read=[{"keys": "*", "db": 0}])
+        change(followers, set="role", name="old", read=[{"keys": "p/*", "db": 0}])
+        assert followers[0].request("GET", "/cluster/access")[1]["roles"].keys() == {"admin", "old"}
+
+
+@pytest.mark.long
+def test_keys_beyond_a_lowered_limit_are_reported(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster
+        with connected(node) as ask:
+            assert ask(0, put(b"k"))[0] == ask(4, put(b"k"))[0] == Status.OK
+        assert node.request("GET", "/health")[1]["problems"] == []
+        node.stop()
+        cluster.config.write_text(cluster.config.read_text() + "limits: {databases: 4}\n")
+        cluster.start()
+        problems = eventually(lambda: node.request("GET", "/health")[1]["problems"], within_s=60, what="the problem")
+        assert "database 4 has keys, but limits.databases is 4" in problems[0]
+        health = node.request("GET", "/health")[1]
+        assert (health["databases"], health["database_limit"], health["keys"]) == ({"0": 1, "4": 1}, 4, 2)
