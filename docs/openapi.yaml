@@ -1332,6 +1332,7 @@ components:
               term: {type: integer, minimum: 0}
               kind: {type: string}
               bytes: {type: integer, minimum: 0}
+              db: {type: integer, minimum: 1, description: Omitted for database 0.}
               key: {type: string}
               key_base64: {$ref: "#/components/schemas/Base64"}
               value_bytes: {type: integer, minimum: 0}

@@ -51,6 +51,7 @@ class Description:
     key: bytes = b""
     value: bytes = b""
     compare: int | None = None
+    db: int = 0
 
 
 def describe(entry: Entry) -> Description:
@@ -62,4 +63,4 @@ def describe(entry: Entry) -> Description:
         return Description(name, len(entry.body))
     command = decode_command(entry.kind, entry.body)
     value = _FORMATTERS[_ARGUMENTS[entry.kind]](command.value)
-    return Description(name, len(entry.body), command.key, value, command.compare)
+    return Description(name, len(entry.body), command.key, value, command.compare, command.db)

@@ -27,13 +27,16 @@ def page_start_index(first: int, limit: int, base_index: int, last_index: int) -
 def describe_entries(segments: Iterable[Segment]) -> list[dict[str, Any]]:
     """Describe each entry as `{"index", "term", "kind", "bytes"}`.
 
-    A write also has `key` (or `key_base64`) and `value_bytes`, and `if_revision` if it is conditional.
+    A write also has `key` (or `key_base64`) and `value_bytes`, and `if_revision` if it is conditional. It has `db`
+    unless it is in database 0.
     """
     entries = []
     for segment in segments:
         for index, entry in enumerate(segment.batch.entries(), segment.first_index):
             summary = describe(entry)
             line: dict[str, Any] = {"index": index, "term": segment.term, "kind": summary.name, "bytes": summary.nbytes}
+            if summary.db:
+                line["db"] = summary.db
             if summary.key:
                 line.update(_as_text(summary.key))
                 line["value_bytes"] = len(summary.value)

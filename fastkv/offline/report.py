@@ -104,7 +104,7 @@ def _store(report: CheckReport) -> Description:
         "applied_index": meta.applied_index if meta else 0,
         "applied_term": meta.applied_term if meta else 0,
         "revision": meta.revision if meta else 0,
-        "keys": meta.key_count if meta else 0,
+        "keys": store.user_keys,
         "state_hash": f"{meta.state_hash:016x}" if meta else None,
         "content_checked": store.content_checked,
         "awaits_snapshot": report.awaits_snapshot,

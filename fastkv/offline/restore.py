@@ -47,8 +47,8 @@ from fastkv.storage.backup_file import Backup, Progress, copy_state, no_progress
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
-from fastkv.storage.lmdb.format import DATA_FILE, encode_identity
-from fastkv.storage.lmdb.snapshot import READERS, read_meta, reserve_lock_file, set_meta
+from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
+from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, reserve_lock_file, set_meta
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.time_lag import write_lag
@@ -210,6 +210,7 @@ def _build_directory(
         meta, applied_index=index + plan.bump, revision=revision + plan.bump, membership=members.encode()
     )
     set_meta(store, meta, encode_identity(cluster, node_id))
+    keys = count_user_keys(meta, read_key_counts(store / DATA_FILE))
     reserve_lock_file(store, READERS)
     sync_directory(store)
     Wal(
@@ -234,7 +235,7 @@ def _build_directory(
         "revision": revision,
         "first_index": meta.applied_index + 1,
         "first_revision": meta.revision + 1,
-        "keys": meta.key_count,
+        "keys": keys,
         "state_hash": f"{meta.state_hash:016x}",
     }
 

@@ -85,15 +85,15 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
 
 def verify_state(path: Path, backup: Backup) -> None:
     """Verify the pages and content of the snapshot in `path`, and compare its meta record with `backup`."""
-    meta, cluster, node = _verify_store(path)
+    meta, keys, cluster, node = _verify_store(path)
     expected = (backup.index, backup.term, backup.revision, backup.keys, backup.state_hash, backup.cluster, backup.node)
-    found = (meta.applied_index, meta.applied_term, meta.revision, meta.key_count, f"{meta.state_hash:016x}")
+    found = (meta.applied_index, meta.applied_term, meta.revision, keys, f"{meta.state_hash:016x}")
     if expected != (*found, cluster, node):
         raise BadBackup(f"{path} is corrupt: its content does not match its trailer")
 
 
-def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
-    """Verify a whole snapshot, and return its meta record, cluster and node ID. Raises BadBackup or OSError."""
+def _verify_store(path: Path) -> tuple[StoreMeta, int, str, str]:
+    """Verify a snapshot, and return its meta record, key count, cluster and node ID. Raises BadBackup or OSError."""
     try:
         found = verify(path, content_limit_bytes=NO_LIMIT, is_compacted=True)
     except StorageError as error:
@@ -101,7 +101,7 @@ def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
     if found.meta is None:
         raise BadBackup(f"{path} is not a fastkv store")
     cluster, _, node = found.identity.decode(errors="replace").partition("\0")
-    return found.meta, cluster, node
+    return found.meta, found.user_keys, cluster, node
 
 
 def write_all(fd: int, data: bytes | memoryview) -> None:
@@ -162,8 +162,8 @@ class BackupWriter:
             self._writer.flush()
             if self.nbytes != info.nbytes:
                 raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {info.nbytes}")
-            meta, cluster, node = _verify_store(path)
-            backup = describe_state(info, meta, cluster, node, self._checksum.intdigest(), made_at)
+            meta, keys, cluster, node = _verify_store(path)
+            backup = describe_state(info, meta, keys, cluster, node, self._checksum.intdigest(), made_at)
             self._writer.write(encode_trailer(backup))
             self._writer.flush()
             sync_file(self._fd)

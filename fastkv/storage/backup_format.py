@@ -49,6 +49,7 @@ class Backup:
     """The term of that entry."""
     revision: int
     keys: int
+    """In all databases, without the private records."""
     state_hash: str
     """The same on every node at that index."""
     image_bytes: int
@@ -125,13 +126,15 @@ def check_kind(info: StreamInfo) -> None:
         raise BadBackup(f"the node sent a snapshot of unsupported kind {info.kind!r}; this release supports {KIND!r}")
 
 
-def describe_state(info: StreamInfo, meta: StoreMeta, cluster: str, node: str, checksum: int, made_at: str) -> Backup:
+def describe_state(
+    info: StreamInfo, meta: StoreMeta, keys: int, cluster: str, node: str, checksum: int, made_at: str
+) -> Backup:
     """Describe a received state. Raises BadBackup if it is not the announced one."""
     announced = (info.applied_index, info.applied_term, info.state_hash)
     if (meta.applied_index, meta.applied_term, meta.state_hash) != announced:
         raise BadBackup("the received snapshot does not match the announced index, term and state hash")
     return Backup(
-        cluster, node, meta.applied_index, meta.applied_term, meta.revision, meta.key_count,
+        cluster, node, meta.applied_index, meta.applied_term, meta.revision, keys,
         f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at, info.time_lag_ms,
     )  # fmt: skip
 

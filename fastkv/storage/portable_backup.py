@@ -27,7 +27,7 @@ from fastkv.storage.backup_format import (
     rename_no_replace,
 )
 from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
-from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
+from fastkv.storage.lmdb.format import IDENTITY_KEY, KEY_COUNTS_KEY, META_KEY, count_user_keys, decode_meta
 
 PART_SUFFIX = ".fkvtmp"
 """Differs from `BackupWriter`'s suffix, because that class removes unfinished files that are not locked."""
@@ -78,8 +78,8 @@ class PortableBackupWriter:
         try:
             if self.nbytes != self._info.nbytes:
                 raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {self._info.nbytes}")
-            meta, cluster, node = _read_meta(self._file, self._unfinished)
-            backup = describe_state(self._info, meta, cluster, node, self._checksum.intdigest(), made_at)
+            meta, keys, cluster, node = _read_meta(self._file, self._unfinished)
+            backup = describe_state(self._info, meta, keys, cluster, node, self._checksum.intdigest(), made_at)
             self._file.seek(0, os.SEEK_END)
             self._write(memoryview(encode_trailer(backup)))
             sync_file(self._file.fileno())
@@ -110,8 +110,8 @@ class PortableBackupWriter:
             raise NoSpace(f"no space left for the backup in {self._directory}; nothing was kept") from error
 
 
-def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, str, str]:
-    """Read the meta record, cluster name and node id from a compacted copy of a store. Raises BadBackup."""
+def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, int, str, str]:
+    """Read the meta record, key count, cluster name and node id from a compacted copy of a store. Raises BadBackup."""
     try:
         magic, page_bytes, _, _ = _META_PAGE.unpack(_read(file, 0, _META_PAGE.size))
         if magic != _MAGIC:
@@ -121,13 +121,18 @@ def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, str, str]:
         trees = dict(_entries(file, page_bytes, *_TREE.unpack(main)))
         records = dict(_entries(file, page_bytes, *_TREE.unpack(trees[b"meta"])))
         cluster, _, node = records[IDENTITY_KEY].decode(errors="replace").partition("\0")
-        return decode_meta(records[META_KEY], path), cluster, node
+        system_records = _entries(file, page_bytes, *_TREE.unpack(trees[b"sessions"]))
+        key, record = next((item for item in system_records if item[0] >= KEY_COUNTS_KEY), (b"", b""))
+        meta = decode_meta(records[META_KEY], path)
+        return meta, count_user_keys(meta, record if key == KEY_COUNTS_KEY else None), cluster, node
     except (KeyError, ValueError, struct.error, StorageError) as error:
         raise BadBackup(f"the received snapshot is corrupt: cannot read its meta record: {error}") from error
 
 
 def _entries(file: BinaryIO, page_bytes: int, depth: int, root: int) -> Iterator[tuple[bytes, bytes]]:
     """Yield the keys and values of a B+tree."""
+    if not depth:
+        return
     page = _read(file, root * page_bytes, page_bytes)
     (offsets_end,) = struct.unpack_from("<H", page, 12)
     for (offset,) in struct.iter_unpack("<H", page[_PAGE_HEADER_BYTES:offsets_end]):

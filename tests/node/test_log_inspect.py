@@ -24,7 +24,7 @@ def test_description_of_each_entry_kind() -> None:
         (Kind.NOOP, b""),
         (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"color", b"blue")),
         (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"\xff", b"", compare=6)),
-        (Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, "größe".encode())),
+        (Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, "größe".encode(), db=3)),
         (Kind.ENTRY_SESSION, encode_session(100)),
     ):
         builder.append(kind, body)
@@ -35,4 +35,4 @@ def test_description_of_each_entry_kind() -> None:
     assert lines[0] == {"index": 10, "term": 5, "kind": "noop", "bytes": 0}
     assert (lines[1]["key"], lines[1]["value_bytes"], "if_revision" in lines[1]) == ("color", 4, False)
     assert (lines[2]["key_base64"], lines[2]["value_bytes"], lines[2]["if_revision"]) == ("/w==", 0, 6)
-    assert lines[3]["key"] == "größe"
+    assert (lines[3]["key"], lines[3]["db"], "db" in lines[1]) == ("größe", 3, False)

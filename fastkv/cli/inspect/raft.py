@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.inspect.formatting import run_or_repeat, text_of, watch_option
+from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, watch_option
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
@@ -93,8 +93,10 @@ def _show(log: dict[str, Any]) -> None:
 
 
 def _cells(entry: dict[str, Any], log: dict[str, Any]) -> list[str]:
-    key = text_of(entry, "key")
-    note = f"only at revision {entry['if_revision']}" if "if_revision" in entry else ""
+    key = shortened(text_of(entry, "key"))
+    notes = [f"database {entry['db']}"] if "db" in entry else []
+    if "if_revision" in entry:
+        notes.append(f"only at revision {entry['if_revision']}")
     if log.get("commit_index") is not None and entry["index"] > log["commit_index"]:
-        note = f"{note}  not committed".strip()
-    return [f"{entry['index']:,}", str(entry["term"]), entry["kind"], f"{entry['bytes']:,}", key, note]
+        notes.append("not committed")
+    return [f"{entry['index']:,}", str(entry["term"]), entry["kind"], f"{entry['bytes']:,}", key, "  ".join(notes)]

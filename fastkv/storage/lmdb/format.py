@@ -24,6 +24,8 @@ FORMAT_MIN_VERSION = 6
 """The first protocol version whose state may need FORMAT."""
 META_KEY = b"meta"
 IDENTITY_KEY = b"identity"
+KEY_COUNTS_KEY = b"K"
+"""The system record of `_core/state/key_counts.pyx`, which a client-only installation cannot import."""
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
 DATABASES = (b"data", b"sessions", b"meta")
@@ -31,11 +33,21 @@ EXTENDED_TREE = b"extended"
 NAMED_DATABASES = 4
 _META = struct.Struct("<IIQQQQQ")
 _CHECKSUM_BYTES = 8
+_PRIVATE_COUNT = struct.Struct("<BQ")
+_PRIVATE_DB = 255
 
 
 def encode_identity(cluster: str, node_id: str) -> bytes:
     """Encode the identity record. Cluster names and node IDs never contain a zero byte."""
     return f"{cluster}\0{node_id}".encode()
+
+
+def count_user_keys(meta: StoreMeta, key_counts: bytes | None) -> int:
+    """Return the number of keys without the private records, given the system record KEY_COUNTS_KEY, if any."""
+    if key_counts is None or len(key_counts) < _PRIVATE_COUNT.size:
+        return meta.key_count
+    db, count = _PRIVATE_COUNT.unpack(key_counts[-_PRIVATE_COUNT.size :])       # the databases are in ascending order
+    return meta.key_count - (int(count) if db == _PRIVATE_DB else 0)
 
 
 def format_for(meta: StoreMeta, *, is_extended: bool) -> int:

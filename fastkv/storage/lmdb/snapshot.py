@@ -42,6 +42,7 @@ from fastkv.storage.lmdb.format import (
     DATA_FILE,
     EXTENDED_TREE,
     IDENTITY_KEY,
+    KEY_COUNTS_KEY,
     LOCK_FILE,
     META_KEY,
     NAMED_DATABASES,
@@ -156,6 +157,14 @@ def read_meta(path: Path) -> tuple[StoreMeta, bytes]:
     if stored is None or identity is None:
         raise StorageError(f"{path} has no meta record or no identity record")
     return decode_meta(stored, path), identity
+
+
+def read_key_counts(path: Path) -> bytes | None:
+    """Return the system record KEY_COUNTS_KEY of a store that is not open elsewhere. Raises lmdb.Error."""
+    with lmdb.open(str(path), subdir=False, readonly=True, lock=False, max_dbs=NAMED_DATABASES) as environment:
+        system_records = environment.open_db(b"sessions", create=False)
+        with environment.begin(db=system_records) as transaction:
+            return transaction.get(KEY_COUNTS_KEY)
 
 
 class LmdbIncomingSnapshot:

@@ -33,7 +33,14 @@ from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
 from fastkv.storage.lmdb.commit import SECTOR_BYTES, confirmed_sector
-from fastkv.storage.lmdb.format import EXTENDED_TREE, IDENTITY_KEY, META_KEY, decode_meta
+from fastkv.storage.lmdb.format import (
+    EXTENDED_TREE,
+    IDENTITY_KEY,
+    KEY_COUNTS_KEY,
+    META_KEY,
+    count_user_keys,
+    decode_meta,
+)
 
 MAGIC = 0xBEEF_C0DE
 VERSION = 1
@@ -103,6 +110,8 @@ class StoreReport:
     """The size of a compacted copy, which has neither free pages nor the free list."""
     meta: StoreMeta | None = None
     """The meta record; None if it cannot be read."""
+    user_keys: int = 0
+    """The number of keys in all databases, without the private records."""
     identity: bytes = b""
     content_checked: bool = False
     """Whether every value was read and checked against the state hash."""
@@ -437,6 +446,8 @@ class _StoreChecker:
         except (StorageError, ValueError) as error:
             self._report(f"a record cannot be read: {error}")
             return
+        key_counts = next((value for key, _, value in sessions if key == KEY_COUNTS_KEY), None)
+        result.user_keys = count_user_keys(found, key_counts)
         if found.key_count != entries:
             self._report(f"key count mismatch: found {entries}, but the meta record has {found.key_count}")
         elif self._content:
