@@ -126,14 +126,16 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     settings = config.storage.postgres
     schema = settings.schema_of(config.node_id)
     try:
-        meta, problem = create_mirror(config, disk).diagnose()
+        mirror = create_mirror(config, disk)
+        meta, problem = mirror.diagnose()
+        keys = mirror.count_user_keys(meta) if meta else 0
     except StoreUnavailable as error:
-        meta, problem = None, str(error)
+        meta, problem, keys = None, str(error), 0
     return {
         "place": settings.location,
         "schema": schema,
         "applied_index": meta.applied_index if meta else 0,
-        "keys": meta.key_count if meta else 0,
+        "keys": keys,
         "problem": problem,
     }
 

@@ -64,7 +64,7 @@ def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
             about = tables.about() if tables else None
             if tables is None or about is None or not about.meta.applied_index:
                 raise RestoreRefused(
-                    f"no checkpoint found in {name}: name a node's schema, such as node_1, with all four of its tables"
+                    f"no checkpoint found in {name}: name a node's schema, such as node_1, with all of its tables"
                 )
             if advice := tables.describe_use():      # each node would be restored from a different checkpoint
                 raise RestoreRefused(f"{name} is in use by a running node: {advice}")

@@ -19,7 +19,7 @@ from fastkv.config import PostgresSettings
 from fastkv.errors import ConfigError
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.storage.postgres.mirror import PostgresMirror
-from fastkv.storage.postgres.ownership import truncate_statement
+from fastkv.storage.postgres.tables import read_tables
 from fastkv.storage.postgres.writer_lease import advisory_lock_key
 from tests.cli.conftest import free_range
 from tests.e2e.cluster import Cluster, running_cluster
@@ -165,7 +165,7 @@ def test_owning_the_schema_is_enough(server: Server, limited: PostgresSettings) 
 
 
 def test_tables_that_another_role_owns_are_still_written(server: Server, limited: PostgresSettings) -> None:
-    server.execute(SCHEMA_1.read_text() + truncate_statement("node_1"))
+    server.execute(SCHEMA_1.read_text() + "TRUNCATE node_1.about, node_1.kv, node_1.state")
     server.execute("GRANT ALL ON SCHEMA node_1 TO limited; GRANT ALL ON ALL TABLES IN SCHEMA node_1 TO limited")
     with mirror_at(limited) as mirror:
         write(mirror, 0, 1, {b"a": record(1)})
@@ -200,7 +200,10 @@ def test_a_node_may_have_a_reserved_name(server: Server, node_id: str, schema: s
     with mirror_at(settings(server, "auto"), node_id=node_id) as mirror:
         write(mirror, 0, 1, {b"a": record(1)})
     assert rows(server, f'"{schema}"') == {"a": "v"}
-    server.execute(truncate_statement(schema))
+    with read_tables(settings(server, "auto"), schema, node_id) as tables:
+        assert tables is not None
+        statement = tables.truncate_statement
+    server.execute(statement)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,6 @@ from fastkv.config import PostgresSettings
 from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.raft import Member, Membership
-from fastkv.storage.postgres import schema
 from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.restore_origin import RestoreOrigin
 from tests.e2e.cluster import eventually
@@ -183,19 +182,12 @@ def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresMirror, sc
     assert rows(server, schema_name) == {"a": "v"}
 
 
-def test_an_older_schema_is_migrated(
-    server: Server, copy: PostgresMirror, schema_name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_newer_schema_is_refused(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 1, {b"a": record(1)})
-    copy.close()
-    newer = (*schema.MIGRATIONS, "ALTER TABLE about ADD COLUMN note text")
-    with monkeypatch.context() as patched:
-        patched.setattr(schema, "MIGRATIONS", newer)
-        copy.read(lambda changes, there: None)
-        copy.close()
-    assert server.ask(f"SELECT note FROM {schema_name}.about") == [(None,)]
-    with pytest.raises(StoreUnavailable, match="has format 2 from a newer release; this one supports 1"):
-        write(copy, 1, 2, {})
+    server.execute(f"UPDATE {schema_name}.format SET number = 3")
+    for use in (lambda: write(copy, 1, 2, {}), copy.verify):
+        with pytest.raises(StoreUnavailable, match="has format 3 from a newer release; this one supports 2"):
+            use()
 
 
 def test_a_locked_table_is_not_treated_as_an_unresponsive_server(

@@ -1,4 +1,4 @@
-"""Applies changes to the tables `kv` and `state` in batches, without a temporary table, which needs a privilege.
+"""Applies changes to the tables in batches, without a temporary table, which needs a privilege.
 
 A batch is sent as one JSON array, because psycopg encodes array parameters in Python, several times more slowly.
 """
@@ -6,60 +6,109 @@ A batch is sent as one JSON array, because psycopg encodes array parameters in P
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
 import psycopg
 
+from fastkv._core.internal_key import split_key
 from fastkv.kv.store import Changes, Items
 from fastkv.storage.lmdb.write_batches import throttled_batches
-from fastkv.storage.postgres.rows import HEX_PREFIX, Row, to_row
+from fastkv.storage.postgres.rows import HEX_PREFIX, TYPE_FIELD, Row, fits_index, key_hash, to_row, with_type
+from fastkv.storage.postgres.tables import Tables
 
 BATCH_ROWS = 500
 BATCH_CHARACTERS = 256 << 10
 """Encoding a batch holds the GIL, for about a millisecond at these limits."""
 
 
-def merge_changes(connection: psycopg.Connection, changes: Changes) -> None:
-    """Apply changes to both tables."""
+def merge_changes(connection: psycopg.Connection, tables: Tables, changes: Changes) -> None:
+    """Apply changes, in which each key occurs once, to `kv`, `kv_extended` and `state`."""
+    plain = _TableWriter(connection, "kv", ("key",), Row._fields)
+    extended = _TableWriter(connection, "kv_extended", ("db", "key_hash"), ("db", "key_hash", "type", *Row._fields))
+    # A key of database 0 moves to the other table when its type changes.
+    may_be_typed = tables.has_extended_rows_in_db0()
 
-    def rows() -> Iterator[Row]:
-        for written, deleted in throttled_batches(changes.data(), changes.urgent):
-            yield from (to_row(key, record) for key, record in written)
-            yield from (to_row(key, None) for key in deleted)
+    def merge(internal_key: bytes, record: bytes | None) -> None:
+        db, key = split_key(internal_key)
+        key_type = int.from_bytes(record[TYPE_FIELD]) if record else 0
+        row = to_row(key, with_type(record, 0) if record and key_type else record)
+        characters = len(row.key) + len(row.value or "")
+        fits_kv = not db and fits_index(row.key)
+        belongs_in_kv = fits_kv and not key_type
+        if record is not None and belongs_in_kv:
+            plain.put(row, characters)
+        elif fits_kv:
+            plain.delete((row.key,), len(row.key))
+        if record is not None and not belongs_in_kv:
+            tables.extend()
+            extended.put((db, key_hash(key), key_type, *row), characters)
+        elif may_be_typed or (tables.is_extended and not fits_kv):
+            extended.delete((db, key_hash(key)), 0)
 
-    _merge(connection, "kv", Row._fields, rows())
+    for written, deleted in throttled_batches(changes.data(), changes.urgent):
+        for key, record in written:
+            merge(key, record)
+        for key in deleted:
+            merge(key, None)
+    plain.flush()
+    extended.flush()
     merge_state(connection, changes.system_records())
 
 
 def merge_state(connection: psycopg.Connection, records: Items) -> None:
     """Apply changes to the table `state`."""
-    rows = ((HEX_PREFIX + key.hex(), None if record is None else HEX_PREFIX + record.hex()) for key, record in records)
-    _merge(connection, "state", ("key", "record"), rows)
+    state = _TableWriter(connection, "state", ("key",), ("key", "record"))
+    for key, record in records:
+        if record is None:
+            state.delete((HEX_PREFIX + key.hex(),), 2 * len(key))
+        else:
+            state.put((HEX_PREFIX + key.hex(), HEX_PREFIX + record.hex()), 2 * (len(key) + len(record)))
+    state.flush()
 
 
-def _merge(connection: psycopg.Connection, table: str, columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
-    """Upsert rows that start with a key and a value, both as text. Delete those whose value is None."""
-    source = f"json_populate_recordset(NULL::{table}, %s::json)"
-    names = ", ".join(columns)
-    assignments = ", ".join(f"{column} = excluded.{column}" for column in columns[1:])
-    delete = f"DELETE FROM {table} WHERE key = ANY (ARRAY(SELECT key FROM {source}))"
-    upsert = f"INSERT INTO {table} ({names}) SELECT {names} FROM {source} ON CONFLICT (key) DO UPDATE SET {assignments}"
-    for batch in _batches(rows):
-        deleted = [{"key": row[0]} for row in batch if row[1] is None]
-        written = [dict(zip(columns, row, strict=True)) for row in batch if row[1] is not None]
-        for statement, objects in (delete, deleted), (upsert, written):
-            if objects:
-                connection.execute(statement, (json.dumps(objects, ensure_ascii=False, default=datetime.isoformat),))
+class _TableWriter:
+    """Batches the upserts and deletions of one table. `characters` is the approximate size of a row's text."""
 
+    def __init__(
+        self, connection: psycopg.Connection, table: str, primary_key: Sequence[str], columns: Sequence[str]
+    ) -> None:
+        self._connection = connection
+        self._primary_key, self._columns = primary_key, columns
+        source = f"json_populate_recordset(NULL::{table}, %(rows)s::json)"
+        names, key_names = ", ".join(columns), ", ".join(primary_key)
+        assignments = ", ".join(f"{column} = excluded.{column}" for column in columns if column not in primary_key)
+        # The arrays make PostgreSQL use the index. They match exactly the wanted rows only if there is one column.
+        conditions = [f"{column} = ANY (ARRAY(SELECT DISTINCT {column} FROM {source}))" for column in primary_key]
+        if len(primary_key) > 1:
+            conditions.append(f"({key_names}) IN (SELECT {key_names} FROM {source})")
+        self._delete = f"DELETE FROM {table} WHERE {' AND '.join(conditions)}"
+        self._upsert = (
+            f"INSERT INTO {table} ({names}) SELECT {names} FROM {source} "
+            f"ON CONFLICT ({key_names}) DO UPDATE SET {assignments}"
+        )
+        self._written: list[dict[str, Any]] = []
+        self._deleted: list[dict[str, Any]] = []
+        self._characters = 0
 
-def _batches(rows: Iterable[Sequence[Any]]) -> Iterator[list[Sequence[Any]]]:
-    batch, characters = [], 0
-    for row in rows:
-        batch.append(row)
-        characters += len(row[0]) + len(row[1] or "")
-        if len(batch) >= BATCH_ROWS or characters >= BATCH_CHARACTERS:
-            yield batch
-            batch, characters = [], 0
-    yield batch
+    def put(self, row: Sequence[Any], characters: int) -> None:
+        self._written.append(dict(zip(self._columns, row, strict=True)))
+        self._flush_if_full(characters)
+
+    def delete(self, primary_key: Sequence[Any], characters: int) -> None:
+        self._deleted.append(dict(zip(self._primary_key, primary_key, strict=True)))
+        self._flush_if_full(characters)
+
+    def flush(self) -> None:
+        for statement, rows in (self._delete, self._deleted), (self._upsert, self._written):
+            if rows:
+                encoded = json.dumps(rows, ensure_ascii=False, default=datetime.isoformat)
+                self._connection.execute(statement, {"rows": encoded})
+                rows.clear()
+        self._characters = 0
+
+    def _flush_if_full(self, characters: int) -> None:
+        self._characters += characters
+        if len(self._written) + len(self._deleted) >= BATCH_ROWS or self._characters >= BATCH_CHARACTERS:
+            self.flush()

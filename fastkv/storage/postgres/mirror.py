@@ -19,10 +19,11 @@ import psycopg
 from fastkv.config import PostgresSettings
 from fastkv.errors import ConfigError, DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
+from fastkv.storage.lmdb.format import OLD_FORMAT, format_for
 from fastkv.storage.postgres import writer_lease
 from fastkv.storage.postgres.connection import connect, is_rejection, time_limit, transaction, translate_errors
 from fastkv.storage.postgres.merge import merge_changes, merge_state
-from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict, truncate_statement
+from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict
 from fastkv.storage.postgres.schema import missing_privilege, prepare
 from fastkv.storage.postgres.tables import AboutRow, Tables, read_tables
 from fastkv.storage.restore_origin import RestoreOrigin
@@ -84,7 +85,7 @@ class PostgresMirror:
             with read_tables(self._settings, self._schema, self._node.node_id) as tables:
                 about = tables.about() if tables else None
                 if tables and decide(tables, about, self._node, meta) is RowAction.REFUSE:
-                    raise DataElsewhere(self._conflict(about))
+                    raise DataElsewhere(self._conflict(tables, about))
         except StoreUnavailable:
             self._check_pending = True      # the first checkpoint reports the cause
 
@@ -96,19 +97,21 @@ class PostgresMirror:
             action = self._claim(tables, about, meta)
             if action is RowAction.WAIT:
                 return
+            if format_for(meta, is_extended=False) > OLD_FORMAT:      # the cluster can no longer be rolled back
+                tables.extend()
             stored = about.meta if about is not None and action is RowAction.UPDATE else None
             if stored is None or stored.applied_index < before.applied_index:
                 self._log_rewrite(about, tables, before, meta)
-                connection.execute("DELETE FROM kv")
-                connection.execute("DELETE FROM state")
-                merge_changes(connection, full_state)
+                for table in tables.data_tables:
+                    connection.execute(f"DELETE FROM {table}")
+                merge_changes(connection, tables, full_state)
             elif before.applied_index < stored.applied_index < meta.applied_index:
                 # A lease or session that was both created and removed since `before` is not in `changes`.
                 connection.execute("DELETE FROM state")
                 merge_state(connection, full_state.system_records())
             # The tables are current if nothing has changed, or if the node crashed before it wrote its own file.
             if stored is None or stored.applied_index < meta.applied_index:
-                merge_changes(connection, changes)
+                merge_changes(connection, tables, changes)
                 self._write_about(connection, meta)
             writer_lease.renew(connection, self._holder)
             self._has_lease = True
@@ -130,12 +133,18 @@ class PostgresMirror:
     def diagnose(self) -> tuple[StoreMeta | None, str]:
         """Like `verify`, but also report unidentified rows, and say how to solve the problem. Read-only."""
         meta, corruption = self.verify()
-        if corruption:
-            advice = f"If the node's store is intact, run `{truncate_statement(self._schema)}` to make it rewrite them"
-            return meta, f"{corruption}. {advice}"
         with read_tables(self._settings, self._schema, self._node.node_id) as tables:
-            is_unidentified = tables is not None and tables.about() is None and tables.has_rows()
-        return meta, self._conflict(None) if is_unidentified else ""
+            if tables and corruption:
+                advice = f"If the node's store is intact, run `{tables.truncate_statement}` to make it rewrite them"
+                return meta, f"{corruption}. {advice}"
+            if tables and tables.about() is None and tables.has_rows():
+                return meta, self._conflict(tables, None)
+        return meta, corruption
+
+    def count_user_keys(self, meta: StoreMeta) -> int:
+        """Return the number of keys in the tables' meta record, without the private records. Read-only."""
+        with read_tables(self._settings, self._schema, self._node.node_id) as tables:
+            return tables.count_user_keys(meta) if tables else 0
 
     def discard(self) -> bool:
         """Delete all rows if this data directory wrote them, and return whether it did."""
@@ -144,7 +153,8 @@ class PostgresMirror:
             if about is None or about.disk != self._node.disk:
                 return False
             self._check_writable(connection)
-            connection.execute("DELETE FROM about; DELETE FROM kv; DELETE FROM state; DELETE FROM writer")
+            for table in ("about", *tables.data_tables, "writer"):
+                connection.execute(f"DELETE FROM {table}")
         return True
 
     def interrupt(self) -> None:
@@ -169,7 +179,7 @@ class PostgresMirror:
 
     @contextmanager
     def _transaction(self) -> Iterator[tuple[psycopg.Connection, Tables]]:
-        """Run a transaction that has locked the schema. A new connection first creates or upgrades the tables."""
+        """Run a transaction that has locked the schema. A new connection first prepares the tables."""
         with translate_errors(self._settings):
             try:
                 if self._connection is None or self._connection.closed:
@@ -232,13 +242,13 @@ class PostgresMirror:
             raise self._other_node(about)
         if action is RowAction.REFUSE:
             # Once a node has passed the startup check, no change to the database is fatal to it.
-            raise (DataElsewhere if self._check_pending else StoreUnavailable)(self._conflict(about))
+            raise (DataElsewhere if self._check_pending else StoreUnavailable)(self._conflict(tables, about))
         if action is not RowAction.WAIT:
             self._check_pending = False
             if self._node.last_index is not None:
                 self._node = replace(self._node, last_index=max(self._node.last_index, meta.applied_index))
         elif not self._waiting:
-            log.warning("not writing to PostgreSQL until this node has caught up: %s", self._conflict(about))
+            log.warning("not writing to PostgreSQL until this node has caught up: %s", self._conflict(tables, about))
         self._waiting = action is RowAction.WAIT
         return action
 
@@ -255,17 +265,17 @@ class PostgresMirror:
             f"{about.cluster!r}: set another storage.postgres.schema, or drop it"
         )
 
-    def _conflict(self, about: AboutRow | None) -> str:
-        return describe_conflict(about, self._schema, self._settings.location)
+    def _conflict(self, tables: Tables, about: AboutRow | None) -> str:
+        return describe_conflict(tables, about, self._settings.location)
 
     def _log_rewrite(self, about: AboutRow | None, tables: Tables, before: StoreMeta, meta: StoreMeta) -> None:
         if about is not None and tables.has_rows():
             log.warning(
-                "replacing the rows of schema %s of PostgreSQL (entry %d) with this node's %d keys (entry %d)",
+                "replacing the rows of schema %s of PostgreSQL (entry %d) with this node's %d records (entry %d)",
                 self._schema, about.meta.applied_index, meta.key_count, meta.applied_index,
             )  # fmt: skip
         elif before.key_count:
-            log.info("writing all %d keys into schema %s of PostgreSQL", before.key_count, self._schema)
+            log.info("writing all %d records into schema %s of PostgreSQL", before.key_count, self._schema)
 
     # -- tables --------------------------------------------------------------------------------------------------------
 

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.postgres.schema import quote_schema
 from fastkv.storage.postgres.tables import AboutRow, Tables
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks
 
@@ -68,22 +67,17 @@ def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreM
     return RowAction.WAIT if catching_up and node.disk not in members else RowAction.REFUSE
 
 
-def truncate_statement(schema: str) -> str:
-    """Return the SQL statement that empties a schema's tables, so that its node rewrites them."""
-    name = quote_schema(schema)
-    return f"TRUNCATE {name}.about, {name}.kv, {name}.state"
-
-
-def describe_conflict(about: AboutRow | None, schema: str, place: str) -> str:
+def describe_conflict(tables: Tables, about: AboutRow | None, place: str) -> str:
     """Describe the data that the node may lack, and how to recover or discard it."""
-    discard = f"To discard the rows, run `{truncate_statement(schema)}`"
+    schema, discard = tables.schema, f"To discard the rows, run `{tables.truncate_statement}`"
     if about is None:
         return (
             f"schema {schema} at {place} has rows that this node may lack, and its table `about` does not identify "
             f"them; they were not changed. Restore the whole schema, or set another storage.postgres.schema. {discard}"
         )
+    keys = tables.count_user_keys(about.meta)
     return (
-        f"schema {schema} at {place} has data that this node's data directory lacks ({about.meta.key_count:,} keys, "
+        f"schema {schema} at {place} has data that this node's data directory lacks ({keys:,} keys, "
         f"revision {about.meta.revision}); it was not changed. If the directory is on a volume, check that it is "
         "mounted. If the other members are running, replace this member and start it with an empty directory and "
         "--join. If the cluster is lost, move the directory away and run `fastkv snapshot restore --from-postgres "

@@ -7,18 +7,23 @@ PostgreSQL's notation for bytes: `\\x` and hexadecimal digits. So is text that i
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from hashlib import sha256
 from typing import NamedTuple
 
 from fastkv.codec.record import TTL_FLAG, Record, decode_record, encode_record
 
 HEX_PREFIX = "\\x"
+MAX_INDEXED_KEY_BYTES = 2600
+"""The longest key in the table `kv`, as text. An entry of a B-tree index is limited to 2,704 bytes."""
+TYPE_FIELD = slice(23, 24)
+"""The top byte of a record's version field; see `_core/record.pxd`."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
 
 class Row(NamedTuple):
-    """A row of the table `kv`. For a deletion, every field except `key` is None."""
+    """The columns that `kv` and `kv_extended` share. For a deletion, every field except `key` is None."""
 
     key: str
     value: str | None = None
@@ -48,8 +53,23 @@ def to_datetime(epoch_ms: int) -> datetime:
     return _EPOCH + epoch_ms * _MILLISECOND
 
 
+def fits_index(key: str) -> bool:
+    """Return whether a key's text is short enough for the table `kv`."""
+    return len(key.encode()) <= MAX_INDEXED_KEY_BYTES
+
+
+def key_hash(key: bytes) -> str:
+    """Return the `key_hash` of a row of `kv_extended`. Clients choose the keys, so it must be collision-resistant."""
+    return HEX_PREFIX + sha256(key).hexdigest()
+
+
+def with_type(record: bytes, key_type: int) -> bytes:
+    """Return the record with another type."""
+    return record[: TYPE_FIELD.start] + bytes((key_type,)) + record[TYPE_FIELD.stop :]
+
+
 def to_row(key: bytes, record: bytes | None) -> Row:
-    """Return the row for a key and its record, or for its deletion if `record` is None."""
+    """Return the row for a user key and its record, or for its deletion if `record` is None."""
     if record is None:
         return Row(as_text(key))
     found = decode_record(record)
@@ -60,7 +80,7 @@ def to_row(key: bytes, record: bytes | None) -> Row:
 
 
 def from_row(row: Row) -> tuple[bytes, bytes]:
-    """Return the key and the encoded record of a row."""
+    """Return the user key and the encoded record of a row."""
     lease = row.lease or 0
     if row.ends_at is not None:
         lease = TTL_FLAG | (row.ends_at - _EPOCH) // _MILLISECOND

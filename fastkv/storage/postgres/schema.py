@@ -1,11 +1,13 @@
 """The definition and migrations of a node's PostgreSQL tables.
 
-`kv` is human-readable, with one row per key. `about` has the tables' owner and applied index. `state` has the sessions,
-idempotency keys and leases in the node's own encoding. `writer` has the lease of the running node. Each node has
-its own schema, and is its only writer.
+`kv` has the strings of database 0 whose keys fit in its index, and `kv_extended` has every other record. The view
+`all_kv` shows both, without private data. `about` has the tables' owner and applied index. `state` has the system
+records in the node's own encoding. `writer` has the lease of the running node. Each node has its own schema, and is its
+only writer.
 
-The tables change in one of two ways. A migration raises the number in `format`, so older releases refuse the schema. An
-addition, in `prepare`, is something that older releases can ignore. It keeps the number, and so permits a rollback.
+The tables change in one of two ways. A migration raises the number in `format`, so older releases refuse the schema; it
+runs only once the cluster cannot be rolled back. An addition, in `prepare`, is something that older releases can
+ignore. It keeps the number, and so permits a rollback.
 """
 
 from __future__ import annotations
@@ -43,8 +45,38 @@ MIGRATIONS: tuple[str, ...] = (
     );
     COMMENT ON TABLE kv IS 'The keys as of the last checkpoint. What is changed here is overwritten.';
     """,
+    """
+    CREATE TABLE kv_extended (
+        db smallint NOT NULL,
+        key_hash bytea NOT NULL,
+        type smallint NOT NULL,
+        key text COLLATE "C" NOT NULL,
+        value text NOT NULL,
+        revision bigint NOT NULL,
+        created_revision bigint NOT NULL,
+        version bigint NOT NULL,
+        lease bigint,
+        ends_at timestamptz,
+        PRIMARY KEY (db, key_hash)
+    );
+    CREATE INDEX ON kv_extended USING hash (key) WHERE db <> 255;
+    CREATE VIEW all_kv WITH (security_barrier) AS
+        SELECT 0::smallint AS db, key, 'string'::text AS type, value, revision, created_revision, version, lease,
+               ends_at
+        FROM kv
+        UNION ALL
+        SELECT db, key, coalesce((ARRAY['string', 'list', 'hash', 'set', 'zset', 'stream'])[type + 1], type::text),
+               CASE WHEN type = 0 THEN value END, revision, created_revision, version, lease, ends_at
+        FROM kv_extended WHERE db <> 255;
+    COMMENT ON TABLE kv_extended IS 'The records that are not in kv, including private ones. Query all_kv instead.';
+    COMMENT ON VIEW all_kv IS 'The keys of all databases as of the last checkpoint.';
+    """,
 )
 """Each migration upgrades the previous format; the first starts from an empty schema. Never change a released one."""
+
+FIRST_FORMAT = 1
+EXTENDED_FORMAT = 2
+"""Adds `kv_extended` and `all_kv`."""
 
 WRITER_TABLE = """
     CREATE UNLOGGED TABLE writer (holder text PRIMARY KEY, expires_at timestamptz NOT NULL, table_oid oid NOT NULL)
@@ -59,8 +91,8 @@ The key of `about` admits a second row, which is how a node notices a dump that 
 
 
 def prepare(connection: psycopg.Connection, schema: str) -> None:
-    """Make the tables ready for writing, within a `transaction`: migrate them, and make the missing additions."""
-    migrate(connection, schema)
+    """Make the tables ready for writing, within a `transaction`: create them, and make the missing additions."""
+    migrate(connection, schema, FIRST_FORMAT)
     for table in ADDED_PRIMARY_KEYS:
         _add_primary_key(connection, table)
     if not has_table(connection, schema, "writer"):
@@ -100,27 +132,28 @@ def missing_privilege(connection: psycopg.Connection, schema: str) -> str:
 
 
 def stored_format(connection: psycopg.Connection, schema: str) -> int:
-    """Return the format of the schema's tables; 0 if there are none."""
+    """Return the format of the schema's tables; 0 if there are none. Raises StoreUnavailable for a newer format."""
     if not has_table(connection, schema, "format"):
         return 0
     found = connection.execute(sql.SQL("SELECT number FROM {}").format(sql.Identifier(schema, "format"))).fetchone()
-    return int(found[0]) if found else 0
-
-
-def migrate(connection: psycopg.Connection, schema: str) -> None:
-    """Create or migrate the tables, within a `transaction`. Raises StoreUnavailable for a newer format."""
-    number = stored_format(connection, schema)
+    number = int(found[0]) if found else 0
     if number > len(MIGRATIONS):
         raise StoreUnavailable(
             f"schema {schema} has format {number} from a newer release; this one supports {len(MIGRATIONS)}"
         )
-    if number < len(MIGRATIONS):
+    return number
+
+
+def migrate(connection: psycopg.Connection, schema: str, target: int) -> None:
+    """Bring the tables to at least the format `target`, within a `transaction`."""
+    number = stored_format(connection, schema)
+    if number < target:
         # IF NOT EXISTS would require the privilege to create schemas even if this one exists.
         if not connection.execute("SELECT FROM pg_namespace WHERE nspname = %s::name", (schema,)).rowcount:
             connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(schema)))
         connection.execute("CREATE TABLE IF NOT EXISTS format (number integer NOT NULL)")
         _add_primary_key(connection, "format")
-        for migration in MIGRATIONS[number:]:
+        for migration in MIGRATIONS[number:target]:
             connection.execute(migration)
         connection.execute("DELETE FROM format")
-        connection.execute("INSERT INTO format VALUES (%s)", (len(MIGRATIONS),))
+        connection.execute("INSERT INTO format VALUES (%s)", (target,))

@@ -1,4 +1,4 @@
-"""Reads a node's tables. Nothing here changes the database, so a standby or a read-only role is sufficient."""
+"""Reads a node's tables, in any format. A standby or a read-only role is sufficient, except for `Tables.extend`."""
 
 from __future__ import annotations
 
@@ -9,15 +9,20 @@ from dataclasses import dataclass
 
 import psycopg
 
+from fastkv._core.internal_key import internal_key
 from fastkv._core.state.state_hash import hash_of
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import Changes, StoreMeta
+from fastkv.storage.lmdb.format import KEY_COUNTS_KEY, count_user_keys
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
-from fastkv.storage.postgres.rows import Row, from_row, to_datetime
-from fastkv.storage.postgres.schema import migrate, stored_format
+from fastkv.storage.postgres.rows import Row, from_row, to_datetime, with_type
+from fastkv.storage.postgres.schema import EXTENDED_FORMAT, migrate, quote_schema, stored_format
 from fastkv.storage.postgres.writer_lease import describe_other_lease, try_lock
 
 FETCH_ROWS = 1000
+FETCH_LARGE_ROWS = 4
+LARGE_VALUE_BYTES = 32 << 10
+"""Larger values are read in a separate pass, so that the size of a fetch is bounded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +41,24 @@ class Tables:
     def __init__(self, connection: psycopg.Connection, schema: str) -> None:
         self._connection = connection
         self.schema = schema
+        self.is_extended = stored_format(connection, schema) >= EXTENDED_FORMAT
+
+    @property
+    def data_tables(self) -> tuple[str, ...]:
+        """The names of the tables that hold the state."""
+        return ("kv", "kv_extended", "state") if self.is_extended else ("kv", "state")
+
+    @property
+    def truncate_statement(self) -> str:
+        """The SQL statement that empties the tables, so that their node rewrites them."""
+        schema = quote_schema(self.schema)
+        return "TRUNCATE " + ", ".join(f"{schema}.{table}" for table in ("about", *self.data_tables))
+
+    def extend(self) -> None:
+        """Add `kv_extended` if it is missing. Releases that do not know it then refuse the schema."""
+        if not self.is_extended:
+            migrate(self._connection, self.schema, EXTENDED_FORMAT)
+            self.is_extended = True
 
     def about(self) -> AboutRow | None:
         """Return the row of `about`; None if there is none, or several, as after a restore into existing tables."""
@@ -51,8 +74,17 @@ class Tables:
 
     def has_rows(self) -> bool:
         """Return whether there is any key, user, lease or session."""
-        query = "SELECT EXISTS (SELECT FROM kv) OR EXISTS (SELECT FROM state)"
+        query = "SELECT " + " OR ".join(f"EXISTS (SELECT FROM {table})" for table in self.data_tables)
         return self._connection.execute(query).fetchone() == (True,)
+
+    def has_extended_rows_in_db0(self) -> bool:
+        """Return whether `kv_extended` has any key of database 0."""
+        return self.is_extended and self._connection.execute("SELECT min(db) FROM kv_extended").fetchone() == (0,)
+
+    def count_user_keys(self, meta: StoreMeta) -> int:
+        """Return the number of keys in `meta`, without the private records."""
+        found = self._connection.execute("SELECT record FROM state WHERE key = %s", (KEY_COUNTS_KEY,)).fetchone()
+        return count_user_keys(meta, found[0] if found else None)
 
     def describe_use(self) -> str:
         """Say what to do about a node that is writing the schema. Return an empty string if none is."""
@@ -75,12 +107,20 @@ class Tables:
         return Changes(self._records, self._state)
 
     def _records(self) -> Iterator[tuple[bytes, bytes]]:
-        # The text of a timestamp depends on the session's TimeZone and DateStyle; a number does not.
-        columns = f"{', '.join(Row._fields[:-1])}, (extract(epoch FROM ends_at) * 1000)::bigint"
+        sources = [("kv", "0, 0", "key"), ("kv_extended", "db, type", "db, key")]
+        for table, db_and_type, order in sources if self.is_extended else sources[:1]:
+            # The text of a timestamp depends on the session's TimeZone and DateStyle; a number does not.
+            columns = f"{db_and_type}, {', '.join(Row._fields[:-1])}, (extract(epoch FROM ends_at) * 1000)::bigint"
+            query = f"SELECT {columns} FROM {table} WHERE octet_length(value)"
+            yield from self._fetch(f"{query} <= {LARGE_VALUE_BYTES} ORDER BY {order}", FETCH_ROWS)
+            yield from self._fetch(f"{query} > {LARGE_VALUE_BYTES}", FETCH_LARGE_ROWS)
+
+    def _fetch(self, query: str, rows_per_fetch: int) -> Iterator[tuple[bytes, bytes]]:
         with self._connection.cursor(name="records") as cursor:
-            cursor.itersize = FETCH_ROWS
-            for *fields, expiry_ms in cursor.execute(f"SELECT {columns} FROM kv ORDER BY key"):
-                yield from_row(Row._make([*fields, None if expiry_ms is None else to_datetime(expiry_ms)]))
+            cursor.itersize = rows_per_fetch
+            for db, key_type, *fields, expiry_ms in cursor.execute(query):
+                key, record = from_row(Row._make([*fields, None if expiry_ms is None else to_datetime(expiry_ms)]))
+                yield internal_key(db, key), with_type(record, key_type) if key_type else record
 
     def _state(self) -> list[tuple[bytes, bytes]]:
         return self._connection.execute("SELECT key, record FROM state ORDER BY key").fetchall()
@@ -94,8 +134,4 @@ def read_tables(settings: PostgresSettings, schema: str, node_id: str) -> Iterat
         connect(settings, node_id) as connection,
         transaction(connection, schema, snapshot=True),
     ):
-        if not stored_format(connection, schema):
-            yield None
-            return
-        migrate(connection, schema)     # migrates an older format, for this transaction only
-        yield Tables(connection, schema)
+        yield Tables(connection, schema) if stored_format(connection, schema) else None
