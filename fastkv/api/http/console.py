@@ -62,7 +62,7 @@ FILES = _load_files()
 
 def page(context: Context, request: Request) -> None:
     """Handle `GET /console` and its static files."""
-    Params(request.query, ())
+    Params(request.query, ("db",))      # the page reads it
     if not context.service.config.console.enabled:
         raise HttpError(404, "NOT_FOUND", "the console is disabled: console.enabled is false")
     content_type, content, gzipped = FILES[request.path]

@@ -1,6 +1,6 @@
 // HTTP client for the node that serves the page. URLs are relative, so a proxy may mount the page at any path.
 
-import { percent, toBase64, textOf } from './bytes.js';
+import { percent } from './bytes.js';
 
 const OVERVIEW_TIMEOUT_MS = 3000;
 const TIMEOUT_MS = 15000;
@@ -52,9 +52,17 @@ async function readWithFallback(read) {
   }
 }
 
+/** Return the query parameters of a request to database `db`. */
+const queryIn = (db, params = {}) => new URLSearchParams({ ...params, ...(db ? { db } : {}) });
+
+function keyPath(db, key, params) {
+  const query = queryIn(db, params);
+  return `kv/${percent(key)}${query.size ? '?' : ''}${query}`;
+}
+
 /** Fetch a page of keys from `start` to `end` (bytes; null for no bound). */
-export function list({ prefix, start, end, limit, cursor, signal }) {
-  const query = new URLSearchParams({ keys_only: 'true', limit: String(limit) });
+export function list({ db, prefix, start, end, limit, cursor, signal }) {
+  const query = queryIn(db, { keys_only: 'true', limit });
   if (cursor) {
     query.set('cursor', cursor);
     return request(`kv?${query}`, { signal }).then((page) => ({ ...page, isStale: false }));
@@ -71,8 +79,8 @@ const bounds = (range) => Object.entries(range).filter(([, value]) => value?.len
  * automatically; `onClose` is called if the node rejects the watch. `onChange(change, upTo)` also receives the revision
  * up to which all changes have been delivered.
  */
-export function watch({ prefix, end }, after, { onChange, onClose, onConnection }) {
-  const path = `watch?keys_only=true&from=${after + 1}${bounds({ prefix, end })}`;
+export function watch({ db, prefix, end }, after, { onChange, onClose, onConnection }) {
+  const path = `watch?${queryIn(db, { keys_only: 'true', from: after + 1 })}${bounds({ prefix, end })}`;
   const source = new EventSource(new URL(path, document.baseURI));
   // Not `open`, which also fires if the node is unavailable and ends the stream immediately.
   source.addEventListener('progress', () => onConnection(true));
@@ -85,26 +93,24 @@ export function watch({ prefix, end }, after, { onChange, onClose, onConnection 
 export const lease = async (id) => (await request(`lease/${id}`)).body;
 
 /** Fetch a key's value, revision, version and ETag. Throws an ApiError with KEY_NOT_FOUND for a missing key. */
-export function get(key, signal) {
-  return readWithFallback((consistency) => request(`kv/${percent(key)}?consistency=${consistency}`, { signal }));
+export function get(db, key, signal) {
+  return readWithFallback((consistency) => request(keyPath(db, key, { consistency }), { signal }));
 }
 
 /**
  * Store a value if the key still matches `etag`; null requires that the key does not exist. Retries with the same
  * `idempotencyKey` are applied once. `expiryQuery` holds the `ttl` or `lease` parameter.
  */
-export function put(key, value, etag, idempotencyKey, expiryQuery) {
-  const text = textOf(value);
-  const body = JSON.stringify(text !== null ? { value: text } : { value_base64: toBase64(value) });
-  const headers = { 'Content-Type': 'application/json', ...condition(etag), 'Idempotency-Key': idempotencyKey };
-  const query = new URLSearchParams(expiryQuery);
-  return request(`kv/${percent(key)}${query.size ? '?' : ''}${query}`, { method: 'PUT', headers, body });
+export function put(db, key, value, etag, idempotencyKey, expiryQuery) {
+  // Not JSON, whose escapes could make a valid value exceed the limit on a request's body.
+  const headers = { 'Content-Type': 'application/octet-stream', ...condition(etag), 'Idempotency-Key': idempotencyKey };
+  return request(keyPath(db, key, expiryQuery), { method: 'PUT', headers, body: value });
 }
 
 /** Delete a key if it still matches `etag`. */
-export function remove(key, etag, idempotencyKey) {
+export function remove(db, key, etag, idempotencyKey) {
   const headers = { ...condition(etag), 'Idempotency-Key': idempotencyKey };
-  return request(`kv/${percent(key)}`, { method: 'DELETE', headers });
+  return request(keyPath(db, key), { method: 'DELETE', headers });
 }
 
 const condition = (etag) => (etag === null ? { 'If-None-Match': '*' } : { 'If-Match': etag });

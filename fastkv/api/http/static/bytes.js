@@ -55,6 +55,12 @@ export function showKey(bytes) {
   return shown;
 }
 
+/** Shorten a long key's text by omitting its middle, because long keys often differ only at the end. */
+export function abbreviate(text) {
+  const chars = [...text];
+  return chars.length <= 200 ? text : `${chars.slice(0, 100).join('')}…${chars.slice(-60).join('')}`;
+}
+
 /** Return the length of the UTF-8 character at `at`, or 0 if it is invalid. */
 function charLengthAt(bytes, at) {
   const first = bytes[at];

@@ -4,7 +4,8 @@
 // few connections per host across all tabs.
 
 import { lease, list, watch } from './api.js';
-import { parseKey, toBase64 } from './bytes.js';
+import { abbreviate, parseKey, toBase64 } from './bytes.js';
+import { DatabaseSelector } from './databases.js';
 import { $, el, formatInt, formatRemaining, reconcile, setText } from './dom.js';
 import { KeyList, keyOf } from './key_list.js';
 import { ValuePane } from './value.js';
@@ -18,6 +19,8 @@ const MAX_CHANGES_PER_POLL = 1000;
 const QUIET_MS = 10_000;
 // A bounded scan that fits in one page leaves no view open on the node. This is the size of one page.
 const REFRESHED_KEYS = 1000;
+const LONG_KEY_CHARS = 60;
+const KEY_END_CHARS = 12;
 const LEASES = 10;
 const LEASES_MS = 3000;
 
@@ -42,7 +45,8 @@ export class KeyBrowser {
   #renderTimer = 0;
   #leases = new Map();
   #leasesAt = 0;
-  #pane = new ValuePane((key) => this.#onWritten(key));
+  #databases = new DatabaseSelector(() => this.#onDatabaseSelected());
+  #pane = new ValuePane(this.#databases.db, (key) => this.#onWritten(key));
 
   constructor() {
     $('prefix').addEventListener('input', () => {
@@ -81,6 +85,7 @@ export class KeyBrowser {
     $('new-key').hidden = !writes;
     setText($('keys-mode'), writes ? '' : 'read-only: console.writes is off');
     this.#pane.allow(writes);
+    this.#databases.update(view.health);
     const now = performance.now();
     if (this.#eventCount > MAX_CHANGES_PER_POLL) {
       this.#quietUntil = now + QUIET_MS;
@@ -100,6 +105,18 @@ export class KeyBrowser {
   pause(isPaused) {
     this.#isPaused = isPaused;
     if (isPaused) this.#stopWatch();
+  }
+
+  /** Discard all that was read from the previous database, even if the new one cannot be read. */
+  #onDatabaseSelected() {
+    this.#keys.shown = [];
+    this.#hasMore = false;
+    this.#chosen = null;
+    this.#pane.useDatabase(this.#databases.db);
+    $('list').replaceChildren();
+    $('more').hidden = true;
+    setText($('listing-note'), '');
+    this.search();
   }
 
   // -- scanning ------------------------------------------------------------------------------------------------------
@@ -153,7 +170,7 @@ export class KeyBrowser {
     const controller = new AbortController();
     this.#pending = controller;
     try {
-      const { body, isStale } = await list({ ...query, signal: controller.signal });
+      const { body, isStale } = await list({ ...query, db: this.#databases.db, signal: controller.signal });
       const now = performance.now();
       this.#error = '';
       this.#isStale = isStale;
@@ -178,7 +195,7 @@ export class KeyBrowser {
     this.#seenRevision = revision;
     this.#isLost = false;
     if (!this.#isStale && !this.#isPaused && !document.hidden && performance.now() >= this.#quietUntil) {
-      this.#watch = watch({ prefix: this.#prefix, end: this.#end }, revision, {
+      this.#watch = watch({ db: this.#databases.db, prefix: this.#prefix, end: this.#end }, revision, {
         onChange: (change, upTo) => this.#onChange(change, upTo),
         onClose: () => this.#stopWatch(),
         onConnection: (isConnected) => {
@@ -251,8 +268,14 @@ export class KeyBrowser {
   }
 
   #row(key) {
-    return el('li', {}, el('button', { type: 'button', title: key.text, click: () => this.#open(key) },
-      el('span', { class: 'key' }, key.text), el('small', { class: 'expiry' }), el('small')));
+    // The end of a long key stays visible, because such keys often differ only there.
+    const chars = [...key.text];
+    const parts = [chars.slice(0, -KEY_END_CHARS), chars.slice(-KEY_END_CHARS)];
+    const name = chars.length > LONG_KEY_CHARS
+      ? el('span', { class: 'key long' }, ...parts.map((part) => el('span', {}, part.join(''))))
+      : el('span', { class: 'key' }, key.text);
+    return el('li', {}, el('button', { type: 'button', title: abbreviate(key.text), click: () => this.#open(key) },
+      name, el('small', { class: 'expiry' }), el('small')));
   }
 
   /** Move the focus to `target` and select its key. */

@@ -5,7 +5,9 @@
 // other client's value and offers to overwrite it.
 
 import { ApiError, get, newIdempotencyKey, put, remove } from './api.js';
-import { bytesOf, fromBase64, hexDump, isAddressable, parseKey, showKey, textOf, toBase64 } from './bytes.js';
+import {
+  abbreviate, bytesOf, fromBase64, hexDump, isAddressable, parseKey, showKey, textOf, toBase64,
+} from './bytes.js';
 import { $, el, formatBytes, formatDateTime, formatInt, setText } from './dom.js';
 
 const SHOWN_BYTES = 65_536;
@@ -16,6 +18,7 @@ const isPlain = (bytes) => textOf(bytes) !== null && !/[\r\0]/.test(textOf(bytes
 
 export class ValuePane {
   #host = $('value');
+  #db;
   #key = null;
   #shown = null;
   #view = 'Text';
@@ -26,8 +29,15 @@ export class ValuePane {
   #onWritten;
 
   /** `onWritten` is called with the key after a put, and with null after a delete. */
-  constructor(onWritten) {
+  constructor(db, onWritten) {
     this.#onWritten = onWritten;
+    this.useDatabase(db);
+  }
+
+  /** Close the value or form, and use database `db` from now on. */
+  useDatabase(db) {
+    this.#db = db;
+    this.#key = this.#form = null;
     this.#empty();
   }
 
@@ -81,7 +91,7 @@ export class ValuePane {
   }
 
   async #read(key, signal) {
-    if (isAddressable(key)) return get(key, signal);
+    if (isAddressable(key)) return get(this.#db, key, signal);
     throw new ApiError(`A browser cannot request the key ${showKey(key)} because it is a relative path. Use the CLI.`);
   }
 
@@ -172,7 +182,8 @@ export class ValuePane {
       const key = keyOf();
       const attempt = JSON.stringify([toBase64(key), area.value, over]);
       if (attempt !== sent) [sent, idempotencyKey, expiryQuery] = [attempt, newIdempotencyKey(), expiryParams(kept)];
-      if (value && key.length) await this.#write(() => put(key, value, over, idempotencyKey, expiryQuery), key, key);
+      if (!value || !key.length) return;
+      await this.#write((db) => put(db, key, value, over, idempotencyKey, expiryQuery), key, key);
     };
     this.#conflictAction = { over: 'Overwrite', recreate: 'Recreate key', isText, run: save };
     this.#form = el('form', {
@@ -215,7 +226,7 @@ export class ValuePane {
     const dialog = $('confirm');
     const { etag } = this.#shown;
     const idempotencyKey = newIdempotencyKey();
-    setText($('confirm-text'), `Delete ${showKey(this.#key)}?`);
+    setText($('confirm-text'), `Delete ${abbreviate(showKey(this.#key))}${this.#db ? ` from database ${this.#db}` : ''}?`);
     $('confirm-yes').onclick = () => {
       dialog.close();
       this.#delete(etag, idempotencyKey);
@@ -235,7 +246,7 @@ export class ValuePane {
           'Retry'),
         overwriteButton(), el('button', { type: 'button', click: () => this.#cancel() }, 'Show the value')));
     this.#host.replaceChildren(this.#form);
-    await this.#write(() => remove(key, etag, idempotencyKey), key, null);
+    await this.#write((db) => remove(db, key, etag, idempotencyKey), key, null);
   }
 
   /** Create the elements for the result of a write and for a conflicting value. */
@@ -300,14 +311,15 @@ export class ValuePane {
     if (form.dataset.busy) return;
     form.dataset.busy = 'yes';
     try {
-      await send();
+      const db = this.#db;
+      await send(db);
       if (this.#form === form) {
         this.#form = null;
         this.#key = written;
         if (written) await this.#load();
         else this.#empty('Deleted.');
       }
-      this.#onWritten(written);
+      if (db === this.#db) this.#onWritten(written);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (this.#form !== form) return;
