@@ -157,17 +157,23 @@ class PeerLink(asyncio.Protocol):
         self.pending_bytes += len(frame)
         return len(self._pending) == 1
 
-    def has_capacity(self, offered_bytes: int) -> bool:
-        """Count `offered_bytes` of best-effort frames and return whether they fit. Raft traffic has priority."""
+    def has_capacity(self, offered_bytes: int, limit_bytes: int) -> bool:
+        """Return whether a best-effort frame fits, and count it if so. Raft traffic has priority.
+
+        Unless there is a backlog that publishers wait for, a frame may be as large as `limit_bytes`.
+        """
         assert self._transport is not None, "called only on a ready link"
-        self._offered_bytes += offered_bytes
         queued_bytes = self._offered_bytes + self._transport.get_write_buffer_size()
-        if queued_bytes > OFFERED_BYTES and not self._dropping:
+        has_backlog = queued_bytes > OFFERED_BYTES // 2
+        if queued_bytes + offered_bytes <= OFFERED_BYTES or (not has_backlog and offered_bytes <= limit_bytes):
+            self._offered_bytes += offered_bytes
+            self._dropping = self._dropping and has_backlog
+            return True
+        if not self._dropping:
             self._dropping = True
-            log.warning("dropping pub/sub messages for the peer at %s: its link is congested", self.remote_address)
-        elif queued_bytes <= OFFERED_BYTES // 2:
-            self._dropping = False
-        return queued_bytes <= OFFERED_BYTES
+            reason = "its link is congested" if has_backlog else "a message exceeds half of limits.peer_frame_bytes"
+            log.warning("dropping pub/sub messages for the peer at %s: %s", self.remote_address, reason)
+        return False
 
     def is_draining(self) -> bool:
         """Return whether senders of best-effort frames should wait, because a backlog has recently built up."""
@@ -339,9 +345,10 @@ class PeerLinks:
 
     def offer(self, frame: bytes) -> None:
         """Queue a best-effort frame for every peer. Congested peers do not receive it."""
+        limit_bytes = self._output_limit_bytes // 2     # a larger frame could make `flush` or the peer drop the link
         for peer in self._peers.values():
             link = peer.link
-            if link is not None and link.ready and link.has_capacity(len(frame)) and link.queue(frame):
+            if link is not None and link.ready and link.has_capacity(len(frame), limit_bytes) and link.queue(frame):
                 self._dirty.append(link)
 
     def is_draining(self) -> bool:

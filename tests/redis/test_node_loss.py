@@ -147,3 +147,20 @@ def test_silent_connections_stay_until_their_place_is_needed(tmp_path: Path) -> 
         finally:
             for connection in silent:
                 connection.close()
+
+
+def test_a_message_larger_than_the_link_backlog_reaches_other_nodes(nodes: list[redis.Redis]) -> None:
+    messages = [b"a" * (5 << 20), b"b" * (3 << 20), b"end"]
+    with nodes[1].pubsub() as remote:
+        remote.subscribe("large")
+        assert remote.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        for message in messages:
+            nodes[0].publish("large", message)
+            nodes[0].publish("large", b"")
+            assert len(remote.get_message(timeout=PATIENCE_S)["data"]) == len(message)
+            assert remote.get_message(timeout=PATIENCE_S)["data"] == b""
+
+
+def test_a_script_that_no_node_has_does_not_exist(nodes: list[redis.Redis]) -> None:
+    """A peer that lacks a script responds with an empty source, which has a SHA-1 too."""
+    assert nodes[0].script_exists(hashlib.sha1(b"").hexdigest(), "0" * 40) == [False, False]

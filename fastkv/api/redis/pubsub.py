@@ -60,9 +60,9 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     channel, message = arguments
     if not session.in_exec:     # EXEC confirms once for all its commands
         with session.shared_deadline():
-            if session.service.should_delay_publish():
-                await _wait_for_links(session)
             await session.confirm_permissions()
+            if session.service.should_delay_publish():      # last, because one read round releases many publishers
+                await _wait_for_links(session)
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     return session.clients.channels.publish(channel, message)
 

@@ -70,7 +70,7 @@ class ScriptSharing:
         if fetch is None:
             return
         fetch.missing_responses -= 1
-        if hashlib.sha1(text).hexdigest().encode() == name:
+        if text and hashlib.sha1(text).hexdigest().encode() == name:
             self._scripts.add(text)
             fetch.done.set()
         elif fetch.missing_responses <= 0:

@@ -191,3 +191,15 @@ def test_sentinel_events_need_no_permission(anonymous: Client) -> None:
     anonymous("auth t1.s3cret")
     assert str(anonymous("publish +switch-master elsewhere")).startswith("NOPERM")
     assert str(anonymous("subscribe +switch-master")).startswith("((b'subscribe', b'+switch-master', 1)")
+
+
+def test_publish_checks_the_links_after_the_permissions(anonymous: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One read round releases many publishers together, and the first of them may congest the links."""
+    anonymous("auth t1.s3cret")
+    service, steps = anonymous.service, Mock()
+    steps.confirm_permissions.side_effect = service.confirm_permissions
+    steps.should_delay_publish.return_value = False
+    for name in ("confirm_permissions", "should_delay_publish"):
+        monkeypatch.setattr(service, name, getattr(steps, name))
+    assert anonymous("publish web:news 1") == 0
+    assert [name for name, *_ in steps.mock_calls] == ["confirm_permissions", "should_delay_publish"]
