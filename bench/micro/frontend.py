@@ -105,7 +105,7 @@ class Frontend:
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         raise AssertionError("unexpected HELLO")
 
-    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
+    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         raise AssertionError(f"unexpected opcode {opcode:#x}")
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:

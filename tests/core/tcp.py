@@ -100,7 +100,7 @@ class Server:
         connection.reply(request_id, Opcode.HELLO, Status.OK, 0, b"welcome")
         self.ingress.request_wake()
 
-    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
+    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes, db: int) -> None:
         self.requests.append((opcode, request_id, body))
         connection.reply(request_id, opcode, Status.UNKNOWN_OPCODE, 0, b"")
         self.ingress.request_wake()

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import Kind
+from fastkv._core.codes import PRIVATE_DB, KeyType, Kind
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS, Argument, KeyAccess, NamedOperation
@@ -28,7 +28,9 @@ arguments = {
     Argument.SUFFIX: st.binary(max_size=12).map(lambda more: (300).to_bytes(4, "little") + more),
     Argument.NUMBER: numbers.map(lambda number: number.to_bytes(8, "little", signed=True)),
 }
-keys = st.sampled_from([b"a", b"ab", b"ab\0", b"ab\0\0\0\0\0\0", b"ab\0\0\0\0\0\0\0", b"b", b"\0", b"\xff" * 511])
+keys = st.sampled_from(
+    [b"a", b"ab", b"ab\0", b"ab" + bytes(6), b"ab" + bytes(7), b"b", b"\0", b"\xff" * 511, b"\xff" * 512, b"a" * 4096]
+)
 
 
 ON_A_KEY = [operation for operation in OPERATIONS if operation.argument < Argument.RANGE_END]
@@ -48,6 +50,8 @@ def commands(draw: st.DrawFn) -> tuple[int, bytes]:
         compare=draw(st.none() | st.none() | st.integers(0, 12) | u64),
         lease=draw(st.none() | st.integers(1, 9) | own_times),
         session=draw(st.none() | once),
+        db=draw(st.sampled_from([0, 0, 1, PRIVATE_DB])),
+        key_type=draw(st.sampled_from([0, 0, KeyType.TYPE_LIST])) if operation.kind == Kind.ENTRY_PUT else 0,
     )
 
 
@@ -103,7 +107,10 @@ class Stored:
         self.check()
 
     def check(self) -> None:
-        assert (self.table.revision, self.table.key_count) == (self.reference.revision, len(self.reference.records))
+        counts = self.reference.key_counts()
+        assert (self.table.revision, self.table.key_count) == (self.reference.revision, sum(counts.values()))
+        counts.pop(PRIVATE_DB, None)
+        assert (self.table.keys_by_db, self.table.user_key_count) == (counts, sum(counts.values()))
         assert self.table.state_hash == self.reference.state_hash
 
     def flush(self) -> None:
@@ -130,10 +137,10 @@ class Stored:
 def test_results_and_records_match_the_reference(entries: Entries) -> None:
     stored = Stored()
     stored.apply(entries)
-    for key in stored.reference.records:
-        assert stored.table.get(key) == stored.reference.get(key)
+    for key, record in stored.reference.stored_records():
+        assert stored.table.get(key) == record
     with stored.view()[0] as view:
-        assert list(view.items()) == [(key, record.encode()) for key, record in stored.reference.view().items()]
+        assert list(view.items()) == stored.reference.stored_records()
 
 
 @settings(max_examples=40)
@@ -200,7 +207,7 @@ def test_a_recreated_key_starts_at_version_1() -> None:
 
 @pytest.mark.parametrize("kind", [Kind.ENTRY_PUT, Kind.ENTRY_DELETE])
 @pytest.mark.parametrize(
-    "body", [b"", b"\0\0\0\0", b"\1\0\0\1k", b"\1\0\x08\0k", b"\2\0\0\0k", b"\0\2\0\0" + bytes(512)]
+    "body", [b"", b"\0\0\0\0", b"\1\0\x10\0k", b"\1\0\x08\0k", b"\2\0\0\0k", b"\1\x10\0\0" + bytes(4097)]
 )
 def test_a_corrupt_entry_stops_the_node(kind: int, body: bytes) -> None:
     table, results = Table({}.get), WriteBuffer()

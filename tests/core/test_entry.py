@@ -16,14 +16,20 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from tests.core.strategies import damaged, entry_lists, idempotency_keys, sessions, u8, u64, write_kinds
 from tests.reference import entry as reference
 
-keys = st.binary(min_size=1, max_size=511)
+keys = st.binary(min_size=1, max_size=40) | st.sampled_from([511, 512, 4096]).map(lambda length: b"k" * length)
 options = st.fixed_dictionaries(
     {},
-    optional={"compare": u64, "lease": u64, "session": sessions | idempotency_keys},
+    optional={"compare": u64, "lease": u64, "session": sessions | idempotency_keys, "db": u8, "key_type": u8},
 )
 any_options = st.fixed_dictionaries(
     {},
-    optional={"compare": u64, "lease": u64, "session": sessions | st.tuples(u64, st.sampled_from([0, 2**63]) | u64)},
+    optional={
+        "compare": u64,
+        "lease": u64,
+        "session": sessions | st.tuples(u64, st.sampled_from([0, 2**63]) | u64),
+        "db": st.sampled_from([1, 254, 255]),
+        "key_type": st.sampled_from([0, 0, 1, 255]),
+    },
 )
 encoded_commands = st.builds(
     lambda key, value, options: reference.encode_command(key, value, **options),
@@ -47,7 +53,8 @@ def test_command_encoding_matches_the_reference(key: bytes, value: bytes, option
     assert body == reference.encode_command(key, value, **options)  # type: ignore[arg-type]
     decoded = decode_command(Kind.ENTRY_PUT, body)
     assert decoded == (
-        Kind.ENTRY_PUT, key, value, options.get("compare"), options.get("lease"), options.get("session")
+        Kind.ENTRY_PUT, key, value, options.get("compare"), options.get("lease"), options.get("session"),
+        options.get("db", 0), options.get("key_type", 0),
     )  # fmt: skip
 
 
@@ -77,13 +84,13 @@ def test_parsing_every_truncation_matches_the_reference(body: bytes) -> None:
         (b"", Status.INVALID_REQUEST),
         (b"\x00\x00\x00\x00", Status.INVALID_KEY),
         (b"\x01\x00\x00\x00", Status.INVALID_REQUEST),
-        (b"\x00\x02\x00\x00" + bytes(512), Status.KEY_TOO_LARGE),
+        (b"\x01\x10\x00\x00" + bytes(4097), Status.KEY_TOO_LARGE),
         (b"\x01\x00\x00\x00k" + bytes(11), Status.VALUE_TOO_LARGE),
         (b"\x01\x00\x08\x00k", Status.INVALID_REQUEST),
-        (b"\x01\x00\x00\x01k", Status.INVALID_REQUEST),
+        (b"\x01\x00\x10\x00k\x00", Status.INVALID_REQUEST),
         (b"\x01\x00\x01\x00k", Status.INVALID_REQUEST),
     ],
-    ids=["empty", "no key", "half a key", "long key", "long value", "unknown flag", "reserved byte", "half a revision"],
+    ids=["empty", "no key", "half a key", "long key", "long value", "unknown flag", "type 0", "half a revision"],
 )
 def test_invalid_commands_get_the_right_status(body: bytes, status: Status) -> None:
     with pytest.raises(InvalidCommand, match=status.name) as raised:
@@ -102,13 +109,13 @@ def test_a_delete_has_no_value() -> None:
     ("kind", "key", "value"),
     [
         (Kind.ENTRY_PUT, b"", b""),
-        (Kind.ENTRY_PUT, bytes(512), b""),
+        (Kind.ENTRY_PUT, bytes(4097), b""),
         (Kind.ENTRY_DELETE, b"k", b"v"),
         (Kind.NOOP, b"k", b""),
     ],
 )
 def test_encoder_rejects_commands_that_no_server_accepts(kind: Kind, key: bytes, value: bytes) -> None:
-    with pytest.raises(ValueError, match=r"key length must be 1 to 511|invalid argument length"):
+    with pytest.raises(ValueError, match=r"key length must be 1 to 4096|invalid argument length"):
         encode_command(kind, key, value)
 
 

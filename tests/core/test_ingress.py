@@ -46,15 +46,16 @@ class IngressHarness:
     def woken(self) -> None:
         self.wakes += 1
 
-    def ask(self, opcode: int, body: bytes) -> list[Answer]:
+    def ask(self, opcode: int, body: bytes, db: int = 0) -> list[Answer]:
         """Submit a request; the list gets its answer."""
         answers: list[Answer] = []
-        self.ingress.submit_frame(self.sink, self.sink.expect(lambda *answer: answers.append(answer)), opcode, body)
+        request_id = self.sink.expect(lambda *answer: answers.append(answer))
+        self.ingress.submit_frame(self.sink, request_id, opcode, body, db)
         return answers
 
-    def ask_now(self, opcode: int, body: bytes) -> Answer:
+    def ask_now(self, opcode: int, body: bytes, db: int = 0) -> Answer:
         """Submit a request that is answered on the spot."""
-        answers = self.ask(opcode, body)
+        answers = self.ask(opcode, body, db)
         self.outbox.flush()
         assert len(answers) == 1
         return answers[0]
@@ -150,7 +151,7 @@ WRONG_WRITES = [
     (Opcode.DELETE, b"\1\0\0\0kv", Status.INVALID_REQUEST),
     (Opcode.PUT, b"\0\0\0\0v", Status.INVALID_KEY),
     (Opcode.DELETE, b"\0\0\0\0", Status.INVALID_KEY),
-    (Opcode.PUT, struct.pack("<HBB", 512, 0, 0) + bytes(512), Status.KEY_TOO_LARGE),
+    (Opcode.PUT, struct.pack("<HBB", 4097, 0, 0) + bytes(4097), Status.KEY_TOO_LARGE),
     (Opcode.PUT, put_body(b"k", bytes(VALUE_LIMIT + 1)), Status.VALUE_TOO_LARGE),
     (Opcode.PUT, put_body(b"k", lease=1), Status.UNSUPPORTED),
     (Opcode.PUT, put_body(b"k", session=(1, 2))[:12] + bytes(8) + b"k", Status.INVALID_REQUEST),
@@ -208,7 +209,8 @@ def test_session_and_idempotent_writes_are_accepted_unchanged(harness: IngressHa
 
 
 def test_the_largest_key_and_value_are_accepted(harness: IngressHarness) -> None:
-    assert harness.ask(Opcode.PUT, put_body(b"k" * 511, bytes(VALUE_LIMIT))) == []
+    harness.ingress.protocol_version = harness.ingress.newest_version = 7
+    assert harness.ask(Opcode.PUT, put_body(b"k" * 4096, bytes(VALUE_LIMIT))) == []
     assert not harness.nothing_taken()
 
 
@@ -339,7 +341,7 @@ def test_a_task_alone_makes_a_batch(harness: IngressHarness) -> None:
         (b"\3\0\1\0k", Status.INVALID_REQUEST),
         (b"\0\1\1\0k", Status.INVALID_REQUEST),
         (b"\0\0\0\0", Status.INVALID_KEY),
-        (b"\0\0\0\2" + bytes(512), Status.KEY_TOO_LARGE),
+        (b"\0\0\1\x10" + bytes(4097), Status.KEY_TOO_LARGE),
         (b"\2\0\0\0", Status.INVALID_KEY),
     ],
 )

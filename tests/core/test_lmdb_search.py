@@ -12,9 +12,13 @@ from typing import NamedTuple
 import lmdb
 import pytest
 
+from fastkv._core.internal_key import internal_key, internal_range
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.store_lookup import Span
+from fastkv.storage.lmdb.extended import TrieWriter
+from fastkv.storage.lmdb.format import EXTENDED_TREE
 from fastkv.storage.lmdb.verify import MetaPage, attach_search, newer_lmdb_format, read_metas
+from tests.reference.trie import decode_trie
 
 
 class Opened(NamedTuple):
@@ -46,7 +50,7 @@ def agree(opened: Opened, keys: set[bytes]) -> int:
         for key in keys:
             for asked in (key, key + b"\0", key[:-1] or b"\0", bytes([*key[:-1], key[-1] ^ 1])):
                 expected = reader.get(asked)
-                assert opened.search(asked) == expected
+                assert opened.search(internal_key(0, asked)) == expected
                 found += expected is not None
     return found
 
@@ -88,6 +92,50 @@ def test_nothing_is_found_in_a_file_that_was_closed(opened: Opened) -> None:
     assert agree(opened, {b"k"}) == 1
     opened.search.close()
     assert opened.search(b"k") is None
+
+
+# -- the trie of long keys and other databases -------------------------------------------------------------------------
+
+TRIE_KEYS = [
+    internal_key(db, b"p" * length + b"%02d" % number)
+    for db, length in ((0, 600), (0, 958), (0, 4094), (1, 0), (1, 476), (1, 477), (1, 600))
+    for number in range(40)
+]
+
+
+def create_trie(directory: Path) -> dict[bytes, bytes]:
+    """Create a store with half of TRIE_KEYS, check its entries against the reference, and return its records."""
+    records = {key: b"%d," % number * (3000 if number % 9 == 0 else 50) for number, key in enumerate(TRIE_KEYS)}
+    with lmdb.open(str(directory), map_size=1 << 28, max_dbs=3) as environment:
+        environment.open_db(b"data")
+        with environment.begin(db=environment.open_db(EXTENDED_TREE), write=True) as writer:
+            trie = TrieWriter(writer.cursor())
+            trie.put(list(records.items()))
+            for key in {*TRIE_KEYS[::2], *TRIE_KEYS[40:80]}:
+                trie.delete(key)
+                del records[key]
+            assert decode_trie(dict(writer.cursor())) == sorted(records.items())
+    return records
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("db", [0, 1])
+def test_a_cold_range_of_the_trie_is_warm_after_a_fetch(tmp_path: Path, db: int, reverse: bool) -> None:
+    records = create_trie(tmp_path)
+    span = Span(*internal_range(db, b"p" * 600 + b"1", b""), reverse, 1000, 1 << 30)
+    with (tmp_path / "data.mdb").open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        with lmdb.open(str(tmp_path), max_dbs=3, readahead=False) as environment, environment.begin() as reader:
+            search = LmdbSearch()
+            attach_search(search, file.fileno(), reader.id())
+            was_warm = search.is_warm(span)
+            search.fetch([span])
+            assert search.is_warm(span)
+            search.fetch(list(TRIE_KEYS))
+            for key in TRIE_KEYS:
+                assert [search(key), search(key[:-1]), search(key[:-1] + b"x")] == [records.get(key), None, None]
+    if was_warm:
+        pytest.skip("this file system does not evict pages")
 
 
 # -- stores that were created on a kernel with another page size -------------------------------------------------------

@@ -13,9 +13,10 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.state.apply import Table
 from fastkv._core.state.state_hash import hash_of
 from tests.reference import digest
+from tests.reference.internal_key import encode_key
 
 
-@given(st.binary(min_size=1, max_size=300), st.binary(min_size=32, max_size=300))
+@given(st.builds(encode_key, st.sampled_from([0, 1]), st.binary(min_size=1)), st.binary(min_size=32, max_size=300))
 @example(b"k", bytes(32))
 @example(bytes(15), bytes(64))
 @example(bytes(64), bytes(128))

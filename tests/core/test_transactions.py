@@ -156,9 +156,9 @@ def random_entry(rng: random.Random, reference: State) -> tuple[int, bytes]:
 
 
 def encoded(event: Event, with_prev: bool) -> bytes:
-    former = event.prev.encode() if event.prev and with_prev else b""
-    record = event.record.encode() if event.record else b""
-    head = EVENT.pack(event.cause, 0, len(event.key), len(record), len(former), 0, event.revision)
+    former = event.prev.visible().encode() if event.prev and with_prev else b""
+    record = event.record.visible().encode() if event.record else b""
+    head = EVENT.pack(event.cause, event.db, len(event.key), len(record), len(former), 0, event.revision)
     return head + event.key + former + record
 
 

@@ -173,7 +173,7 @@ def small_store() -> bytes:
         lmdb.open(f"{directory}/store", subdir=False, max_dbs=len(NAMES), sync=False) as store,
     ):
         with store.begin(write=True) as transaction:
-            data, _, meta = (store.open_db(name, transaction) for name in NAMES)
+            data, _, meta = (store.open_db(name, transaction) for name in (b"data", b"sessions", b"meta"))
             for number in range(100):
                 transaction.put(b"key-%d" % number, RECORD + bytes(0 if number else 5000), db=data)
         with store.begin(write=True) as transaction:

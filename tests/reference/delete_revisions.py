@@ -11,8 +11,8 @@ GROUPS = 4096
 OF_DELETIONS = 8
 
 
-def group_of(key: bytes) -> int:
-    return digest_bytes(key, OF_DELETIONS) % GROUPS
+def group_of(key: bytes, db: int = 0) -> int:
+    return digest_bytes(key, OF_DELETIONS + 256 * db) % GROUPS
 
 
 @lru_cache(maxsize=2 * GROUPS)
@@ -27,15 +27,15 @@ class DeleteRevisions:
         self.revisions: list[int] = []
         self.enabled = False
 
-    def last(self, key: bytes, revision: int) -> int:
+    def last(self, db: int, key: bytes, revision: int) -> int:
         self.enabled = True
-        return self.revisions[group_of(key)] if self.revisions else revision
+        return self.revisions[group_of(key, db)] if self.revisions else revision
 
-    def commit(self, deleted: list[bytes], revision: int) -> None:
+    def commit(self, deleted: list[tuple[int, bytes]], revision: int) -> None:
         if self.enabled:
             self.revisions = self.revisions or [revision] * GROUPS
-            for key in deleted:
-                self.revisions[group_of(key)] = revision
+            for db, key in deleted:
+                self.revisions[group_of(key, db)] = revision
 
     def digest(self) -> int:
         return sum(map(digest_of, range(GROUPS), self.revisions))

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from tests.reference.internal_key import decode_key, is_short
+
 MODULUS = 2**64
 S0, S1, S2, S3, S4 = (
     0xE220A8397B1DCDAF, 0x6E789E6AA1B965F4, 0x06C45D188009454F, 0xF88BB8A8724C81EC, 0x1B39896A51A8749B,
 )  # fmt: skip
-OF_KEY = 1
+OF_KEY, OF_EXTENDED_KEY = 1, 9
+CHUNK_BYTES = 480
 
 
 def number(data: bytes) -> int:
@@ -54,8 +57,19 @@ def digest_numbers(a: int, b: int, c: int, d: int, seed: int) -> int:
     return fold(fold(c ^ S0, d ^ mixed) ^ S3, S4)
 
 
+def digest_key(encoded: bytes) -> int:
+    """Return the digest of an internal key. That of a short key is the same in every release."""
+    db, key = decode_key(encoded)
+    if is_short(db, key):
+        return digest_bytes(key, OF_KEY)
+    seed = OF_EXTENDED_KEY
+    for at in range(0, len(encoded), CHUNK_BYTES):
+        seed = digest_bytes(encoded[at : at + CHUNK_BYTES], seed)
+    return seed
+
+
 def digest_record(key: bytes, record: bytes) -> int:
-    return digest_bytes(record, digest_bytes(key, OF_KEY))
+    return digest_bytes(record, digest_key(key))
 
 
 def hash_of(items: Iterable[tuple[bytes, bytes]]) -> int:

@@ -6,11 +6,13 @@ import struct
 from collections.abc import Callable
 from typing import NamedTuple
 
-from fastkv._core.codes import MAX_KEY_BYTES, Kind, Status
+from fastkv._core.codes import MAX_KEY_BYTES, PRIVATE_DB, Kind, Status
+from tests.reference.internal_key import encode_key
 
 ENTRY_HEADER = struct.Struct("<IBBH")
 COMMAND_HEADER = struct.Struct("<HBB")
-COMPARE, WITH_LEASE, WITH_SESSION, STRICT = 1, 2, 4, 8
+COMPARE, WITH_LEASE, WITH_SESSION, STRICT, TYPED, LARGE_RESULTS = 1, 2, 4, 8, 16, 32
+OWN_FLAG: dict[int, int] = {Kind.ENTRY_INCR: STRICT, Kind.ENTRY_PUT: TYPED, Kind.ENTRY_TXN: LARGE_RESULTS}
 
 LAST_SEQUENCE = 2**63 - 1
 TTL_FLAG = 2**63
@@ -42,6 +44,8 @@ class Command(NamedTuple):
     compare: int | None
     lease: int | None
     session: tuple[int, int] | None
+    db: int = 0
+    key_type: int = 0
 
 
 def encode_entry(kind: int, body: bytes) -> bytes:
@@ -74,8 +78,10 @@ def encode_command(
     compare: int | None = None,
     lease: int | None = None,
     session: tuple[int, int] | None = None,
+    db: int = 0,
+    key_type: int = 0,
 ) -> bytes:
-    flags = 0
+    flags, value = (TYPED, bytes([key_type]) + value) if key_type else (0, value)
     numbers: list[int] = []
     if compare is not None:
         flags |= COMPARE
@@ -86,15 +92,15 @@ def encode_command(
     if session is not None:
         flags |= WITH_SESSION
         numbers.extend(session)
-    return COMMAND_HEADER.pack(len(key), flags, 0) + struct.pack(f"<{len(numbers)}Q", *numbers) + key + value
+    return COMMAND_HEADER.pack(len(key), flags, db) + struct.pack(f"<{len(numbers)}Q", *numbers) + key + value
 
 
 def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Status, Command | None]:
     """Return the status and the command. Errors are checked in an order that clients may rely on."""
     if kind not in ARGUMENT or len(body) < COMMAND_HEADER.size:
         return Status.INVALID_REQUEST, None
-    key_len, flags, reserved = COMMAND_HEADER.unpack_from(body)
-    if reserved or flags > COMPARE + WITH_LEASE + WITH_SESSION + (STRICT if kind == Kind.ENTRY_INCR else 0):
+    key_len, flags, db = COMMAND_HEADER.unpack_from(body)
+    if flags & ~(COMPARE | WITH_LEASE | WITH_SESSION | OWN_FLAG.get(kind, 0)):
         return Status.INVALID_REQUEST, None
     count = bool(flags & COMPARE) + bool(flags & WITH_LEASE) + 2 * bool(flags & WITH_SESSION)
     rest = body[COMMAND_HEADER.size :]
@@ -110,7 +116,11 @@ def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Stat
         return Status.KEY_TOO_LARGE, None
     if len(rest) < key_len:
         return Status.INVALID_REQUEST, None
-    key, value = rest[:key_len], rest[key_len:]
+    key, value, key_type = rest[:key_len], rest[key_len:], 0
+    if flags & TYPED:
+        if value[:1] in (b"", b"\0"):
+            return Status.INVALID_REQUEST, None
+        key_type, value = value[0], value[1:]
     if kind != Kind.ENTRY_TXN and len(value) - (4 if kind == Kind.ENTRY_APPEND else 0) > value_limit_bytes:
         return Status.VALUE_TOO_LARGE, None
     if not ARGUMENT[kind](len(value)):
@@ -118,7 +128,7 @@ def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Stat
     compare = numbers.pop(0) if flags & COMPARE else None
     lease = numbers.pop(0) if flags & WITH_LEASE else None
     session = (numbers[0], numbers[1]) if flags & WITH_SESSION else None
-    return Status.OK, Command(kind, key, value, compare, lease, session)
+    return Status.OK, Command(kind, key, value, compare, lease, session, db, key_type)
 
 
 class User(NamedTuple):
@@ -127,7 +137,8 @@ class User(NamedTuple):
     user_id: int
     writes: list[tuple[bytes, bytes]]
 
-    def may_write(self, key: bytes) -> bool:
+    def may_write(self, db: int, key: bytes) -> bool:
+        key = encode_key(db, key)
         return any(start <= key and (not end or key < end) for start, end in self.writes)
 
 
@@ -163,8 +174,10 @@ def is_valid_client_entry(kind: int, body: bytes, value_limit_bytes: int) -> boo
 
 
 def can_succeed(command: Command) -> bool:
-    """Return whether the revision and lease options of a well-formed command are valid."""
-    kind, _, _, compare, lease, _ = command
+    """Return whether a client may send a well-formed command with this database, type, revision and lease."""
+    kind, _, _, compare, lease, _, db, key_type = command
+    if db == PRIVATE_DB or key_type:
+        return False
     if kind == Kind.ENTRY_DELETE_RANGE and compare is not None:
         return False
     if lease is None:

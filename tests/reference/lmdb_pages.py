@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
 
-from tests.reference.digest import digest_record
+from tests.reference.digest import MODULUS, OF_KEY, digest_bytes
 
 HEADER, NODE = 16, 8
 BRANCH, LEAF, OVERFLOW, BIG = 1, 2, 4, 1
@@ -42,7 +42,7 @@ class Tree:
 
     @property
     def digest(self) -> int:
-        return sum(digest_record(key, value) for key, _, value in self.entries) & 0xFFFF_FFFF_FFFF_FFFF
+        return sum(digest_bytes(value, digest_bytes(key, OF_KEY)) for key, _, value in self.entries) % MODULUS
 
     def page(self, number: int, flags: int, pages: int = 1) -> bytes:
         start, end = number * self.page_bytes, (number + pages) * self.page_bytes

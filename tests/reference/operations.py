@@ -73,3 +73,5 @@ DECIDE: dict[int, Callable[[bytes | None, bytes], Change]] = {
 }
 KEEPS_LEASE = {Kind.ENTRY_INCR, Kind.ENTRY_APPEND}
 """These operations keep the lease or TTL of an existing key."""
+NEEDS_STRING = {Kind.ENTRY_INCR, Kind.ENTRY_APPEND, Kind.ENTRY_GET_AND_SET, Kind.ENTRY_GET_AND_DELETE}
+"""These operations fail with WRONG_TYPE on a key of another type."""

@@ -1,11 +1,12 @@
 """Reference implementation of `fastkv._core.state.apply`: the semantics of all commands.
 
-The state is a dictionary, and a view is a copy of it. There are no memtable generations and no store.
+Each database is a dictionary, and a view is a copy of one. There are no memtable generations and no store.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -15,17 +16,21 @@ from fastkv._core.state.history import Cause
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from tests.reference.delete_revisions import DeleteRevisions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
-from tests.reference.entry import ARGUMENT, Command, User, decode_as_user, decode_command
-from tests.reference.operations import DECIDE, KEEPS_LEASE
+from tests.reference.entry import ARGUMENT, LARGE_RESULTS, Command, User, decode_as_user, decode_command
+from tests.reference.internal_key import encode_key
+from tests.reference.operations import DECIDE, KEEPS_LEASE, NEEDS_STRING
 from tests.reference.sessions import IdempotencyEntry, Result, Sessions, fingerprint_of
 from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transaction, decode
 
 NO_LIMIT = 2**32
 TTL_FLAG = 2**63
 ABSOLUTE_FLAG = 2**62
-OF_LEASE, OF_TIME = 6, 7
+OF_LEASE, OF_TIME, OF_KEY_COUNT = 6, 7, 10
+RESULT_LIMIT, OLD_RESULT_LIMIT = 20 << 20, 4 << 20
+RESULT_BYTES = 16
 RECORD_HEADER = struct.Struct("<QQQQ")
 ITEM_HEADER = struct.Struct("<HHI")
+KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
 
 
 class Record(NamedTuple):
@@ -36,9 +41,17 @@ class Record(NamedTuple):
     version: int
     lease: int
     value: bytes
+    key_type: int = 0
+
+    def header(self) -> bytes:
+        return RECORD_HEADER.pack(*self[:2], self.version | self.key_type << 56, self.lease)
 
     def encode(self) -> bytes:
-        return RECORD_HEADER.pack(*self[:4]) + self.value
+        return self.header() + self.value
+
+    def visible(self) -> Record:
+        """Return what clients see: only a string has a value."""
+        return self._replace(value=b"") if self.key_type else self
 
 
 class Lease(NamedTuple):
@@ -57,6 +70,7 @@ class Event(NamedTuple):
     key: bytes
     prev: Record | None
     record: Record | None
+    db: int = 0
 
 
 class Failed(Exception):
@@ -67,7 +81,7 @@ class State:
     """The replicated state: records, revision, sessions, leases, time and the auth document."""
 
     def __init__(self) -> None:
-        self.records: dict[bytes, Record] = {}
+        self.databases: defaultdict[int, dict[bytes, Record]] = defaultdict(dict)
         self.revision = 0
         self.applied_index = 0
         self.sessions = Sessions()
@@ -76,10 +90,22 @@ class State:
         self.auth = 0, b""
         self.events: list[Event] = []
         self.deletions = DeleteRevisions()
+        self.result_limit = OLD_RESULT_LIMIT
+        """The result limit of the entry that is being applied."""
 
-    def get(self, key: bytes) -> bytes | None:
-        found = self.records.get(key)
-        return None if found is None else found.encode()
+    @property
+    def records(self) -> dict[bytes, Record]:
+        """Database 0."""
+        return self.databases[0]
+
+    def all_records(self) -> list[tuple[int, bytes, Record]]:
+        """Return (database, key, record) for all keys, in order."""
+        return sorted((db, key, record) for db, records in self.databases.items() for key, record in records.items())
+
+    def get(self, key: bytes, db: int = 0) -> bytes | None:
+        """Return a record as clients receive it."""
+        found = self.databases[db].get(key)
+        return None if found is None else found.visible().encode()
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> bytes:
         """Apply the entries and return their encoded results."""
@@ -105,6 +131,7 @@ class State:
         status, command = decode_command(kind, body, NO_LIMIT)
         assert status == Status.OK
         assert command is not None
+        self.result_limit = RESULT_LIMIT if body[2] & LARGE_RESULTS else OLD_RESULT_LIMIT
         return self.apply_once(command, user).encode()
 
     def apply_once(self, command: Command, user: User | None) -> Result:
@@ -121,7 +148,7 @@ class State:
         return known if isinstance(known, Result) else Result(Status.SESSION_EXPIRED, 0, 0)
 
     def apply_keyed(self, command: Command, user: User | None, high: int, low: int) -> Result:
-        fingerprint = fingerprint_of(*command[:5])
+        fingerprint = fingerprint_of(*command[:5], command.db, command.key_type)
         known = self.sessions.lookup_key(high, low, fingerprint)
         if known == "new":
             known = self.dispatch_command(command, user)
@@ -134,11 +161,11 @@ class State:
             return Result(Status.PERMISSION_DENIED, 0, self.revision)
         before = len(self.events)
         if command.kind == Kind.ENTRY_TXN:
-            result = self.apply_txn(command.value)
+            result = self.apply_txn(command.value, command.db)
         elif command.kind == Kind.ENTRY_LEASE:
             result = self.lease(command.value, user.user_id if user else 0)
         elif command.kind == Kind.ENTRY_DELETE_RANGE:
-            result = self.delete_range(command.key, command.value)
+            result = self.delete_range(command.db, command.key, command.value)
         else:
             result = self.apply_command(command)
         self.finish_entry(self.events[before:])
@@ -147,16 +174,18 @@ class State:
     def finish_entry(self, events: list[Event]) -> None:
         """Advance the revision if the entry made any changes."""
         self.revision += bool(events)
-        self.deletions.commit([event.key for event in events if event.record is None], self.revision)
+        self.deletions.commit([(event.db, event.key) for event in events if event.record is None], self.revision)
 
     # -- one key -----------------------------------------------------------------------------------------------------
 
     def apply_command(self, command: Command) -> Result:
-        kind, key, value, compare, lease, _ = command
-        old = self.records.get(key)
+        kind, key, value, compare, lease, _, db, key_type = command
+        old = self.databases[db].get(key)
         current = old.mod_revision if old else 0
         if compare is not None and compare != current:
             return Result(Status.PRECONDITION_FAILED, 0, current)
+        if old and old.key_type and kind in NEEDS_STRING:
+            return Result(Status.WRONG_TYPE, 0, self.revision)
         change = DECIDE[kind](old.value if old else None, value)
         if not change.changes:
             return Result(change.status, 0, self.revision)
@@ -168,67 +197,72 @@ class State:
             elif lease is not None and lease not in self.leases:
                 return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
         payload = change.payload_for(old.encode() if old else b"")
-        self.change(Cause.CHANGED if change.value is not None else Cause.DELETED, key, change.value, lease or 0)
+        cause = Cause.CHANGED if change.value is not None else Cause.DELETED
+        self.change(cause, db, key, change.value, lease or 0, key_type)
         created = FrameFlag.CREATED if old is None else 0
         return Result(change.status, created, self.revision + 1, payload)
 
-    def change(self, cause: int, key: bytes, value: bytes | None = None, lease: int = 0) -> None:
-        old, now = self.records.pop(key, None), self.revision + 1
+    def change(
+        self, cause: int, db: int, key: bytes, value: bytes | None = None, lease: int = 0, key_type: int = 0
+    ) -> None:
+        old, now = self.databases[db].pop(key, None), self.revision + 1
         new = None
         if value is not None:
-            new = Record(now, old.create_revision if old else now, old.version + 1 if old else 1, lease, value)
-            self.records[key] = new
-        self.events.append(Event(cause, now, key, old, new))
+            created, version = (old.create_revision, old.version + 1) if old else (now, 1)
+            new = Record(now, created, version, lease, value, key_type)
+            self.databases[db][key] = new
+        self.events.append(Event(cause, now, key, old, new, db))
 
-    def delete_range(self, start: bytes, end: bytes) -> Result:
-        keys = [key for key, _ in self.view().items(start, end)]
+    def delete_range(self, db: int, start: bytes, end: bytes) -> Result:
+        keys = [key for key, _ in self.view(db).items(start, end)]
         for key in keys:
-            self.change(Cause.DELETED, key)
+            self.change(Cause.DELETED, db, key)
         return Result(Status.OK, 0, self.revision + bool(keys), len(keys).to_bytes(8, "little"))
 
     # -- transactions ------------------------------------------------------------------------------------------------
 
-    def apply_txn(self, steps: bytes) -> Result:
-        records, events = dict(self.records), len(self.events)
+    def apply_txn(self, steps: bytes, db: int) -> Result:
+        before, events = {number: dict(records) for number, records in self.databases.items()}, len(self.events)
         try:
-            payload = self.run(decode(steps))
+            payload = self.run(decode(steps), db, self.result_limit)
         except Failed as failed:
-            self.records = records
+            self.databases = defaultdict(dict, before)
             del self.events[events:]
             return Result(failed.args[0], 0, self.revision)
         return Result(Status.OK, 0, self.revision + (len(self.events) > events), payload)
 
-    def run(self, transaction: Transaction) -> bytes:
-        """Run a transaction and return its payload. Raise Failed if a step fails."""
-        held = all(self.holds(compare) for compare in transaction.compares)
-        steps = transaction.then if held else transaction.otherwise
-        return held.to_bytes(8, "little") + b"".join(self.step(step).encode() for step in steps)
+    def run(self, transaction: Transaction, db: int, left_bytes: int) -> bytes:
+        """Run a transaction and return its payload. Raise Failed if a step fails or `left_bytes` are exceeded."""
+        held = all(self.holds(compare, db_of(compare, db)) for compare in transaction.compares)
+        payload = held.to_bytes(8, "little")
+        for step in transaction.then if held else transaction.otherwise:
+            payload += self.step(step, db_of(step, db), left_bytes - len(payload) - RESULT_BYTES).encode()
+            if len(payload) > left_bytes:
+                raise Failed(Status.TRANSACTION_TOO_LARGE)
+        return payload
 
-    def holds(self, compare: Compare) -> bool:
+    def holds(self, compare: Compare, db: int) -> bool:
         if compare.what == CompareTarget.DELETION_OF:
-            return RELATIONS[compare.relation](self.deletions.last(compare.key, self.revision), compare.operand)
-        if compare.end is None:
-            return compare.holds(self.records.get(compare.key))
-        found = self.view().items(compare.key, compare.end)
-        return all(compare.holds(record) for _, record in found) if found else compare.holds(None)
+            return RELATIONS[compare.relation](self.deletions.last(db, compare.key, self.revision), compare.operand)
+        found = self.view(db).items(compare.key, compare.key + b"\0" if compare.end is None else compare.end)
+        return all(compare.holds(record.visible()) for _, record in found) if found else compare.holds(None)
 
-    def step(self, step: Step) -> Result:
+    def step(self, step: Step, db: int, left_bytes: int) -> Result:
         if step.opcode == Opcode.GET:
-            found = self.get(step.body[4:])
+            found = self.get(step.body[4:], db)
             return Result(Status.KEY_NOT_FOUND if found is None else Status.OK, 0, self.revision, found or b"")
         if step.opcode == Opcode.SCAN:
             _, flags, start, end, _, limit, limit_bytes = SCAN.unpack_from(step.body)
             bounds = step.body[SCAN.size :][:start], step.body[SCAN.size + start :][:end]
             options = bool(flags & ScanFlag.REVERSE), bool(flags & ScanFlag.KEYS_ONLY)
-            items, count, _, _ = self.view().scan(*bounds, limit or NO_LIMIT, limit_bytes, *options)
+            limit_bytes = min(limit_bytes or NO_LIMIT, self.result_limit)
+            items, count, _, _ = self.view(db).scan(*bounds, limit or NO_LIMIT, limit_bytes, *options)
             return Result(Status.OK, 0, self.revision, struct.pack("<QII", self.revision, count, 0) + items)
-        (kind,) = (operation.kind for operation in OPERATIONS if operation.opcode == step.opcode)
-        _, command = decode_command(kind, step.body, NO_LIMIT)
-        assert command is not None
-        if kind == Kind.ENTRY_TXN:
-            return Result(Status.OK, 0, self.revision, self.run(decode(command.value)))
-        if kind == Kind.ENTRY_DELETE_RANGE:
-            return self.delete_range(command.key, command.value)._replace(revision=self.revision)
+        command = command_of(step, db)
+        if command.kind == Kind.ENTRY_TXN:
+            return Result(Status.OK, 0, self.revision, self.run(decode(command.value), db, left_bytes))
+        if command.kind == Kind.ENTRY_DELETE_RANGE:
+            return self.delete_range(db, command.key, command.value)._replace(revision=self.revision)
         result = self.apply_command(command)
         if result.status not in (Status.OK, Status.KEY_NOT_FOUND):
             raise Failed(result.status)
@@ -239,23 +273,22 @@ class State:
     def allows(self, user: User, command: Command) -> bool:
         """Return whether a user may use all the leases that a command names."""
         if command.kind == Kind.ENTRY_TXN:
-            transaction, kinds = decode(command.value), {each.opcode: each.kind for each in OPERATIONS}
-            steps = [step for step in (*transaction.then, *transaction.otherwise) if step.opcode in kinds]
-            commands = [decode_command(kinds[step.opcode], step.body, NO_LIMIT)[1] for step in steps]
-            return all(each is not None and self.allows(user, each) for each in commands)
+            transaction = decode(command.value)
+            steps = [step for step in (*transaction.then, *transaction.otherwise) if step.opcode in KINDS]
+            return all(self.allows(user, command_of(step, command.db)) for step in steps)
         op, lease_id = None, command.lease
         if command.kind == Kind.ENTRY_LEASE:
             op, lease_id, _ = struct.unpack("<QQQ", command.value)
         if op == LeaseOp.GRANT or lease_id not in self.leases:
             return True
         owner = self.leases[lease_id].owner
-        keys = [key for key, record in self.records.items() if record.lease == lease_id]
-        if owner == user.user_id or (b"", b"") in user.writes or command.key in keys:
+        keys = self.keys_of(lease_id)
+        if owner == user.user_id or (b"", b"") in user.writes or (command.db, command.key) in keys:
             return True
         if not keys:
             return not owner
         enough = any if op == LeaseOp.KEEP_ALIVE and not owner else all
-        return enough(user.may_write(key) for key in keys)
+        return enough(user.may_write(db, key) for db, key in keys)
 
     def lease(self, request: bytes, owner: int) -> Result:
         op, lease_id, ttl_ms = struct.unpack("<QQQ", request)
@@ -270,37 +303,49 @@ class State:
             return Result(Status.OK, 0, self.revision, lease.ttl_ms.to_bytes(8, "little"))
         return Result(Status.OK, 0, self.revision + self.end(lease_id, Cause.DELETED))
 
+    def keys_of(self, lease_id: int) -> list[tuple[int, bytes]]:
+        return [(db, key) for db, key, record in self.all_records() if record.lease == lease_id]
+
     def end(self, lease_id: int, cause: int) -> bool:
         """Remove a lease and delete its keys. Return whether it had any."""
         del self.leases[lease_id]
-        keys = sorted(key for key, record in self.records.items() if record.lease == lease_id)
-        for key in keys:
-            self.change(cause, key)
+        keys = self.keys_of(lease_id)
+        for db, key in keys:
+            self.change(cause, db, key)
         return bool(keys)
 
     def expire(self, time_ms: int, most: int) -> None:
         self.time_ms = max(self.time_ms, time_ms)
         before = len(self.events)
-        due = [(lease.deadline, 0, lease_id, b"") for lease_id, lease in self.leases.items()]
-        due += [(r.lease - TTL_FLAG, 1, 0, key) for key, r in self.records.items() if r.lease >= TTL_FLAG]
-        for deadline, _, lease_id, key in sorted(due):
+        due = [(lease.deadline, 0, lease_id, 0, b"") for lease_id, lease in self.leases.items()]
+        due += [(r.lease - TTL_FLAG, 1, 0, db, key) for db, key, r in self.all_records() if r.lease >= TTL_FLAG]
+        for deadline, _, lease_id, db, key in sorted(due):
             if deadline > self.time_ms or len(self.events) - before >= most:
                 break
             if lease_id:
                 self.end(lease_id, Cause.EXPIRED)
             else:
-                self.change(Cause.EXPIRED, key)
+                self.change(Cause.EXPIRED, db, key)
         self.finish_entry(self.events[before:])
 
     # -- the whole state -----------------------------------------------------------------------------------------------
 
     @property
     def state_hash(self) -> int:
-        data = hash_of((key, record.encode()) for key, record in self.records.items())
+        data = hash_of(self.stored_records())
+        data += sum(digest_numbers(db, count, 0, 0, OF_KEY_COUNT) for db, count in self.key_counts().items() if db)
         time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
         leases = sum(digest_numbers(lease_id, *lease, OF_LEASE) for lease_id, lease in self.leases.items())
         auth = hash_of(self.stored_auth().items())
         return (data + self.sessions.digest() + time + leases + auth + self.deletions.digest()) % MODULUS
+
+    def key_counts(self) -> dict[int, int]:
+        """Return the number of keys in each database that has any."""
+        return {db: len(records) for db, records in sorted(self.databases.items()) if records}
+
+    def stored_records(self) -> list[tuple[bytes, bytes]]:
+        """Return the keys and records as a store holds them, ordered by database and then by key."""
+        return [(encode_key(db, key), record.encode()) for db, key, record in self.all_records()]
 
     def stored_auth(self) -> dict[bytes, bytes]:
         version, document = self.auth
@@ -313,14 +358,26 @@ class State:
             for key, lease in self.leases.items()
         }
         time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}
-        return self.sessions.records() | leases | time | self.stored_auth() | self.deletions.records()
+        packed = b"".join(struct.pack("<BQ", db, count) for db, count in self.key_counts().items() if db)
+        counts = {b"K": packed} if packed else {}
+        return self.sessions.records() | leases | time | self.stored_auth() | self.deletions.records() | counts
 
-    def view(self) -> StateCopy:
-        return StateCopy(dict(self.records), self.revision)
+    def view(self, db: int = 0) -> StateCopy:
+        return StateCopy(dict(self.databases[db]), self.revision)
+
+
+def db_of(part: Compare | Step, enclosing: int) -> int:
+    return enclosing if part.db is None else part.db
+
+
+def command_of(step: Step, enclosing_db: int) -> Command:
+    _, command = decode_command(KINDS[step.opcode], step.body, NO_LIMIT)
+    assert command is not None
+    return command._replace(db=db_of(step, enclosing_db))
 
 
 class StateCopy:
-    """A view of the state at one revision."""
+    """A view of one database at one revision."""
 
     def __init__(self, records: dict[bytes, Record], revision: int) -> None:
         self.records = records
@@ -344,5 +401,5 @@ class StateCopy:
 
 
 def encode_item(key: bytes, record: Record, keys_only: bool) -> bytes:
-    value = b"" if keys_only else record.value
-    return ITEM_HEADER.pack(len(key), 0, len(value)) + RECORD_HEADER.pack(*record[:4]) + key + value
+    value = b"" if keys_only else record.visible().value
+    return ITEM_HEADER.pack(len(key), 0, len(value)) + record.header() + key + value

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from fastkv._core.codes import CompareTarget, Opcode, Relation, ScanFlag
 
 OUTLINE = struct.Struct("<HHHH")
-COMPARE = struct.Struct("<BBHHHII")
+COMPARE = struct.Struct("<BBHHHIHH")
 STEP = struct.Struct("<IBBH")
 SCAN = struct.Struct("<BBHHHII")
 
@@ -22,6 +22,15 @@ RELATIONS: dict[int, Callable[[object, object], bool]] = {
 }
 
 
+def encode_db(db: int | None) -> int:
+    """Encode the database of a comparison or a step. None is that of the enclosing transaction."""
+    return 0 if db is None else db + 1
+
+
+def decode_db(field: int) -> int | None:
+    return field - 1 if field else None
+
+
 class Compare(NamedTuple):
     """A condition on one key or, with `end`, on every key up to `end` (empty: unbounded)."""
 
@@ -30,16 +39,17 @@ class Compare(NamedTuple):
     key: bytes
     operand: bytes | int
     end: bytes | None = None
+    db: int | None = None
 
     def encode(self) -> bytes:
         operand = self.operand if isinstance(self.operand, bytes) else self.operand.to_bytes(8, "little")
         end = self.end or b""
         header = COMPARE.pack(
-            self.what, self.relation, len(self.key), len(end), self.end is not None, len(operand), 0
+            self.what, self.relation, len(self.key), len(end), self.end is not None, len(operand), 0, encode_db(self.db)
         )
         return header + self.key + end + operand
 
-    def holds(self, record: tuple[int, int, int, int, bytes] | None) -> bool:
+    def holds(self, record: tuple[int, int, int, int, bytes, int] | None) -> bool:
         if self.what == CompareTarget.VALUE_OF:
             return record is not None and RELATIONS[self.relation](record[4], self.operand)
         number = record[self.what - CompareTarget.MOD_REVISION_OF] if record else 0
@@ -51,9 +61,10 @@ class Step(NamedTuple):
 
     opcode: int
     body: bytes
+    db: int | None = None
 
     def encode(self) -> bytes:
-        return STEP.pack(len(self.body), self.opcode, 0, 0) + self.body
+        return STEP.pack(len(self.body), self.opcode, 0, encode_db(self.db)) + self.body
 
 
 class Transaction(NamedTuple):
@@ -82,7 +93,7 @@ def decode(data: bytes) -> Transaction:
     counts, at = OUTLINE.unpack_from(data), OUTLINE.size
     compares, steps = [], []
     for _ in range(counts[0]):
-        what, relation, key_len, end_len, is_range, operand_len, _ = COMPARE.unpack_from(data, at)
+        what, relation, key_len, end_len, is_range, operand_len, _, db = COMPARE.unpack_from(data, at)
         at += COMPARE.size
         key, end = data[at : at + key_len], data[at + key_len : at + key_len + end_len]
         at += key_len + end_len
@@ -90,11 +101,11 @@ def decode(data: bytes) -> Transaction:
         if what != CompareTarget.VALUE_OF:
             operand = int.from_bytes(data[at : at + 8], "little")
         at += operand_len
-        compares.append(Compare(what, relation, key, operand, end if is_range else None))
+        compares.append(Compare(what, relation, key, operand, end if is_range else None, decode_db(db)))
     for _ in range(counts[1] + counts[2]):
-        nbytes, opcode, _, _ = STEP.unpack_from(data, at)
+        nbytes, opcode, _, db = STEP.unpack_from(data, at)
         at += STEP.size
-        steps.append(Step(opcode, data[at : at + nbytes]))
+        steps.append(Step(opcode, data[at : at + nbytes], decode_db(db)))
         at += nbytes
     assert at == len(data)
     return Transaction(compares, steps[: counts[1]], steps[counts[1] :])

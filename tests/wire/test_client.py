@@ -135,7 +135,7 @@ def test_trailing_bytes_are_refused(form: Any, data: st.DataObject) -> None:
 
 
 def test_an_unsupported_hello_reports_its_versions_whatever_follows() -> None:
-    assert decode_hello(MAGIC + b"\x09\x00\x01\x02" + b"\xff" * 30) == Hello(9, CLIENT_ROLE, "", "", b"", oldest=7)
+    assert decode_hello(MAGIC + b"\x63\x00\x01\x02" + b"\xff" * 30) == Hello(99, CLIENT_ROLE, "", "", b"", oldest=97)
     assert decode_hello(MAGIC + b"\x00\x00\x01\x00" + b"\xff" * 30) == Hello(0, CLIENT_ROLE, "", "", b"", oldest=0)
 
 

@@ -179,7 +179,7 @@ HOSTILE = {
     "a kind that nobody knows": forward_body([(200, b"")]),
     "half a command": forward_body([(Kind.ENTRY_PUT, PUT[1][:5])]),
     "a delete with a value": forward_body([(Kind.ENTRY_DELETE, PUT[1])]),
-    "a key of 512 bytes": forward_body([(Kind.ENTRY_PUT, struct.pack("<HBB", 512, 0, 0) + bytes(512))]),
+    "a key of 4097 bytes": forward_body([(Kind.ENTRY_PUT, struct.pack("<HBB", 4097, 0, 0) + bytes(4097))]),
 }
 
 
