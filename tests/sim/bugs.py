@@ -21,7 +21,7 @@ from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.peer_clocks import Age, PeerClocks
 from fastkv.node.pending_writes import ProposalQueue
 from fastkv.node.reads import ReadPath
-from fastkv.node.watches import Watch, WatchRegistry
+from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
 from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
@@ -56,7 +56,7 @@ def bug(name: str, what: str, **hunt: Any) -> Callable[[Switch], Switch]:
     """Return a decorator that registers a bug."""
 
     def register(switch: Switch) -> Switch:
-        BUGS[name] = Bug(what, switch, hunt)
+        BUGS[name] = Bug(what, switch, {"extended_keys": False, "busy_signals": False} | hunt)
         return switch
 
     return register
@@ -286,9 +286,9 @@ def _() -> AbstractContextManager[Any]:
     apply = StateMachine.apply
 
     def halve(body: bytes) -> bytes:
-        kind, _, value, _, _, session = decode_command(Kind.ENTRY_TXN, body)
+        kind, _, value, _, _, session, db, _ = decode_command(Kind.ENTRY_TXN, body)
         compares, then, otherwise = decode(value)
-        return encode_command(kind, b"", Transaction(compares, then[:1], otherwise).encode(), session=session)
+        return encode_command(kind, b"", Transaction(compares, then[:1], otherwise).encode(), session=session, db=db)
 
     def apply_half(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
         if self.checkpoint_due:
@@ -310,6 +310,29 @@ def _() -> AbstractContextManager[Any]:
         self._synced_revision = self._machine.revision + 1
 
     return mock.patch.object(WatchRegistry, "_join", join_late)
+
+
+@bug("put-ignores-database", "every node applies a put to database 0", extended_keys=True)
+def _() -> AbstractContextManager[Any]:
+    apply = StateMachine.apply
+
+    def apply_to_db0(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
+        builder = BatchBuilder()
+        for kind, body in segment.batch.entries():
+            builder.append(kind, body[:3] + b"\0" + body[4:] if kind == Kind.ENTRY_PUT else body)
+        return apply(self, Segment(segment.first_index, segment.term, builder.take()), first, last, results)
+
+    return mock.patch.object(StateMachine, "apply", apply_to_db0)
+
+
+@bug("watch-leaves-database", "a watch without an end includes the later databases", extended_keys=True, watchers=15)
+def _() -> AbstractContextManager[Any]:
+    in_db = WatchFilter.in_db
+
+    def unbounded(self: WatchFilter, db: int) -> WatchFilter:
+        return in_db(self, db)._replace(end=b"") if self.end == b"" else in_db(self, db)
+
+    return mock.patch.object(WatchFilter, "in_db", unbounded)
 
 
 STARTS = 5

@@ -23,6 +23,11 @@ from tests.sim.plan import Plan
 RECORD = struct.Struct("<QQQQ")
 STALE_PREFIX = struct.Struct("<QII")
 NOT_DONE = frozenset({Status.NO_LEADER, Status.OVERLOADED, Status.NO_SPACE, Status.SHUTTING_DOWN, Status.TIMEOUT})
+REFUSED = NOT_DONE | {Status.UNSUPPORTED}
+"""A node that does not know the cluster's protocol version yet refuses newer features."""
+DATABASES = (0, 1, 15)
+SHARED = b"/" * 600
+"""The common part of long keys, which is longer than LMDB allows a key to be."""
 
 Deliver = Callable[[int, int, int, bytes], None]
 
@@ -32,7 +37,7 @@ class Endpoint(Protocol):
 
     node_id: str
 
-    def submit(self, opcode: int, body: bytes, deliver: Deliver) -> bool:
+    def submit(self, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> bool:
         """Submit a request. Return False if the node is down, so that the request was certainly not done."""
 
 
@@ -44,6 +49,18 @@ class StaleRead(NamedTuple):
     key: str
     value: str | None
     revision: int
+
+
+def extended_name(number: int) -> str:
+    """Return the name of a key in the history. Keys are short or long, and several databases have the same key."""
+    index, place = divmod(number, len(DATABASES))
+    return f"k{'' if number % 2 else '+'}{index}@{DATABASES[place]}"
+
+
+def locate(name: str) -> tuple[int, bytes]:
+    """Return the database and the key for a name: `+` stands for SHARED, and `@n` selects database n."""
+    key, _, db = name.partition("@")
+    return int(db or 0), key.encode().replace(b"+", SHARED)
 
 
 class Observations:
@@ -98,8 +115,10 @@ class Client:
     """Issues operations until it is stopped. After an unknown outcome, the client continues under a new name."""
 
     def __init__(
-        self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint], seen: Observations
+        self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint], seen: Observations,
+        *, extended_keys: bool = False,
     ) -> None:
+        self._extended_keys = extended_keys
         self._number = number
         self._incarnation = 0
         self._events = events
@@ -136,7 +155,8 @@ class Client:
         if self.stopped:
             return
         events = self._events
-        key = f"k{events.between(1, self._plan.keys)}"
+        number = events.between(1, self._plan.keys)
+        key = extended_name(number - 1) if self._extended_keys else f"k{number}"
         f = events.rng.choices(self._names, cum_weights=self._weights)[0]
         lease, sequence = f == "lease", 0
         if lease:
@@ -156,7 +176,7 @@ class Client:
     def _issue(self, operation: _Open) -> None:
         self._attempt += 1
         self._issued = self._events.now
-        key, f = operation.key.encode(), operation.f
+        (db, key), f = locate(operation.key), operation.f
         session = (self._session, operation.sequence) if operation.sequence else None
         if f == "session":
             opcode, body = Opcode.SESSION, SESSION_BODY
@@ -173,7 +193,7 @@ class Client:
             opcode = Opcode.PUT
             body = encode_command(Kind.ENTRY_PUT, key, value, compare=compare, session=session)
         self._open = operation
-        if not operation.endpoint.submit(opcode, body, partial(self._on_response, self._attempt)):
+        if not operation.endpoint.submit(opcode, body, partial(self._on_response, self._attempt), db):
             self._on_response(self._attempt, Status.NO_LEADER, 0, 0, b"")
 
     def _check_timeout(self) -> None:
@@ -191,7 +211,7 @@ class Client:
         if attempt != self._attempt or operation is None:
             return                  # the client has already given up on this attempt
         pause_us = self._plan.think_us
-        if operation.sequence and (status == Status.OUTCOME_UNKNOWN or (status in NOT_DONE and operation.again)):
+        if operation.sequence and (status == Status.OUTCOME_UNKNOWN or (status in REFUSED and operation.again)):
             again = operation._replace(
                 endpoint=self._pick_endpoint(), again=operation.again or status == Status.OUTCOME_UNKNOWN
             )
@@ -204,7 +224,7 @@ class Client:
             self._session = 0
             if operation.again:
                 self._record(operation, Status.OUTCOME_UNKNOWN, 0, b"")
-        elif status in NOT_DONE:
+        elif status in REFUSED:
             self._seen.refused += 1
             pause_us += self._plan.election_us // 4
         elif operation.f == "stale":

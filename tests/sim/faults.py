@@ -138,6 +138,9 @@ class Faults:
         if machine is not None and machine.process is not None and not machine.process.paused:
             self._note(f"{machine.node_id} is paused")
             machine.process.pause()
+            if self.world.plan.busy_signals:
+                self.world.note(f"{machine.node_id} sends BUSY")
+                machine.process.signal_busy()
             self._later(self._resume, machine, shortest_us=shortest_us or self.world.plan.election_us // 4)
 
     def _resume(self, machine: Machine) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from fastkv.chaos.linearizability import Verdict, check
 from fastkv.raft import LEADER
 from tests.reference.state_machine import State
+from tests.sim.clients import locate
 from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
@@ -41,13 +42,15 @@ def replayed(world: World) -> State:
 
 def check_states(world: World, model: State) -> None:
     """Check that every node's state equals the reference model's."""
-    wanted = [(key, record.encode()) for key, record in sorted(model.records.items())]
+    wanted = model.stored_records()
     for process in members(world):
         state = process.state
         with state.open_view() as view:
             found = list(view.items())
         if found != wanted or state.revision != model.revision or state.key_count != len(wanted):
             raise Violation(f"{process.node_id} has another state than the log makes: {found}, not {wanted}")
+        if state.table.keys_by_db != model.key_counts():
+            raise Violation(f"{process.node_id} counts {state.table.keys_by_db} keys, not {model.key_counts()}")
 
 
 def check_stale_reads(world: World) -> None:
@@ -59,7 +62,8 @@ def check_stale_reads(world: World) -> None:
             entry = world.oracle.applied[applied][1]
             model.apply_one(entry.kind, bytes(entry.body))
             applied += 1
-        record = model.records.get(read.key.encode())
+        db, key = locate(read.key)
+        record = model.databases[db].get(key)
         wanted = (None, 0) if record is None else (record.value.decode(), record.mod_revision)
         if (read.value, read.revision) != wanted:
             raise Violation(f"{read} is of another state than it says: that one has {wanted}")

@@ -149,9 +149,9 @@ class Machine:
             return 0
         return burst_us - (self.world.events.now + self.disk_number) % (3 * burst_us)
 
-    def submit(self, opcode: int, body: bytes, deliver: Deliver) -> bool:
+    def submit(self, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> bool:
         """Submit a client request. Return False if the machine is down."""
         if self.process is None:
             return False
-        self.process.ask(opcode, body, deliver)
+        self.process.ask(opcode, body, deliver, db=db)
         return True

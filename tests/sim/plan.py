@@ -55,6 +55,8 @@ LONG_PAUSES: dict[str, Any] = {
     "clients": 5,
     "workers": 10,
     "watchers": 0,
+    "extended_keys": False,
+    "busy_signals": False,
 }
 """Turns a drawn plan into one that exposes errors of the cluster's time: good clocks, long pauses, few requests."""
 
@@ -120,6 +122,10 @@ class Plan:
     watch_unread_bytes: int
     history_bytes: int
     spares: bool
+    extended_keys: bool
+    """Whether clients, workers and watchers use several databases and long keys."""
+    busy_signals: bool
+    """Whether a paused process sends BUSY, like one whose event loop is stalled."""
 
     @property
     def leader_lease_ns(self) -> int:
@@ -207,4 +213,6 @@ def draw(seed: int) -> Plan:
         watch_unread_bytes=rng.choice([500, 5000, 1 << 20]),
         history_bytes=rng.choice([2000, 1 << 20, 1 << 20]),
         spares=rng.random() < 0.75,
+        extended_keys=rng.random() < 0.4,
+        busy_signals=rng.random() < 0.25,
     )

@@ -13,6 +13,7 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
+from fastkv.server.busy_signal import BUSY_FRAME
 from fastkv.server.ticker import Ticker
 from tests.sim.builder import build_node
 from tests.sim.clients import Deliver
@@ -111,14 +112,14 @@ class Process:
         """Report that the link to a peer broke."""
         self._dispatch(self.links.broke, peer)
 
-    def ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object = None) -> None:
+    def ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object = None, db: int = 0) -> None:
         """Submit a client request."""
-        self._dispatch(self._ask, opcode, body, deliver, caller)
+        self._dispatch(self._ask, opcode, body, deliver, caller, db)
 
-    def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object) -> None:
+    def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object, db: int) -> None:
         ingress = self.node.ingress
         sink = self._sink if caller is None else CallbackSink(self.node.outbox, _raise, caller)
-        ingress.submit_frame(sink, sink.expect(deliver), opcode, body)
+        ingress.submit_frame(sink, sink.expect(deliver), opcode, body, db)
         ingress.request_wake()
 
     def watch(
@@ -171,6 +172,13 @@ class Process:
     def pause(self) -> None:
         """Suspend the process without its knowledge."""
         self.paused = True
+
+    def signal_busy(self) -> None:
+        """Send BUSY to all peers until the pause ends, as the threads of a stalled server do."""
+        if self.alive and self.paused:
+            for peer in self.links.reached:
+                self.links.send(peer, BUSY_FRAME)
+            self.world.events.after(self.world.plan.election_us // 4, self.signal_busy)
 
     def resume(self) -> None:
         """Resume, and handle everything that arrived during the pause."""

@@ -58,7 +58,7 @@ def check_replay(world: World) -> State:
 
 def has_deadlines(model: State) -> bool:
     """Return whether a lease or a key with a TTL exists."""
-    return bool(model.leases) or any(record.lease >= TTL_FLAG for record in model.records.values())
+    return bool(model.leases) or any(record.lease >= TTL_FLAG for _, _, record in model.all_records())
 
 
 def _split(encoded: bytes) -> tuple[int, int, int, bytes]:
@@ -102,7 +102,7 @@ def check_watcher(watcher: Watcher, model: State) -> None:
 def _concerns(watcher: Watcher, event: Event) -> bool:
     start, end, _, causes = watcher.watch_filter
     there = event.key == start if end is None else event.key >= start and (not end or event.key < end)
-    return there and bool(causes >> event.cause & 1)
+    return event.db == watcher.db and there and bool(causes >> event.cause & 1)
 
 
 class Reads:
@@ -134,7 +134,7 @@ def explains(model: State, request: Request) -> bool:
     """Return whether the model's current state gives this GET's response."""
     flags, key_len = request.body[1], int.from_bytes(request.body[2:4], "little")
     key = request.body[4 : 4 + key_len]
-    record = model.get(key)
+    record = model.get(key, request.db)
     if flags & ScanFlag.AS_OF:
         revision = int.from_bytes(request.body[4 + key_len :], "little")
         if request.status == Status.COMPACTED:
@@ -143,7 +143,7 @@ def explains(model: State, request: Request) -> bool:
             return revision > request.revision == model.revision
         if revision > model.revision:
             return False
-        changes = [event for event in model.events if event.key == key and event.revision <= revision]
+        changes = [one for one in model.events if one.key == key and one.db == request.db and one.revision <= revision]
         record = changes[-1].record.encode() if changes and changes[-1].record is not None else None
     return (request.status, request.payload) == ((Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record))
 

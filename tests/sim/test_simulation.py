@@ -8,6 +8,7 @@ import sys
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,9 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.state.history import Cause
 from tests.postgres.engines import Engine
 from tests.seeds import seeds
+from tests.sim.clients import DATABASES, SHARED
 from tests.sim.events import MS
+from tests.sim.final_checks import replayed
 from tests.sim.plan import FAULTS, draw
 from tests.sim.real_store import RealStores
 from tests.sim.world import World
@@ -38,6 +41,13 @@ def run(seed: int, *, operations: int = 2000, nodes: int = 5) -> World:
 @pytest.mark.parametrize("seed", seeds(8, quick=4))
 def test_seeds(seed: int) -> None:
     run(seed, operations=1000)
+
+
+def test_long_keys_and_databases() -> None:
+    world = World(5, plan=replace(draw(5), extended_keys=True, busy_signals=True, workers=30, watchers=15))
+    world.run(operations=600)
+    written = {(event.db, len(event.key) > len(SHARED)) for event in replayed(world).events}
+    assert written == set(product(DATABASES, (False, True)))
 
 
 @pytest.mark.long
@@ -74,7 +84,7 @@ def test_seeds_over_real_stores(engine: Engine, tmp_path: Path) -> None:
     for number, seed in enumerate(range(61, 90), 1):
         # The smallest file has some ten pages.
         plan = replace(draw(seed), snapshot_chunk_bytes=20_000, snapshot_log_bytes=1, checkpoint_age_ticks=10)
-        plan = replace(plan, faults=faults, lasting_us=4 * plan.election_us)
+        plan = replace(plan, faults=faults, lasting_us=4 * plan.election_us, extended_keys=number % 3 > 0)
         with closing(RealStores(tmp_path, engine)) as stores:
             World(seed, plan=plan, real_stores=stores).run(operations=600)
         installed += stores.installed
@@ -89,6 +99,7 @@ def test_faults_really_happen() -> None:
     told = "\n".join(line for world in worlds for line in world.journal)
     seen = {name for name, sign in SIGNS.items() if sign in told}
     assert seen == set(SIGNS)
+    assert "sends BUSY" in told
     assert sum(len(world.faults.injected) for world in worlds) > 100
     assert sum(len(world.oracle.leaders) for world in worlds) > 20
     assert sum(op.returned > world.events.now for world in worlds for op in world.history) > 100

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from fastkv._core.codes import Status
 from fastkv.node.watches import WatchFilter
 from fastkv.wire.watches import decode_events
+from tests.sim.clients import DATABASES, SHARED
 from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
@@ -29,6 +30,12 @@ FILTERS = (
     WatchFilter(b"w2"),
     WatchFilter(b"k", b"l"),
     WatchFilter(b"w1", b"w6", causes=1 << 2 | 1 << 3),
+)
+EXTENDED_FILTERS = (
+    *FILTERS,
+    WatchFilter(b"w3" + SHARED + b"a"),
+    WatchFilter(b"w3" + SHARED, b"w3" + SHARED + b"b"),
+    WatchFilter(b"w3" + SHARED + b"b", b""),
 )
 
 
@@ -48,7 +55,8 @@ class Watcher:
         self._world = world
         self._endpoints = endpoints
         self._rng = random.Random(f"watcher {world.events.rng.random()}")
-        self.watch_filter = self._rng.choice(FILTERS)
+        self.watch_filter = self._rng.choice(EXTENDED_FILTERS if world.plan.extended_keys else FILTERS)
+        self.db = self._rng.choice(DATABASES) if world.plan.extended_keys else 0
         self.spans: list[Span] = []
         self._process: Process | None = None
         self._end: Callable[[], None] = lambda: None
@@ -88,7 +96,7 @@ class Watcher:
         after = self.spans[-1].end if self.spans else None
         incarnation = self._incarnation
         self._end = process.watch(
-            self.watch_filter, after, lambda *reply: self._on_events(incarnation, *reply),
+            self.watch_filter.in_db(self.db), after, lambda *reply: self._on_events(incarnation, *reply),
             lambda: self._unread if incarnation == self._incarnation else 0,
         )
 

@@ -14,27 +14,19 @@ from typing import NamedTuple, Protocol
 from fastkv._core.codes import CompareTarget, LeaseOp, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.wire.client import encode_get, encode_get_as_of
-from fastkv.wire.transactions import (
-    TTL_FLAG,
-    Compare,
-    Step,
-    encode_lease_argument,
-    encode_transaction,
-    get_step,
-    kind_of,
-    transaction_step,
-    write_step,
-)  # fmt: skip
-from tests.sim.clients import NOT_DONE, Deliver
+from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, kind_of
+from tests.reference.txn_codec import Compare, Step, Transaction, get
+from tests.sim.clients import DATABASES, REFUSED, SHARED, Deliver
 from tests.sim.events import Events
 from tests.sim.plan import Plan
 
 KEYS = tuple(b"w%d" % number for number in range(1, 9))
+EXTENDED_KEYS = (*KEYS[:4], b"\xff\x01w2", *(b"w3" + SHARED + last for last in (b"", b"a", b"b")))
+"""One of them looks like the internal form of a key in database 1."""
 COUNTER = b"w0"
 ONE = (1).to_bytes(8, "little")
 CLIENT = 1 << 63
 """Set in the first half of an idempotency key."""
-REFUSED = NOT_DONE | {Status.UNSUPPORTED}
 RECORD_REVISION = slice(0, 8)
 
 
@@ -43,7 +35,7 @@ class Endpoint(Protocol):
 
     node_id: str
 
-    def submit(self, opcode: int, body: bytes, deliver: Deliver) -> bool:
+    def submit(self, opcode: int, body: bytes, deliver: Deliver, db: int = 0) -> bool:
         """See `clients.Endpoint`."""
 
 
@@ -61,6 +53,11 @@ class Request(NamedTuple):
     flags: int = 0
     revision: int = 0
     payload: bytes = b""
+    db: int = 0
+
+
+def write_step(opcode: int, key: bytes, argument: bytes = b"", lease: int | None = None) -> Step:
+    return Step(opcode, encode_command(kind_of(opcode), key, argument, lease=lease))
 
 
 class Worker:
@@ -72,7 +69,8 @@ class Worker:
         self._plan = plan
         self._endpoints = endpoints
         self._rng = random.Random(f"worker {events.rng.random()}")
-        self._attempt = self._commands = 0
+        self._keys = EXTENDED_KEYS if plan.extended_keys else KEYS
+        self._attempt = self._commands = self._db = 0
         self._leases: list[int] = []
         self._revision = 0
         self._open: Request | None = None
@@ -94,7 +92,8 @@ class Worker:
     def _next(self) -> None:
         if self.stopped:
             return
-        rng, key = self._rng, self._rng.choice(KEYS)
+        rng, key = self._rng, self._rng.choice(self._keys)
+        self._db = self._pick_db() or 0
         what = rng.random()
         if what < 0.2:
             self._read(encode_get(key))
@@ -110,6 +109,10 @@ class Worker:
             self._write(Opcode.DELETE, key, b"")
         else:
             self._write(Opcode.LEASE, b"", self._lease_request())
+
+    def _pick_db(self) -> int | None:
+        """Return a database, or None for the default one."""
+        return self._rng.choice([None, None, *DATABASES]) if self._plan.extended_keys else None
 
     def _value(self) -> bytes:
         return b"%d-%d" % (self._number, self._commands)
@@ -130,24 +133,29 @@ class Worker:
         """Encode a random, possibly nested transaction. Some fail: a value is not a number, or a lease has expired."""
         rng = self._rng
         compares = [self._compare() for _ in range(rng.choice([0, 0, 1, 2]))]
-        then, otherwise = ([self._step(key) for key in rng.sample(KEYS, rng.randint(1, 3))] for _ in range(2))
+        then, otherwise = self._steps(), self._steps()
         then.append(write_step(Opcode.INCR, COUNTER, ONE))
         if depth > 1 and rng.random() < 0.2:
-            then = [get_step(KEYS[0]), transaction_step([self._compare()], then, otherwise), get_step(KEYS[1])]
-        return encode_transaction(compares, then, otherwise)
+            nested = write_step(Opcode.TXN, b"", Transaction([self._compare()], then, otherwise).encode())
+            then = [get(KEYS[0]), nested._replace(db=self._pick_db()), get(KEYS[1])]
+        return Transaction(compares, then, otherwise).encode()
+
+    def _steps(self) -> list[Step]:
+        keys = self._rng.sample(self._keys, self._rng.randint(1, 3))
+        return [self._step(key)._replace(db=self._pick_db()) for key in keys]
 
     def _compare(self) -> Compare:
-        key = self._rng.choice(KEYS)
+        key, db = self._rng.choice(self._keys), self._pick_db()
         if self._rng.random() < 0.2:
-            return Compare(key, CompareTarget.DELETION_OF, Relation.LESS, self._rng.randint(1, 200))
+            return Compare(CompareTarget.DELETION_OF, Relation.LESS, key, self._rng.randint(1, 200), db=db)
         if self._rng.random() < 0.5:
-            return Compare(key, CompareTarget.MOD_REVISION_OF, Relation.GREATER, 0)
-        return Compare(key, CompareTarget.VERSION_OF, Relation.LESS, self._rng.randint(1, 5))
+            return Compare(CompareTarget.MOD_REVISION_OF, Relation.GREATER, key, 0, db=db)
+        return Compare(CompareTarget.VERSION_OF, Relation.LESS, key, self._rng.randint(1, 5), db=db)
 
     def _step(self, key: bytes) -> Step:
         what = self._rng.random()
         if what < 0.25:
-            return get_step(key)
+            return get(key)
         if what < 0.35:
             return write_step(Opcode.DELETE, key)
         if what < 0.4:
@@ -161,7 +169,7 @@ class Worker:
 
     def _read(self, body: bytes) -> None:
         endpoint = self._pick_endpoint()
-        self._issue(endpoint, Request(endpoint.node_id, Opcode.GET, body, None, self._events.now))
+        self._issue(endpoint, Request(endpoint.node_id, Opcode.GET, body, None, self._events.now, db=self._db))
 
     def _write(self, opcode: int, key: bytes, argument: bytes, lease: int | None = None) -> None:
         self._commands += 1
@@ -169,13 +177,13 @@ class Worker:
         body = encode_command(kind_of(opcode), key, argument, lease=lease, session=number)
         endpoint = self._pick_endpoint()
         self._may_be_done = False
-        self._issue(endpoint, Request(endpoint.node_id, opcode, body, number, self._events.now))
+        self._issue(endpoint, Request(endpoint.node_id, opcode, body, number, self._events.now, db=self._db))
 
     def _issue(self, endpoint: Endpoint, request: Request) -> None:
         self._attempt += 1
         self._open = request
         self._events.after(self._plan.election_us * 6, self._check_timeout, self._attempt)
-        if not endpoint.submit(request.opcode, request.body, partial(self._on_response, self._attempt)):
+        if not endpoint.submit(request.opcode, request.body, partial(self._on_response, self._attempt), request.db):
             self._on_response(self._attempt, Status.NO_LEADER, 0, 0, b"")
 
     def _check_timeout(self, attempt: int) -> None:

@@ -112,10 +112,13 @@ class World:
 
     def _run(self, operations: int, faults: bool) -> None:
         self.seen = Observations(operations, self.events.stop)
-        self.clients = [Client(n, self.events, self.plan, self.endpoints, self.seen) for n in range(self.plan.clients)]
+        self.clients = [
+            Client(n, self.events, self.plan, self.endpoints, self.seen, extended_keys=self.plan.extended_keys)
+            for n in range(self.plan.clients)
+        ]
         for machine in self.machines.values():
             machine.start()
-        if self.plan.workers:
+        if self.plan.workers or self.plan.extended_keys:
             self._wait_for_protocol_upgrade()
         self.workers = [Worker(n, self.events, self.plan, self.endpoints) for n in range(self.plan.workers)]
         self.watchers = [Watcher(self, self.endpoints) for _ in range(self.plan.watchers)]
@@ -137,7 +140,7 @@ class World:
         check_time(self)
 
     def _wait_for_protocol_upgrade(self) -> None:
-        """Run until the cluster has upgraded to the newest protocol version, which workers need from the start."""
+        """Run until the cluster has upgraded to the newest protocol version, which workers and databases need."""
         while all(machine.version < PROTOCOL_VERSION for machine in self.machines.values()):
             self.events.run(self.events.now + self.plan.election_us)
 
