@@ -21,6 +21,7 @@ class Owner(Protocol):
 @final
 class RedisConnection(BaseConnection, asyncio.BufferedProtocol):
     wrote: bool
+    used_db: bool
     def __init__(
         self,
         outbox: Outbox,
@@ -41,6 +42,7 @@ class RedisConnection(BaseConnection, asyncio.BufferedProtocol):
         fast_path: bool,
         stale: bool,
         unauthenticated: bool,
+        db: int = 0,
     ) -> None: ...
     def finish_command(self, data: bytes, last: bool = ...) -> None: ...
     def tick(self, timeout_ticks: int) -> None: ...

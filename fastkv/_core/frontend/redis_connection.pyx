@@ -23,7 +23,7 @@ from asyncio import get_running_loop
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport Consistency, Opcode, Status
+from fastkv._core.codes cimport Consistency, DATABASE_MIN_VERSION, Opcode, Status
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.redis_fast_path cimport FastCommand, encode_mset, parse_fast_command, write_fast_reply
@@ -47,7 +47,6 @@ QUIET_S = 0.25
 
 cdef enum:
     MAX_WRITE_BYTES = 1 << 18       # in flight per connection; a longer pipeline waits instead of being rejected
-    INITIAL_VALUE_BYTES = 1 << 18   # the assumed value size before any value was read
     MAX_IN_FLIGHT = 1 << 12         # GETs and PINGs without a reply
     SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
@@ -68,6 +67,7 @@ cdef class RedisConnection(BaseConnection):
     * `command(connection, arguments)`: the owner executes the command and calls `finish_command`;
     * `command(connection, arguments, status)`: the same for a command that exceeds a limit, which the owner rejects;
     * `rejected(connection, name)`: commands were rejected; `name` is the last of TRANSACTION_COMMANDS among them;
+      if one of them was SELECT, a call with that name comes first;
     * `encode_error(status, text)`: the owner returns the encoded error reply;
     * `protocol_error(connection, text)`: the input is invalid; the owner returns the last bytes to send.
     """
@@ -85,6 +85,8 @@ cdef class RedisConnection(BaseConnection):
     cdef bint fast_path                 # fast-path commands bypass the owner
     cdef bint stale                     # reads may be served from this node's local state
     cdef public bint wrote              # the client made a write that this node may not have applied yet
+    cdef public bint used_db            # the client has selected a database or accessed a key
+    cdef uint8_t db                     # the selected database
     cdef bint pipelined                 # the client has sent several commands without waiting for a reply
     cdef Py_ssize_t burst_bytes         # received since the connection was last idle
     cdef uint32_t received_us           # when the last input arrived
@@ -93,6 +95,7 @@ cdef class RedisConnection(BaseConnection):
     cdef bytes rejection                # the reply to each command while the backlog is rejected; otherwise None
     cdef uint64_t rejected              # how many such replies are still to be sent
     cdef bytes rejected_name            # see `owner.rejected`
+    cdef bint rejected_select           # likewise
     cdef uint8_t protocol               # RESP version: 2 or 3
     cdef object batch                   # the ingress batch that holds the in-flight fast-path commands
     cdef Py_ssize_t batch_bytes         # their size, including the expected replies
@@ -118,7 +121,7 @@ cdef class RedisConnection(BaseConnection):
         self.dispatched = self.replied = 0
         self.out_of_order = {}
         self.batch, self.batch_bytes = None, 0
-        self.value_bytes = INITIAL_VALUE_BYTES
+        self.value_bytes = ingress.value_limit_bytes // 4       # so that the longest values cause no congestion
 
     # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
@@ -235,16 +238,20 @@ cdef class RedisConnection(BaseConnection):
         if self.rejected:
             return self.yield_loop()
         self.rejection, self.closing = None, self.draining
+        if self.rejected_select:
+            self.owner.rejected(self, b"select")
         self.owner.rejected(self, self.rejected_name or b"")
-        self.rejected_name = None
+        self.rejected_name, self.rejected_select = None, False
         return 0
 
     cdef int count_rejected(self) except -1:
-        """Count the next command as rejected, and remember it if it begins or ends a transaction."""
+        """Count the next command as rejected, and remember it if it changes what later commands mean."""
         cdef bytes name = self.reader.oversized_name if self.reader.oversized else self.reader.argument(0)
         self.rejected += 1
         if 4 <= len(name) <= 7 and name.lower() in TRANSACTION_COMMANDS:
             self.rejected_name = name.lower()
+        elif len(name) == 6 and name.lower() == b"select":
+            self.rejected_select = True
         return 0
 
     cdef int yield_loop(self) except -1:
@@ -287,6 +294,7 @@ cdef class RedisConnection(BaseConnection):
         if self.fast_path and not self.reader.oversized and parse_fast_command(
                 self.reader.data + self.reader.start, self.reader.arguments, self.reader.count,
                 self.ingress.value_limit_bytes, &fast) and fast.since <= self.ingress.protocol_version:
+            fast.command.db = self.db
             return self.dispatch_fast(&fast, idle)
         if not idle:
             return False
@@ -324,14 +332,16 @@ cdef class RedisConnection(BaseConnection):
             return False
         self.batch_bytes += self.reader.parsed_bytes + (self.value_bytes if reads else 0)
         self.dispatched += 1
+        self.used_db = True
         if self.limited and not self.begin_request():
             self.reply_rate_limited(number, fast.opcode)
         elif reads and self.stale and idle and not self.wrote:
-            self.ingress.read_key(self, number, Consistency.STALE_READ, 0, fast.command.key, fast.command.key_len)
+            self.ingress.read_key(self, number, Consistency.STALE_READ, self.db, fast.command.key, fast.command.key_len)
             if self.out.length > self.output_limit_bytes:
                 self.send()         # the transport calls `pause_writing` if too much is unread
         elif reads:
-            self.ingress.read_key(self, number, Consistency.LINEARIZABLE, 0, fast.command.key, fast.command.key_len)
+            self.ingress.read_key(
+                self, number, Consistency.LINEARIZABLE, self.db, fast.command.key, fast.command.key_len)
         else:
             self.write(number, fast)
         self.reader.advance()
@@ -343,7 +353,7 @@ cdef class RedisConnection(BaseConnection):
         if fast.opcode != Opcode.TXN:
             return self.ingress.write_parsed(self, number, operation_by_opcode(fast.opcode), &fast.command)
         puts = encode_mset(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
-        return self.ingress.write(self, number, operation_by_opcode(Opcode.TXN), 0, puts.data, puts.length)
+        return self.ingress.write(self, number, operation_by_opcode(Opcode.TXN), self.db, puts.data, puts.length)
 
     cdef int reply_rate_limited(self, uint64_t number, uint8_t opcode) except -1:
         """Reply that the user or address has exceeded its rate limit."""
@@ -447,12 +457,15 @@ cdef class RedisConnection(BaseConnection):
 
     def configure(
         self, caller, uint8_t protocol, RateLimiter address=None, *, bint fast_path, bint stale, bint unauthenticated,
+        uint8_t db=0,
     ):
-        """Set the principal, the RESP version, the rate limiters and how commands are executed."""
+        """Set the principal, the RESP version, the rate limiters, the database and how commands are executed."""
         self.set_principal(caller)
         self.set_limiters(caller, address)
         self.protocol = protocol
-        self.fast_path = fast_path
+        self.db = db
+        # A write that waits for a protocol version leaves its batch, so later commands could overtake it.
+        self.fast_path = fast_path and (not db or self.ingress.protocol_version >= DATABASE_MIN_VERSION)
         self.stale = stale
         self.reader.unauthenticated = unauthenticated
 

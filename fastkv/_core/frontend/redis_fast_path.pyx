@@ -11,8 +11,8 @@ from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    COMMAND_HEADER_BYTES, CommandFlag, LEASE_MIN_VERSION, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES,
-    STRICT_INCR_MIN_VERSION, Status, TXN_MIN_VERSION,
+    COMMAND_HEADER_BYTES, CommandFlag, LEASE_MIN_VERSION, LONG_KEY_MIN_VERSION, MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES,
+    Opcode, RECORD_HEADER_BYTES, STRICT_INCR_MIN_VERSION, Status, TXN_MIN_VERSION,
 )
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
@@ -92,6 +92,15 @@ cdef bint is_valid_mset(
     return True
 
 
+cdef uint8_t mset_version(const Argument* arguments, Py_ssize_t count) noexcept nogil:
+    """Return the protocol version that an MSET needs."""
+    cdef Py_ssize_t i
+    for i in range(1, count, 2):
+        if arguments[i].nbytes > MAX_SHORT_KEY_BYTES:
+            return LONG_KEY_MIN_VERSION
+    return TXN_MIN_VERSION
+
+
 cdef WriteBuffer encode_mset(const uint8_t* request, const Argument* arguments, Py_ssize_t count):
     cdef WriteBuffer out = WriteBuffer()
     cdef Py_ssize_t i
@@ -138,10 +147,12 @@ cdef bint parse_fast_command(
     if row.opcode == Opcode.PING:
         return True
     if row.opcode == Opcode.TXN:
-        out.since = TXN_MIN_VERSION
+        out.since = mset_version(arguments, count)
         return is_valid_mset(request, arguments, count, value_limit)
     if not 0 < arguments[1].nbytes <= MAX_KEY_BYTES:
         return False
+    if arguments[1].nbytes > MAX_SHORT_KEY_BYTES:
+        out.since = LONG_KEY_MIN_VERSION
     command.compare = command.lease = command.client_id = command.sequence = 0
     command.kind = command.flags = command.db = command.key_type = 0
     command.key = request + arguments[1].at
@@ -154,7 +165,7 @@ cdef bint parse_fast_command(
         command.value_len = <uint32_t>value.nbytes
         if value.nbytes > value_limit or count == 3:
             return value.nbytes <= value_limit
-        out.since = LEASE_MIN_VERSION
+        out.since = max(out.since, <uint8_t>LEASE_MIN_VERSION)
         number = row.factor if count == 4 else ttl_unit_ms(request + arguments[3].at, arguments[3].nbytes)
         time = &arguments[2 if count == 4 else 4]
         return parse_ttl(request + time.at, time.nbytes, number, command)
@@ -163,7 +174,7 @@ cdef bint parse_fast_command(
             return False
         if number == INT64_MIN:         # cannot be negated
             return False
-        out.since = STRICT_INCR_MIN_VERSION
+        out.since = max(out.since, <uint8_t>STRICT_INCR_MIN_VERSION)
         store_u64(out.number, <uint64_t>(number * row.factor))
         command.flags = CommandFlag.STRICT
         command.value = out.number

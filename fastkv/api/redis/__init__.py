@@ -8,6 +8,7 @@
 * `txn_buffer` records the reads and writes of a key handler. `optimistic_txn` commits them as one transaction and
   retries on a conflict. Single commands, MULTI and scripts all work this way. `write_coalescing` lets concurrent
   writes to the same keys share a transaction.
+* `databases` has the commands for numbered databases. A key handler sees only the selected one.
 * `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
 See docs/redis.md for the user documentation.

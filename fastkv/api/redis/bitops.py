@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from fastkv.api.redis.command_table import ONE_KEY, Command
 from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply
-from fastkv.api.redis.txn_buffer import TOO_LONG, StorageLimitError, TxnBuffer, Value
+from fastkv.api.redis.txn_buffer import TxnBuffer, Value
 
 LAST_BIT = (1 << 32) - 1
 
@@ -28,14 +28,13 @@ def setbit(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     if parse_int64(bit, message) not in (0, 1):
         raise CommandError(message)
     value = keys.get(key) or Value(b"")
-    if byte_index >= keys.value_limit_bytes:
-        raise StorageLimitError(TOO_LONG)
+    keys.check_length(byte_index + 1)
     data = bytearray(value.data.ljust(byte_index + 1, b"\0"))
     mask = 0x80 >> shift
     previous = bool(data[byte_index] & mask)
     data[byte_index] = data[byte_index] | mask if bit == b"1" else data[byte_index] & ~mask
     if data != value.data:      # an unchanged value must not notify watchers
-        keys.put(key, bytes(data), value.lease)
+        keys.put(key, bytes(data), value.expiry)
     return int(previous)
 
 

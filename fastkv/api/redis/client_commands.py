@@ -36,7 +36,7 @@ def _format_client(session: Session) -> str:
         "name": session.name.decode(),
         "age": int(time.monotonic() - session.started_at),
         "flags": "P" if session.subscription_count else "N",
-        "db": 0,
+        "db": session.db,
         "sub": len(session.channels),
         "psub": len(session.patterns),
         "omem": connection.unread,

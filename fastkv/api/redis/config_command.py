@@ -20,7 +20,7 @@ def _values(session: Session) -> Mapping[str, object]:
     return {
         "appendfsync": "always",
         "appendonly": "yes",
-        "databases": 1,
+        "databases": limits.databases,
         "maxclients": limits.connections,
         "maxmemory": 0,
         "maxmemory-policy": "noeviction",

@@ -1,4 +1,4 @@
-"""Connection commands: AUTH, HELLO, PING, RESET, SELECT, READONLY and others."""
+"""Connection commands: AUTH, HELLO, PING, RESET, READONLY and others."""
 
 from __future__ import annotations
 
@@ -150,13 +150,6 @@ async def reset(session: Session, arguments: Sequence[bytes]) -> Reply:
     return SimpleString("RESET")
 
 
-async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SELECT 0: select the only database."""
-    if parse_int64(arguments[0]) != 0:
-        raise CommandError("ERR DB index is out of range")
-    return OK
-
-
 async def readonly(session: Session, arguments: Sequence[bytes]) -> Reply:
     """READONLY: serve reads from this node's local state, which may miss writes of other connections."""
     session.stale = True
@@ -186,7 +179,6 @@ COMMANDS = (
     Command("echo", 2, on_session=echo),
     Command("quit", -1, on_session=quit_connection, requires_auth=False, queueable=False, while_subscribed=True),
     Command("reset", 1, on_session=reset, requires_auth=False, queueable=False, while_subscribed=True),
-    Command("select", 2, on_session=select),
     Command("readonly", 1, on_session=readonly),
     Command("readwrite", 1, on_session=readwrite),
     Command("acl", -2, group=True),

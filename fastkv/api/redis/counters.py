@@ -72,7 +72,7 @@ def _add(keys: TxnBuffer, key: bytes, by: int) -> int:
     number = (parse_int64(value.data) if value else 0) + by
     if not INT64_MIN <= number <= INT64_MAX:
         raise CommandError("ERR increment or decrement would overflow")
-    keys.put(key, b"%d" % number, value.lease if value else 0)
+    keys.put(key, b"%d" % number, value.expiry if value else None)
     return number
 
 
@@ -106,7 +106,7 @@ def incrbyfloat(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     by = parse_float(arguments[1])
     if stored is None or by is None or abs(total := round_to_long_double(stored + by)) >= 10**MAX_DIGITS:
         raise CommandError("ERR increment would produce NaN or Infinity")
-    keys.put(arguments[0], text := format_float(total), value.lease if value else 0)
+    keys.put(arguments[0], text := format_float(total), value.expiry if value else None)
     return text
 
 

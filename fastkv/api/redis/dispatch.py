@@ -15,6 +15,7 @@ from fastkv.api.redis import (
     config_command,
     connection_commands,
     counters,
+    databases,
     expiry,
     info,
     keys,
@@ -31,11 +32,12 @@ from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.session import BoundCommand, Session
+from fastkv.api.redis.txn_buffer import TxnBuffer
 from fastkv.service.principal import ANONYMOUS
 
 KEY_MODULES = (strings, bitops, lcs, counters, expiry, keys, multi)
 CONNECTION_MODULES = (connection_commands, client_commands, pubsub)
-SERVER_MODULES = (server_commands, scans, info, sentinel, config_command)
+SERVER_MODULES = (server_commands, databases, scans, info, sentinel, config_command)
 COMMANDS = {
     command.name.encode(): command
     for module in (*KEY_MODULES, *CONNECTION_MODULES, *SERVER_MODULES)
@@ -46,7 +48,7 @@ COMMANDS |= {command.name.encode(): command for command in scripts.build_command
 COMMANDS |= {command.name.encode(): command for command in command_info.build_commands(COMMANDS)}
 
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"reset", b"quit"})
+NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
 SCRIPT_NAMES = {"evalsha": slice(1, 2), "evalsha_ro": slice(1, 2), "script|exists": slice(2, None)}
 """The arguments that are SHA-1s of scripts, by command."""
@@ -62,7 +64,18 @@ async def dispatch(session: Session, arguments: Sequence[bytes], over_limit: Com
         result = await _execute(session, arguments, over_limit)
     except CommandError as error:
         result = error
+        if arguments[0].lower() == b"select":
+            _after_failed_select(session, arguments)
     return NO_REPLY if skipped or session.replies_off else result
+
+
+def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
+    """Keep a new connection out of database 0, which Redis would leave selected.
+
+    ioredis sends SELECT when it connects and only logs a failure, so it would use another application's keys.
+    """
+    if not session.connection.used_db and session.queue is None and list(arguments[1:]) != [b"0"]:
+        session.db_unknown = True
 
 
 async def _execute(session: Session, arguments: Sequence[bytes], over_limit: CommandError | None) -> Reply:
@@ -109,5 +122,11 @@ def _bind(session: Session, command: Command, arguments: Sequence[bytes]) -> Bou
     if on_session is not None:
         return BoundCommand(on_session=lambda: on_session(session, rest))
     assert on_keys is not None, "every command has a session handler or a key handler"
-    read_keys = command.keys.of(arguments) if command.reads else ()
-    return BoundCommand(lambda keys: on_keys(keys, rest), keys=read_keys, writes=command.writes)
+    db = session.require_db()
+
+    def run(keys: TxnBuffer) -> Reply:
+        keys.db = db        # commands in other databases may share the buffer
+        return on_keys(keys, rest)
+
+    read_keys = [(db, key) for key in command.keys.of(arguments)] if command.reads else ()
+    return BoundCommand(run, keys=read_keys, writes=command.writes)

@@ -10,18 +10,16 @@ from collections.abc import Callable, Sequence
 from fastkv.api.redis.command_table import ONE_KEY, Command, KeyHandler
 from fastkv.api.redis.counters import INT64_MAX, INT64_MIN, parse_int64
 from fastkv.api.redis.replies import CommandError, Reply, printable
-from fastkv.api.redis.txn_buffer import TxnBuffer, encode_deadline, encode_ttl
+from fastkv.api.redis.txn_buffer import TxnBuffer, expiry_after, expiry_at
+from fastkv.wire.requests import Expiry
 
 UNITS = {b"ex": 1000, b"px": 1, b"exat": 1000, b"pxat": 1}
 """The expiry options, with the length of their unit in milliseconds."""
 FROM_NOW = (b"ex", b"px")
 
 
-def parse_expiry(keys: TxnBuffer, option: bytes, text: bytes, command: str) -> int | None:
-    """Return the lease value for an option such as `EX 10`, or None if the deadline has passed.
-
-    Raise CommandError if the time is invalid.
-    """
+def parse_expiry(keys: TxnBuffer, option: bytes, text: bytes, command: str) -> Expiry:
+    """Return the expiry for an option such as `EX 10`. Raise CommandError if the time is invalid."""
     number = parse_int64(text)
     invalid = CommandError(f"ERR invalid expire time in '{command}' command")
     if number <= 0 or number > INT64_MAX // UNITS[option]:
@@ -30,16 +28,16 @@ def parse_expiry(keys: TxnBuffer, option: bytes, text: bytes, command: str) -> i
     if option in FROM_NOW:
         if time_ms > INT64_MAX - keys.now_ms:
             raise invalid
-        return encode_ttl(time_ms, keys.now_ms)
-    return encode_deadline(time_ms) if time_ms > keys.now_ms else None
+        return expiry_after(time_ms, keys.now_ms)
+    return expiry_at(time_ms)
 
 
-def put_or_expire(keys: TxnBuffer, key: bytes, data: bytes, lease: int | None) -> None:
-    """Store a value with a lease from `parse_expiry`, or delete the key if its deadline has passed."""
-    if lease is None:
+def put_or_expire(keys: TxnBuffer, key: bytes, data: bytes, expiry: Expiry | None) -> None:
+    """Store a value with an expiry from `parse_expiry`, or delete the key if its deadline has passed."""
+    if expiry is not None and 0 < expiry.deadline_ms <= keys.now_ms:
         keys.delete(key)
     else:
-        keys.put(key, data, lease)
+        keys.put(key, data, expiry)
 
 
 # -- setting an expiry -------------------------------------------------------------------------------------------------
@@ -82,7 +80,7 @@ def _expire(name: str, unit: int, *, from_now: bool) -> KeyHandler:
         if deadline <= keys.now_ms:
             keys.delete(key)
         else:
-            keys.put(key, value.data, encode_ttl(number, keys.now_ms) if from_now else encode_deadline(deadline))
+            keys.put(key, value.data, expiry_after(number, keys.now_ms) if from_now else expiry_at(deadline))
         return 1
 
     return expire
@@ -91,7 +89,7 @@ def _expire(name: str, unit: int, *, from_now: bool) -> KeyHandler:
 def persist(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """PERSIST key: remove the expiry. Return 1 if the key had one."""
     value = keys.get(arguments[0])
-    if value is None or not value.lease:
+    if value is None or not value.expiry:
         return 0
     keys.put(arguments[0], value.data)
     return 1

@@ -9,19 +9,20 @@ from __future__ import annotations
 import re
 from itertools import groupby
 
-from fastkv.api.redis.limits import MAX_PATTERN_BYTES
+from fastkv.api.redis.limits import MAX_LITERAL_PREFIX_BYTES, MAX_PATTERN_BYTES
 from fastkv.api.redis.replies import CommandError
 
 
-def check_pattern(pattern: bytes) -> None:
-    """Raise Refused if a pattern is too long to compile."""
-    if len(pattern) > MAX_PATTERN_BYTES:
-        raise CommandError(f"ERR pattern too long: {len(pattern)} bytes, the maximum is {MAX_PATTERN_BYTES}")
+def check_pattern(pattern: bytes, free_prefix_bytes: int = MAX_LITERAL_PREFIX_BYTES) -> None:
+    """Raise CommandError if a pattern is too long to compile, not counting `free_prefix_bytes` of a literal prefix."""
+    limit_bytes = MAX_PATTERN_BYTES + len(literal_prefix(pattern[:free_prefix_bytes]))
+    if len(pattern) > limit_bytes:
+        raise CommandError(f"ERR pattern too long: {len(pattern)} bytes, the maximum is {limit_bytes}")
 
 
 def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
     """Compile a glob pattern into a regular expression for use with `fullmatch`."""
-    check_pattern(pattern)
+    check_pattern(pattern, 0 if ignore_case else MAX_LITERAL_PREFIX_BYTES)      # keys are case-sensitive
     first, *others = _parts(pattern)
     last = others.pop() if others else None
     text = first + b"".join(b"(?>.*?%b)" % part for part in others if part)

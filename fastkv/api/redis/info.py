@@ -101,7 +101,11 @@ def _cluster(session: Session) -> Fields:
 
 def _keyspace(session: Session) -> Fields:
     node = session.service.status()
-    return {"db0": f"keys={node.keys},expires={node.keys_expiring},avg_ttl=0"} if node.keys else {}
+    return {
+        f"db{db}": f"keys={keys},expires={min(keys, node.keys_expiring)},avg_ttl=0"
+        for db, keys in sorted(node.databases.items())
+        if keys
+    }
 
 
 SECTIONS: Mapping[str, Callable[[Session], Fields]] = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import ALL_KEYS, ONE_KEY, TWO_KEYS, Command
-from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.databases import SAME_OBJECT, parse_db
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString
 from fastkv.api.redis.txn_buffer import TxnBuffer
 
@@ -50,9 +50,9 @@ def renamenx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def copy(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """COPY source destination [DB 0] [REPLACE]: copy a key. Return 1 if it was copied, otherwise 0."""
+    """COPY source destination [DB index] [REPLACE]: copy a key. Return 1 if it was copied, otherwise 0."""
     source, target, *options = arguments
-    replace = False
+    replace, db = False, keys.db
     rest = iter(options)
     for option in rest:
         database = next(rest, None) if option.lower() == b"db" else None
@@ -60,14 +60,15 @@ def copy(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
             replace = True
         elif database is None:
             raise CommandError(SYNTAX_ERROR)
-        elif parse_int64(database):
-            raise CommandError("ERR DB index is out of range")
-    if source == target:
-        raise CommandError("ERR source and destination objects are the same")
-    value, existing = keys.get_many([source, target])
-    if value is None or (existing is not None and not replace):
-        return 0
-    keys.put_all({target: value})
+        else:
+            db = parse_db(database, keys.databases)
+    if source == target and db == keys.db:
+        raise CommandError(SAME_OBJECT)
+    value = keys.get(source)
+    with keys.in_db(db):
+        if value is None or (not replace and keys.get(target) is not None):
+            return 0
+        keys.put_all({target: value})
     return 1
 
 

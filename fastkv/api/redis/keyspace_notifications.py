@@ -1,10 +1,10 @@
 """Redis keyspace notifications.
 
-`__keyspace@0__:KEY` carries the event (`set`, `del` or `expired`), and `__keyevent@0__:EVENT` carries the key.
+`__keyspace@DB__:KEY` carries the event (`set`, `del` or `expired`), and `__keyevent@DB__:EVENT` carries the key.
 
-Notifications are always on, because they cost nothing without subscribers. Each subscription is a watch on this node,
-limited to the keys and events that its name covers. If the watch ends, the connection is closed, so that the client
-reconnects and subscribes again.
+Notifications are always on, because they cost nothing without subscribers. A subscription is a watch on this node for
+each database that its name covers, limited to the keys and events that it covers. If a watch ends, the connection is
+closed, so that the client reconnects and subscribes again.
 """
 
 from __future__ import annotations
@@ -19,27 +19,33 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.replies import Push, encode
 from fastkv.api.redis.session import Session
-from fastkv.node.watches import WatchFilter
-from fastkv.wire.watches import decode_events
+from fastkv.service.results import Events, Failure
+from fastkv.wire.requests import Watch
 
 NOTIFICATION_PREFIX = b"__key"
 """The prefix that a channel or pattern needs to receive notifications. `PSUBSCRIBE *` does not receive them."""
-KEYSPACE_PREFIX = b"__keyspace@0__:"
-KEYEVENT_PREFIX = b"__keyevent@0__:"
+KEYSPACE_PREFIX = b"__keyspace@%d__:"
+KEYEVENT_PREFIX = b"__keyevent@%d__:"
 EVENTS = {Cause.CHANGED: b"set", Cause.DELETED: b"del", Cause.EXPIRED: b"expired"}
 
 
-def watch_filter_for(name: bytes, *, by_pattern: bool) -> WatchFilter | None:
-    """Return the watch filter for a channel or pattern, or None if it can never receive a notification."""
+def _matcher(name: bytes, *, by_pattern: bool) -> Callable[[bytes], object]:
+    return glob(name).fullmatch if by_pattern else name.__eq__
+
+
+def watches_for(name: bytes, databases: int, *, by_pattern: bool) -> Iterator[Watch]:
+    """Yield a watch for each database from which a channel or pattern can receive notifications."""
     prefix = literal_prefix(name) if by_pattern else name
-    if prefix.startswith(KEYSPACE_PREFIX):
-        key = prefix.removeprefix(KEYSPACE_PREFIX)
-        return WatchFilter(key, prefix_end(key) if key else b"") if by_pattern else WatchFilter(key) if key else None
-    causes = 0
-    for cause, word in EVENTS.items():
-        channel = KEYEVENT_PREFIX + word
-        causes |= (channel.startswith(prefix) if by_pattern else channel == prefix) << cause
-    return WatchFilter(b"", b"", causes=causes) if causes else None
+    matches = _matcher(name, by_pattern=by_pattern)
+    for db in range(databases):
+        keyspace = KEYSPACE_PREFIX % db
+        if by_pattern and keyspace.startswith(prefix):
+            yield Watch(b"", b"", db=db)
+        elif prefix.startswith(keyspace):
+            if key := prefix.removeprefix(keyspace):
+                yield Watch(key, prefix_end(key) if by_pattern else None, db=db)
+        elif causes := sum(1 << cause for cause, word in EVENTS.items() if matches(KEYEVENT_PREFIX % db + word)):
+            yield Watch(b"", b"", causes=causes, db=db)
 
 
 class KeyspaceSubscription:
@@ -48,39 +54,48 @@ class KeyspaceSubscription:
     def __init__(self, session: Session, name: bytes, *, by_pattern: bool) -> None:
         self._session = session
         self._name = name
-        self._matches: Callable[[bytes], object] = glob(name).fullmatch if by_pattern else name.__eq__
+        self._matches = _matcher(name, by_pattern=by_pattern)
         self._by_pattern = by_pattern
         self._active = False
-        self.end: Callable[[], None] = lambda: None
+        self._cancels: list[Callable[[], None]] = []
 
     async def watch(self) -> None:
-        """Start the watch. Raise CommandError if the user may not read the keys or there are too many watches."""
-        wanted = watch_filter_for(self._name, by_pattern=self._by_pattern)
-        if wanted is None:
-            return
-        started: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
+        """Start the watches. Raise CommandError if the user may not read the keys or there are too many watches.
 
-        def on_events(status: int, revision: int, events: bytes) -> None:
-            if not started.done():
-                started.set_result((status, events))
-            elif status != Status.OK:
-                self._session.drop_subscriber(f"its keyspace notifications ended with {Status(status).name}")
-            elif self._active:
-                self._notify(events)
+        The caller must call `end` in either case.
+        """
+        requests = watches_for(self._name, self._session.service.config.limits.databases, by_pattern=self._by_pattern)
+        for started in [self._start(request) for request in requests]:      # all share one read round
+            if isinstance(result := await started, Failure):
+                raise error_for_status(result.status, result.message)
 
+    def _start(self, request: Watch) -> asyncio.Future[Events | Failure]:
         session = self._session
+        started: asyncio.Future[Events | Failure] = asyncio.get_running_loop().create_future()
+
+        def notify(result: Events | Failure) -> None:
+            if not started.done():
+                started.set_result(result)
+            elif isinstance(result, Failure):
+                session.drop_subscriber(f"its keyspace notifications ended with {Status(result.status).name}")
+            elif self._active:
+                self._notify(result)
+
         # Report nothing as unread: `push_message` applies the limit for subscribers, which is higher than a watch's.
-        self.end = session.service.watch(session.caller, wanted, None, on_events, lambda: 0)
-        status, message = await started
-        if status != Status.OK:
-            raise error_for_status(status, message)
+        self._cancels.append(session.service.kv.watch(session.caller, request, notify, lambda: 0))
+        return started
 
     def activate(self) -> Callable[[], None]:
-        """Start sending notifications. Return a function that cancels the watch."""
+        """Start sending notifications. Return a function that cancels the watches."""
         self._active = True
         return self.end
 
-    def _notify(self, events: bytes) -> None:
+    def end(self) -> None:
+        """Cancel the watches."""
+        for cancel in self._cancels:
+            cancel()
+
+    def _notify(self, events: Events) -> None:
         for channel, message in _messages(events):
             if self._matches(channel):
                 fields = (channel, message)
@@ -88,8 +103,8 @@ class KeyspaceSubscription:
                 self._session.push_message(encode(push, self._session.protocol))
 
 
-def _messages(events: bytes) -> Iterator[tuple[bytes, bytes]]:
-    for event in decode_events(events):
+def _messages(events: Events) -> Iterator[tuple[bytes, bytes]]:
+    for event in events:
         word = EVENTS[event.cause]
-        yield KEYSPACE_PREFIX + event.key, word
-        yield KEYEVENT_PREFIX + word, event.key
+        yield KEYSPACE_PREFIX % event.db + event.key, word
+        yield KEYEVENT_PREFIX % event.db + word, event.key

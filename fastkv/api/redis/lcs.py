@@ -31,7 +31,7 @@ def lcs(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     first, second = ((value or Value(b"")).data for value in keys.get_many(names))
     if len(first) * len(second) > MAX_CELLS:
         raise StorageLimitError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
-    matches = _matches(first, second)
+    matches = _matches(first, second) if second else []     # the table would have a row for each byte of `first`
     total_length = sum(length for _, _, length in matches)
     if b"len" in options:
         return total_length

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
 MAX_REPLY_BYTES = 64 << 20
@@ -15,12 +16,15 @@ MAX_QUEUED_ARGUMENTS = 1 << 20
 MAX_TRANSACTION_S = 2.0
 """CPU time for the commands of one transaction, which run without yielding to the event loop."""
 MAX_WATCHED_KEYS = 100_000
+MAX_WATCHED_BYTES = 64 << 20
 MAX_CHANNELS_BYTES = 8 << 20
 MAX_PATTERNS_BYTES = 256 << 10
 """Lower than for channels, because each pattern is compiled, and is tried on every message."""
 SUBSCRIPTION_BYTES = 64
 """The overhead counted for each subscription, in addition to its name."""
 MAX_PATTERN_BYTES = 2048
+MAX_LITERAL_PREFIX_BYTES = MAX_KEY_BYTES + len("__keyspace@254__:")
+"""This much of a literal prefix does not count towards a pattern's length, so that a pattern can name any key."""
 MAX_NAME_BYTES = 1024
 """The maximum length of a client name or library name."""
 MAX_LOOKUPS = 256

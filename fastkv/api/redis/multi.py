@@ -3,7 +3,8 @@
 EXEC runs all queued key handlers on one `TxnBuffer`, and commits only if the watched keys still have the revisions that
 WATCH saw. A key that was created and deleted again has no revision to compare. So for keys that did not exist, EXEC
 checks the history, and the transaction requires that they were not deleted since (docs/adr/0043). Session commands,
-such as PUBLISH, run after the transaction has committed.
+such as PUBLISH, run after the transaction has committed. So does SELECT, but each key handler is bound to its database
+when it is queued.
 
 Clients send a whole transaction before they read a reply. So any command rejected between WATCH and EXEC makes EXEC
 fail.
@@ -13,19 +14,22 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 
-from fastkv._core.codes import COMPARE_DELETION_MIN_VERSION, MAX_KEY_BYTES
+from fastkv._core.codes import COMPARE_DELETION_MIN_VERSION, MAX_KEY_BYTES, Status
+from fastkv._core.internal_key import internal_key
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import ALL_KEYS, Command
+from fastkv.api.redis.databases import parse_db
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, Reply, SimpleString
 from fastkv.api.redis.session import BoundCommand, Session
-from fastkv.api.redis.txn_buffer import StorageLimitError, TxnBuffer, WatchedKeyChanged
+from fastkv.api.redis.txn_buffer import DbKey, StorageLimitError, TxnBuffer, WatchedKeyChanged
 
 QUEUED = SimpleString("QUEUED")
-UNKNOWN_KEY = b""
+UNKNOWN_KEY = (0, b"")
 """A placeholder in `Session.failed_watches` for keys that are not recorded. A WATCH of it can never succeed."""
 YIELD_AFTER_S = 0.01
 
@@ -52,6 +56,9 @@ def queue(session: Session, bound: BoundCommand, arguments: Sequence[bytes]) -> 
         )
     if not session.transaction_failed:
         session.queue.append(bound)
+    if arguments[0].lower() == b"select":
+        with suppress(CommandError):        # EXEC reports the error
+            session.queued_db = parse_db(arguments[1], session.service.config.limits.databases)
     return QUEUED
 
 
@@ -67,16 +74,19 @@ def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: 
         session.queue.clear()
         return without_retry(error)       # a client would retry on a new connection, outside the transaction
     if name == b"watch":
-        _record_failed_watch(session, [UNKNOWN_KEY] if error.code == "FRAME_TOO_LARGE" else arguments[1:])
+        _record_failed_watch(session, [b""] if error.code == "FRAME_TOO_LARGE" else arguments[1:])
     return error
 
 
 def after_rejection(session: Session, name: bytes) -> None:
     """Account for commands that the connection rejected unseen, so that the rest of their transaction fails too.
 
-    `name` is the last WATCH, MULTI, EXEC, DISCARD or RESET among them, in lower case, or empty.
+    `name` is the last WATCH, MULTI, EXEC, DISCARD or RESET among them, in lower case, or empty. If one of them was
+    SELECT, a call with that name comes first.
     """
-    if name in (b"exec", b"discard", b"reset"):
+    if name == b"select":
+        session.db_unknown = True
+    elif name in (b"exec", b"discard", b"reset"):
         session.reset_transaction()
     elif name == b"watch":
         session.reset_transaction()
@@ -86,9 +96,13 @@ def after_rejection(session: Session, name: bytes) -> None:
 
 
 def _record_failed_watch(session: Session, keys: Sequence[bytes]) -> None:
-    if len(session.failed_watches) + len(keys) > limits.MAX_WATCHED_KEYS:
-        keys = [UNKNOWN_KEY]
-    session.failed_watches.update(key if len(key) <= MAX_KEY_BYTES else UNKNOWN_KEY for key in keys)
+    names = {(session.db, key) if 0 < len(key) <= MAX_KEY_BYTES else UNKNOWN_KEY for key in keys}
+    too_many = _exceeds_watch_limits(session.failed_watches | names)
+    session.failed_watches |= {UNKNOWN_KEY} if too_many or session.db_unknown else names
+
+
+def _exceeds_watch_limits(names: Collection[DbKey]) -> bool:
+    return len(names) > limits.MAX_WATCHED_KEYS or sum(len(key) for _, key in names) > limits.MAX_WATCHED_BYTES
 
 
 async def discard(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -104,18 +118,24 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     if session.queue is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
 
-    def read_revisions(keys: TxnBuffer) -> dict[bytes, int]:
+    def read_revisions(keys: TxnBuffer) -> dict[DbKey, int]:
+        keys.db = session.db
         keys.get_many(arguments)
         return keys.read_revisions | dict.fromkeys(keys.expired, 0)
 
     try:
-        if len(session.watched) + len(set(arguments) - session.watched.keys()) > limits.MAX_WATCHED_KEYS:
-            raise CommandError(f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys")
-        seen = await session.execute(read_revisions, arguments, writes=False)
+        db = session.require_db()
+        names = [(db, key) for key in arguments]
+        if _exceeds_watch_limits({*session.watched, *names}):
+            raise CommandError(
+                f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
+                f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
+            )
+        seen = await session.execute(read_revisions, names, writes=False)
     except CommandError:
         _record_failed_watch(session, arguments)
         raise
-    session.failed_watches.difference_update(key for key in arguments if key != UNKNOWN_KEY)
+    session.failed_watches.difference_update(name for name in names if name != UNKNOWN_KEY)
     session.watched = seen | session.watched
     if absent := [key for key in seen if not seen[key]]:
         session.watched_absent = dict.fromkeys(absent, session.service.status().revision) | session.watched_absent
@@ -131,6 +151,7 @@ async def unwatch(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     """EXEC: return the replies of all queued commands, including errors, or nil if a watched key has changed."""
     queue, watched, absent = session.queue, session.watched, session.watched_absent
+    changes_db = session.queued_db not in (None, session.db)
     transaction_failed = session.transaction_failed or bool(session.failed_watches)
     if queue is None:
         raise CommandError("ERR EXEC without MULTI")
@@ -144,7 +165,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
         nonlocal spent
         spent = ReplyBudget()
         keys.require(watched)
-        revision = session.service.unchanged_until(absent)
+        revision = session.service.unchanged_until({internal_key(*name): since for name, since in absent.items()})
         if revision is None:
             raise WatchedKeyChanged
         if session.service.protocol_version >= COMPARE_DELETION_MIN_VERSION:
@@ -162,6 +183,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     except LimitExceeded as error:
         raise CommandError(f"EXECABORT Transaction discarded because of: {str(error).removeprefix('ERR ')}") from None
     except CommandError as error:
+        session.db_unknown |= changes_db and error.code == Status.OUTCOME_UNKNOWN.name
         raise without_retry(error) from None      # EXEC cannot be sent again without its commands
     session.in_exec = True
     try:

@@ -11,28 +11,25 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from fastkv._core.codes import MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Opcode, Relation
+from fastkv._core.codes import MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Relation
+from fastkv.api.redis.limits import LimitExceeded
 from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.service_call import call_service
-from fastkv.api.redis.snapshot_read import Records, read, records
-from fastkv.api.redis.txn_buffer import KeysNotLoaded, TxnBuffer, Value
+from fastkv.api.redis.snapshot_read import Found, get_steps, read, records
+from fastkv.api.redis.txn_buffer import DbKey, KeysNotLoaded, TxnBuffer
 from fastkv.service.interface import Service
 from fastkv.service.principal import UNRESTRICTED, Caller
-from fastkv.wire.transactions import (
-    Compare,
-    Step,
-    decode_outcome,
-    encode_transaction,
-    get_step,
-    write_step,
-)
+from fastkv.service.results import TxnResult
+from fastkv.wire.requests import Compare, Delete, Put, Txn
 
 T = TypeVar("T")
 
 RETRY_TIMEOUT_FRACTION = 0.6
 """The fraction of `limits.request_timeout_ms` spent on retries. The client must learn in time that nothing was done."""
 READ_AGAIN_BYTES = 1 << 20
-"""A conflicting transaction rereads its keys only if their values totalled at most this many bytes."""
+"""A conflicting transaction rereads its keys only if they and their values totalled at most this many bytes."""
+MAX_UNWRITTEN_KEY_BYTES = 16 << 20
+"""The limit on the compared and deleted keys of a transaction, so that its entry fits a frame with its writes."""
 
 
 class OptimisticTxnRunner:
@@ -42,7 +39,7 @@ class OptimisticTxnRunner:
         self._service = service
         self.caller = caller
 
-    async def execute(self, function: Callable[[TxnBuffer], T], keys: Iterable[bytes] = (), stale: bool = False) -> T:
+    async def execute(self, function: Callable[[TxnBuffer], T], keys: Iterable[DbKey] = (), stale: bool = False) -> T:
         """Call `function` until its changes commit, and return the result of the last call.
 
         If the function raises CommandError, its changes are still committed, as scripts require. Ordinary commands
@@ -57,10 +54,10 @@ class OptimisticTxnRunner:
         limits = self._service.config.limits
         until_s = time.monotonic() + RETRY_TIMEOUT_FRACTION * limits.request_timeout_ms / 1000
         write_limit_bytes = max(limits.client_frame_bytes, limits.peer_frame_bytes // 2)    # the entry must fit a frame
-        wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function rejects invalid keys
+        wanted = {name for name in keys if 1 <= len(name[1]) <= MAX_KEY_BYTES}  # the function rejects invalid keys
         found = await read(self._service, self.caller, wanted, stale=stale) if wanted else {}
         while True:
-            buffer = TxnBuffer(found, self._service.time_ms, limits.value_bytes, write_limit_bytes)
+            buffer = TxnBuffer(found, self._service.time_ms, limits.value_bytes, write_limit_bytes, limits.databases)
             command_error: CommandError | None = None
             try:
                 reply = function(buffer)
@@ -79,33 +76,33 @@ class OptimisticTxnRunner:
             else:
                 return reply
 
-    async def _commit(self, buffer: TxnBuffer, found: Records) -> Records | None:
+    async def _commit(self, buffer: TxnBuffer, found: Found) -> Found | None:
         """Commit the buffer if its reads are still valid, and return None. Otherwise return the current records."""
         compares = [
-            Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, revision)
-            for key, revision in buffer.read_revisions.items()
+            Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, revision, db=db)
+            for (db, key), revision in buffer.read_revisions.items()
         ]
         compares += [
-            Compare(key, CompareTarget.DELETION_OF, Relation.LESS, revision + 1)
-            for key, revision in buffer.not_deleted.items()
+            Compare(key, CompareTarget.DELETION_OF, Relation.LESS, revision + 1, db=db)
+            for (db, key), revision in buffer.not_deleted.items()
         ]
-        steps = [_step(key, value) for key, value in buffer.changes.items()]
-        small = sum(len(record.value) for record in found.values() if record is not None) <= READ_AGAIN_BYTES
+        steps = [
+            Delete(key, db=db) if value is None else Put(key, value.data, value.expiry, db=db)
+            for (db, key), value in buffer.changes.items()
+        ]
+        if sum(len(each.key) for each in (*compares, *steps) if not isinstance(each, Put)) > MAX_UNWRITTEN_KEY_BYTES:
+            raise LimitExceeded(
+                f"ERR the keys that the transaction reads and deletes exceed {MAX_UNWRITTEN_KEY_BYTES >> 20} MiB; "
+                "split it"
+            )
+        found_bytes = sum(len(key) + (len(record.value) if record else 0) for (_, key), record in found.items())
         # Deletions appear only in this node's history, which needs a separate read to be brought up to date.
-        reads_again = small and len(found) <= MAX_STEPS // 5 and not buffer.not_deleted
-        otherwise = [get_step(key) for key in found] if reads_again else []
+        reads_again = found_bytes <= READ_AGAIN_BYTES and len(found) <= MAX_STEPS // 5 and not buffer.not_deleted
+        txn = Txn(compares, steps, get_steps(found) if reads_again else ())
         # Any caller that finds a key expired may delete it, even one with read-only permission.
-        only_expired = all(value is None and key in buffer.expired for key, value in buffer.changes.items())
+        only_expired = all(value is None and name in buffer.expired for name, value in buffer.changes.items())
         caller = UNRESTRICTED if only_expired else self.caller
-        transaction = encode_transaction(compares, steps, otherwise)
-        reply = await call_service(lambda deliver: self._service.write(caller, Opcode.TXN, b"", transaction, deliver))
-        outcome = decode_outcome(reply.payload)
-        if outcome.succeeded:
+        result: TxnResult = await call_service(lambda done: self._service.kv.transact(caller, txn, done))
+        if result.succeeded:
             return None
-        return records(found, outcome) if otherwise else await read(self._service, self.caller, found)
-
-
-def _step(key: bytes, value: Value | None) -> Step:
-    if value is None:
-        return write_step(Opcode.DELETE, key)
-    return write_step(Opcode.PUT, key, value.data, value.lease or None)
+        return records(found, result) if txn.otherwise else await read(self._service, self.caller, found)

@@ -1,7 +1,8 @@
 """PUBLISH, SUBSCRIBE and related commands.
 
 A channel has the permissions of the key with the same name: publishing requires write permission, and subscribing
-requires read permission. See `keyspace_notifications` for the channels that report changes to keys.
+requires read permission, both in database 0. Channels themselves belong to no database.
+See `keyspace_notifications` for the channels that report changes to keys.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
-from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watch_filter_for
+from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.session import Session
@@ -43,8 +44,10 @@ def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
         return True
     start = literal_prefix(name) if by_pattern else name
     end = prefix_end(start) if by_pattern else name + b"\0"
-    if start.startswith(NOTIFICATION_PREFIX) and (wanted := watch_filter_for(name, by_pattern=by_pattern)) is not None:
-        start, end = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
+    databases = session.service.config.limits.databases
+    if start.startswith(NOTIFICATION_PREFIX) and (watches := list(watches_for(name, databases, by_pattern=by_pattern))):
+        ranges = ((each.start, each.start + b"\0" if each.end is None else each.end, each.db or 0) for each in watches)
+        return all(grants.covers(KeyAccess.READS, *keys) for keys in ranges)
     return grants.covers(KeyAccess.READS, start, end)
 
 
@@ -87,8 +90,8 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
             prefix = literal_prefix(name) if by_pattern else name
             if prefix.startswith(NOTIFICATION_PREFIX):
                 prepared[name] = KeyspaceSubscription(session, name, by_pattern=by_pattern)
-                await prepared[name].watch()
                 undo.callback(prepared[name].end)
+                await prepared[name].watch()
             elif by_pattern:
                 _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
             elif name not in EVENT_CHANNELS:

@@ -5,6 +5,7 @@ A user needs read permission for every key that the pattern can match.
 Keys are ordered, so a scan resumes after the last key that it returned, and a key that exists throughout is returned
 exactly once. Redis clients expect the cursor to be a number of at most 53 bits, so it is a hash of that last key. The
 node that issues a cursor sends the key to its peers. A node that has missed it, or has restarted, searches for it.
+A cursor is only a position in the order of keys, so it does not name a database.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import random
-from collections.abc import AsyncIterator, Callable, Sequence
+import re
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import MAX_KEY_BYTES, Status
@@ -25,10 +27,15 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, EncodedReply, Reply, encode
-from fastkv.api.redis.server_commands import FIRST_KEY, read_page
+from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import ClientRegistry, Session
-from fastkv.wire.client import ScanRequest
+from fastkv.service.results import Page
+from fastkv.wire.requests import Range
 
+FIRST_KEY = b"\0"
+"""The smallest possible key."""
+MATCH_STEPS = 4 << 20
+"""Matching yields to other clients after this many steps. A key takes at most its length times that of the pattern."""
 EXACT_BITS = 53
 """Some clients store numbers as doubles, which are exact up to this many bits."""
 DEFAULT_COUNT = 10
@@ -52,20 +59,40 @@ def remember_cursor(clients: ClientRegistry, key: bytes) -> None:
         clients.scan_cursors.put(cursor_for(key), key)
 
 
-def _range_of(pattern: bytes) -> ScanRequest:
+async def read_page(session: Session, request: Range) -> tuple[list[bytes], bytes]:
+    """Return the keys in one page of a range, and the cursor of the next page, which is empty after the last."""
+    async with session.timeout(Status.TIMEOUT):
+        page: Page = await call_service(lambda done: session.service.kv.range(session.caller, request, done))
+    return [key for key, _ in page], page.cursor
+
+
+async def _matching(keys: Sequence[bytes], pattern: bytes, expression: re.Pattern[bytes]) -> list[bytes]:
+    """Return the keys that match `expression`, which is the compiled `pattern`."""
+    found, steps = [], 0
+    for key in keys:
+        if expression.fullmatch(key):
+            found.append(key)
+        steps += len(key) * len(pattern)
+        if steps > MATCH_STEPS:
+            steps = 0
+            await asyncio.sleep(0)
+    return found
+
+
+def _range_of(session: Session, pattern: bytes) -> Range:
     """Return a request for the key range that a pattern can match. The range is often small, as for `user:*`."""
-    prefix = literal_prefix(pattern)
-    return ScanRequest(prefix or FIRST_KEY, prefix_end(prefix) if prefix else b"", keys_only=True)
+    prefix = literal_prefix(pattern[:MAX_KEY_BYTES])
+    return Range(prefix or FIRST_KEY, prefix_end(prefix) if prefix else b"", keys_only=True, db=session.require_db())
 
 
-async def _pages(session: Session, request: ScanRequest) -> AsyncIterator[Sequence[bytes]]:
+async def _pages(session: Session, request: Range) -> AsyncIterator[Sequence[bytes]]:
     """Yield the keys of a range from one consistent view, a page at a time."""
     while True:
-        page = await read_page(session, request)
-        yield [key for key, _ in page.items]
-        if not page.cursor:
+        keys, cursor = await read_page(session, request)
+        yield keys
+        if not cursor:
             return
-        request = replace(request, cursor=page.cursor)
+        request = replace(request, cursor=cursor)
         await asyncio.sleep(0)      # there may be millions of keys, so let other clients run
 
 
@@ -75,7 +102,8 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     if not 0 <= cursor <= MAX_CURSOR:
         raise CommandError("ERR invalid cursor")
     pattern, count, is_of_type = _scan_options(arguments[1:])
-    request = replace(_range_of(pattern), limit=count)
+    whole = _range_of(session, pattern)
+    request = replace(whole, limit=count)
     if cursor:
         after = session.clients.scan_cursors.get(cursor)
         if after is None:
@@ -84,19 +112,17 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     if request.end and request.start >= request.end:
         return [b"0", []]
     try:
-        page = await read_page(session, request)
+        page, more = await read_page(session, request)
     except CommandError as error:
         if error.code != Status.PERMISSION_DENIED.name:
             raise
         # Name the pattern's range instead: the request starts at the cursor's key, which may be another user's.
-        whole = _range_of(pattern)
-        text = range_denied(session.caller, KeyAccess.READS, whole.start, whole.end)
+        text = range_denied(session.caller, KeyAccess.READS, whole.start, whole.end, db=session.db)
         raise error_for_status(Status.PERMISSION_DENIED, text) from None
-    matches = glob(pattern).fullmatch
-    found = [key for key, _ in page.items if is_of_type and matches(key)]
-    if not page.cursor:
+    found = await _matching(page if is_of_type else (), pattern, glob(pattern))
+    if not more:
         return [b"0", found]
-    last = page.items[-1][0]
+    last = page[-1]
     remember_cursor(session.clients, last)
     session.clients.share(CHANNEL, last)
     return [b"%d" % cursor_for(last), found]
@@ -122,7 +148,7 @@ def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
     return pattern, min(count, 0xFFFF_FFFF), is_of_type
 
 
-async def _find(session: Session, request: ScanRequest, cursor: int) -> bytes:
+async def _find(session: Session, request: Range, cursor: int) -> bytes:
     """Find the key of a cursor that this node does not know. If the key is gone, restart so that none is missed."""
     async for keys in _pages(session, replace(request, limit=0)):
         for key in keys:
@@ -133,11 +159,11 @@ async def _find(session: Session, request: ScanRequest, cursor: int) -> bytes:
 
 async def keys(session: Session, arguments: Sequence[bytes]) -> Reply:
     """KEYS pattern: return all matching keys at one revision."""
-    matches: Callable[[bytes], object] = glob(arguments[0]).fullmatch
+    pattern, expression = arguments[0], glob(arguments[0])
     found, count = [b""], 0
     budget = ReplyBudget()
-    async for page in _pages(session, _range_of(arguments[0])):
-        matching = [key for key in page if matches(key)]
+    async for page in _pages(session, _range_of(session, pattern)):
+        matching = await _matching(page, pattern, expression)
         budget.add(matching)
         found.append(b"".join(encode(key, 2) for key in matching))
         count += len(matching)
@@ -147,13 +173,13 @@ async def keys(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def random_key(session: Session, arguments: Sequence[bytes]) -> Reply:
     """RANDOMKEY: return a random key. If there are many, choose among those after a random position."""
-    everything = ScanRequest(FIRST_KEY, limit=RANDOMKEY_SAMPLE, keys_only=True)
-    page = await read_page(session, everything)
-    if page.cursor:
-        last = await read_page(session, replace(everything, limit=1, reverse=True))
-        position = _random_position([key for key, _ in page.items + last.items])
-        page = await read_page(session, replace(everything, start=position))
-    return random.choice(page.items)[0] if page.items else None
+    everything = Range(FIRST_KEY, limit=RANDOMKEY_SAMPLE, keys_only=True, db=session.require_db())
+    sample, more = await read_page(session, everything)
+    if more:
+        last, _ = await read_page(session, replace(everything, limit=1, reverse=True))
+        later, _ = await read_page(session, replace(everything, start=_random_position(sample + last)))
+        sample = later or sample
+    return random.choice(sample) if sample else None
 
 
 def _random_position(some: Sequence[bytes]) -> bytes:

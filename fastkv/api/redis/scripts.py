@@ -15,6 +15,7 @@ from typing import Any
 
 from fastkv.api.redis.command_table import Command, KeyHandler, KeySpec, find
 from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.databases import parse_db
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.lua import Interpreter
 from fastkv.api.redis.replies import OK, CommandError, Reply
@@ -136,6 +137,9 @@ class ScriptCache:
                 "Unknown Redis command called from script"
             )
             raise CommandError(f"ERR {problem}") from error
+        if command.name == "select":        # as in Redis, for the rest of the script only
+            keys.db = parse_db(words[1], keys.databases)
+            return OK
         if command.on_keys is None or command.keys is NUMKEYS:
             raise CommandError("ERR This Redis command is not allowed from script")
         if command.writes and not may_write:

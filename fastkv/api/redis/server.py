@@ -230,7 +230,7 @@ class RedisServer:
         anonymous = session.caller is ANONYMOUS
         connection.configure(
             session.caller, session.protocol, session.address,
-            fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=anonymous,
+            fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=anonymous, db=session.db,
         )  # fmt: skip
         if not anonymous:
             self._cancel_auth_timer(connection)

@@ -1,39 +1,42 @@
-"""Awaits a callback-style request to the `Service`."""
+"""Awaits a callback-style request to the `KeyValueService`."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import TypeVar
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.errors import error_for_status
-from fastkv.service.interface import Deliver
+from fastkv.api.redis.replies import CommandError
+from fastkv.service.results import Failure
+
+T = TypeVar("T")
 
 
-class ServiceReply(NamedTuple):
-    """The result of a service request."""
+async def call_service(begin: Callable[[Callable[[T | Failure], None]], None]) -> T:
+    """Start a request by calling `begin(done)`, and return its result.
 
-    status: int
-    revision: int
-    payload: bytes
-
-
-async def call_service(
-    begin: Callable[[Deliver], None], *, accept: frozenset[int] = frozenset({Status.OK})
-) -> ServiceReply:
-    """Start a request by calling `begin(deliver)`, and return its result.
-
-    Raise CommandError if the status is not in `accept`. Nothing was done then, unless the error is UNCERTAIN.
+    Raise CommandError if it fails. Nothing was done then, unless the error is UNCERTAIN.
     """
-    future: asyncio.Future[ServiceReply] = asyncio.get_running_loop().create_future()
+    future: asyncio.Future[T | Failure] = asyncio.get_running_loop().create_future()
 
-    def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
+    def done(result: T | Failure) -> None:
         if not future.done():
-            future.set_result(ServiceReply(status, revision, payload))
+            future.set_result(result)
 
-    begin(deliver)
-    reply = await future
-    if reply.status not in accept:
-        raise error_for_status(reply.status, reply.payload)
-    return reply
+    begin(done)
+    result = await future
+    if isinstance(result, Failure):
+        raise error_for_status(result.status, result.message)
+    return result
+
+
+async def try_service(begin: Callable[[Callable[[T | Failure], None]], None], expected: Status) -> T | None:
+    """Call the service as `call_service` does, but return None if the request fails with the `expected` status."""
+    try:
+        return await call_service(begin)
+    except CommandError as error:
+        if error.code != expected.name:
+            raise
+        return None

@@ -18,7 +18,7 @@ from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.replies import CommandError, Reply
 from fastkv.api.redis.service_call import call_service
-from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
 from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
@@ -42,6 +42,8 @@ class Connection(Protocol):
     wrote: bool
     """Whether the connection made a write that this node may not have applied. A stale read must then catch up first.
     """
+    used_db: bool
+    """Whether the client has selected a database or accessed a key."""
 
     def get_extra_info(self, name: str) -> Any:
         """Return the transport's `get_extra_info(name)`, or None once the connection is closed."""
@@ -88,7 +90,7 @@ class BoundCommand(NamedTuple):
 
     on_keys: Callable[[TxnBuffer], Reply] | None = None
     on_session: Callable[[], Awaitable[Reply]] | None = None
-    keys: Sequence[bytes] = ()
+    keys: Sequence[DbKey] = ()
     """The keys that the command is known to read."""
     writes: bool = False
 
@@ -168,6 +170,10 @@ class Session:
         """Set the initial state, on connect and on RESET."""
         self.unsubscribe_all()
         self.protocol = 2
+        self.db = 0
+        self.db_unknown = False
+        """Whether the client may believe that another database is selected. Commands on keys then fail."""
+        self.connection.used_db = False
         self.name = b""
         self.stale = self.service.config.server.redis_reads == "stale"
         """Whether reads may be served from this node's local state."""
@@ -183,7 +189,23 @@ class Session:
         self.caller = caller
         self.runner = OptimisticTxnRunner(self.service, caller)
 
-    async def execute(self, function: Callable[[TxnBuffer], T], keys: Sequence[bytes], *, writes: bool) -> T:
+    def select(self, db: int) -> None:
+        """Execute later commands in database `db`."""
+        self.db, self.db_unknown = db, False
+        self.connection.used_db = True
+
+    def require_db(self) -> int:
+        """Return the database for the next command, including a SELECT that is queued. Raise CommandError if unknown.
+        """
+        if self.queued_db is not None:
+            return self.queued_db
+        if self.db_unknown:
+            last = self.service.config.limits.databases - 1
+            raise CommandError(f"ERR no database is selected because SELECT failed; select one from 0 to {last}")
+        self.connection.used_db = True
+        return self.db
+
+    async def execute(self, function: Callable[[TxnBuffer], T], keys: Sequence[DbKey], *, writes: bool) -> T:
         """Run a key handler as a transaction; see `OptimisticTxnRunner.execute`."""
         self.connection.wrote |= writes
         async with self.timeout(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
@@ -191,19 +213,24 @@ class Session:
                 return await self.clients.coalescer.execute(self.runner, function, keys)
             return await self.runner.execute(function, keys)
 
-    async def execute_read(self, function: Callable[[TxnBuffer], T], keys: Sequence[bytes]) -> T:
+    async def execute_read(self, function: Callable[[TxnBuffer], T], keys: Sequence[DbKey]) -> T:
         """Run a read-only key handler with the consistency that the client chose."""
         async with self.timeout(Status.TIMEOUT):
             if self.stale and self.connection.wrote:
-                await call_service(self.service.confirm)
+                await call_service(self.service.kv.confirm)
                 self.connection.wrote = False
             return await self.runner.execute(function, keys, stale=self.stale)
+
+    async def confirm_state(self) -> None:
+        """Wait until this node has applied all acknowledged writes."""
+        async with self.timeout(Status.TIMEOUT):
+            await call_service(self.service.kv.confirm)
 
     async def confirm_permissions(self) -> None:
         """Wait until this node has the current permissions, for commands that bypass the log."""
         if self.caller.grants is not None:
             async with self.timeout(Status.TIMEOUT):
-                await call_service(self.service.confirm_permissions)
+                await call_service(self.service.kv.confirm_permissions)
 
     @asynccontextmanager
     async def timeout(self, status: int) -> AsyncIterator[None]:
@@ -232,13 +259,15 @@ class Session:
         self.queue: list[BoundCommand] | None = None
         """The commands queued since MULTI, or None outside MULTI."""
         self.queued_bytes = self.queued_arguments = 0
+        self.queued_db: int | None = None
+        """The database of the last valid SELECT in the queue. It is selected only if EXEC succeeds."""
         self.transaction_failed = False
         """Whether a command was rejected after MULTI, so that EXEC must fail."""
-        self.watched: dict[bytes, int] = {}
+        self.watched: dict[DbKey, int] = {}
         """The keys that must not change before EXEC, with the revisions that WATCH saw."""
-        self.watched_absent: dict[bytes, int] = {}
+        self.watched_absent: dict[DbKey, int] = {}
         """The watched keys that did not exist, with the cluster revision at that time."""
-        self.failed_watches: set[bytes] = set()
+        self.failed_watches: set[DbKey] = set()
         """Keys whose WATCH failed and has not succeeded since. EXEC does nothing while there are any."""
 
     @property
@@ -248,7 +277,7 @@ class Session:
         It must be checked again after every reply.
         """
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
-        return self.caller is not ANONYMOUS and not unusual
+        return self.caller is not ANONYMOUS and not unusual and not self.db_unknown
 
     # -- subscriptions -----------------------------------------------------------------------------------------------
 

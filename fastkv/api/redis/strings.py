@@ -8,7 +8,7 @@ from fastkv.api.redis.command_table import ALL_KEYS, KEY_VALUE_PAIRS, ONE_KEY, C
 from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.expiry import UNITS, parse_expiry, put_or_expire
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
-from fastkv.api.redis.txn_buffer import TOO_LONG, StorageLimitError, TxnBuffer, Value
+from fastkv.api.redis.txn_buffer import TOO_LONG, TxnBuffer, Value
 
 REDIS_VALUE_BYTES = 512 << 20
 """Redis' own limit. Exceeding it is an ordinary error, which does not abort a transaction."""
@@ -42,16 +42,16 @@ def store(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]."""
     key, data, *rest = arguments
     options = _options(rest, ({b"nx", b"xx"}, {b"get"}, {*UNITS, b"keepttl"}))
-    lease: int | None = 0
+    expiry = None
     for option in UNITS.keys() & options.keys():
-        lease = parse_expiry(keys, option, options[option], "set")
+        expiry = parse_expiry(keys, option, options[option], "set")
     existing = keys.get(key) if options.keys() & {b"nx", b"xx", b"get", b"keepttl"} else None
     previous = existing.data if existing else None
     if (b"nx" in options and existing) or (b"xx" in options and not existing):
         return previous if b"get" in options else None
     if b"keepttl" in options and existing:
-        lease = existing.lease
-    put_or_expire(keys, key, data, lease)
+        expiry = existing.expiry
+    put_or_expire(keys, key, data, expiry)
     return previous if b"get" in options else OK
 
 
@@ -91,7 +91,7 @@ def getex(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     for option, argument in options.items():
         if option in UNITS:
             put_or_expire(keys, key, value.data, parse_expiry(keys, option, argument, "getex"))
-        elif value.lease:
+        elif value.expiry:
             keys.put(key, value.data)
     return value.data
 
@@ -109,7 +109,8 @@ def append(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """APPEND key value: append to the value and return its new length."""
     key, more = arguments
     value = keys.get(key) or Value(b"")
-    keys.put(key, value.data + more, value.lease)
+    keys.check_length(len(value.data) + len(more))
+    keys.put(key, value.data + more, value.expiry)
     return len(value.data) + len(more)
 
 
@@ -136,10 +137,9 @@ def setrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
         return len(value.data)
     if offset + len(part) > REDIS_VALUE_BYTES:
         raise CommandError(TOO_LONG)
-    if offset + len(part) > keys.value_limit_bytes:
-        raise StorageLimitError(TOO_LONG)
+    keys.check_length(offset + len(part))
     data = value.data[:offset].ljust(offset, b"\0") + part + value.data[offset + len(part) :]
-    keys.put(key, data, value.lease)
+    keys.put(key, data, value.expiry)
     return len(data)
 
 

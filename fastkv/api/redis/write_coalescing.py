@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from fastkv.api.redis.errors import CLUSTER_ERROR_CODES
 from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
 from fastkv.api.redis.replies import CommandError
-from fastkv.api.redis.txn_buffer import TxnBuffer, WatchedKeyChanged
+from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer, WatchedKeyChanged
 from fastkv.service.principal import Caller
 
 T = TypeVar("T")
@@ -39,11 +39,11 @@ class WriteCoalescer:
     """The command queues of a node, one for each caller and set of keys."""
 
     def __init__(self) -> None:
-        self._waiting: dict[tuple[Caller, frozenset[bytes]], list[QueuedCommand]] = {}
+        self._waiting: dict[tuple[Caller, frozenset[DbKey]], list[QueuedCommand]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def execute(
-        self, runner: OptimisticTxnRunner, function: Callable[[TxnBuffer], T], keys: Iterable[bytes]
+        self, runner: OptimisticTxnRunner, function: Callable[[TxnBuffer], T], keys: Iterable[DbKey]
     ) -> T:
         """Run `function` like `OptimisticTxnRunner.execute`, batched with others of the same caller and keys."""
         loop = asyncio.get_running_loop()
@@ -59,7 +59,7 @@ class WriteCoalescer:
         reply: T = await command.future
         return reply
 
-    async def _drain(self, runner: OptimisticTxnRunner, name: tuple[Caller, frozenset[bytes]]) -> None:
+    async def _drain(self, runner: OptimisticTxnRunner, name: tuple[Caller, frozenset[DbKey]]) -> None:
         while waiting := [command for command in self._waiting[name] if not command.future.done()]:
             self._waiting[name] = waiting[MAX_BATCH_COMMANDS:]
             left = await _run_batch(runner, waiting[:MAX_BATCH_COMMANDS], name[1])
@@ -68,7 +68,7 @@ class WriteCoalescer:
 
 
 async def _run_batch(
-    runner: OptimisticTxnRunner, commands: list[QueuedCommand], keys: frozenset[bytes]
+    runner: OptimisticTxnRunner, commands: list[QueuedCommand], keys: frozenset[DbKey]
 ) -> list[QueuedCommand]:
     """Run commands in one transaction and resolve their futures. Return those that did not fit into the batch."""
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
@@ -20,7 +22,7 @@ class FakeConnection:
 
     def __init__(self) -> None:
         self.pushed = b""
-        self.closed = self.wrote = False
+        self.closed = self.wrote = self.used_db = False
         self.unread = 0
 
     def get_extra_info(self, name: str) -> Any:
@@ -65,11 +67,17 @@ class Client:
         self.bench.pass_time(seconds)
 
 
+@contextmanager
+def connected(protocol_version: int = PROTOCOL_VERSION) -> Iterator[Client]:
+    """Start a node, and connect a client to it."""
+    with closing(asyncio.new_event_loop()) as loop:
+        bench = DrivenNode(loop, protocol_version=protocol_version)
+        bench.begin()
+        service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
+        yield Client(loop, bench, ClientRegistry(service))
+
+
 @pytest.fixture
 def conn():
-    loop = asyncio.new_event_loop()
-    bench = DrivenNode(loop, protocol_version=PROTOCOL_VERSION)
-    bench.begin()
-    service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
-    yield Client(loop, bench, ClientRegistry(service))
-    loop.close()
+    with connected() as client:
+        yield client

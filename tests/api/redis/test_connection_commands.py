@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.api.redis.connection_commands import REDIS_VERSION
-from fastkv.api.redis.replies import CommandError, SimpleString, encode
+from fastkv.api.redis.replies import SimpleString, encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real_redis import RealRedis, installed
 
@@ -128,8 +128,3 @@ def test_time_returns_the_cluster_time(conn: Client) -> None:
     assert seconds * 1000 + microseconds // 1000 == conn.service.time_ms
     conn.pass_time(5)
     assert int(conn("time")[0]) in (seconds + 5, seconds + 6)
-
-
-def test_an_unknown_database(conn: Client) -> None:
-    assert isinstance(conn("select 1"), CommandError)
-    assert str(conn("select 1")) == "ERR DB index is out of range"

@@ -16,7 +16,8 @@ from tests.seeds import seeds
 TIMES = {b"ttl": 40, b"pttl": 40_000, b"expiretime": 40, b"pexpiretime": 40_000}
 """Commands that answer times, and how much these may differ: the two servers are not asked at the same moment."""
 
-KEYS = [b"a", b"b", b"c", b"\xff\0"]
+KEYS = [b"a", b"b", b"c", b"\xff\0", b"k" * 4096]
+DATABASES = [b"0", b"0", b"1", b"1", b"15", b"16", b"-1", b"x", b"01", b"2147483648", b"-2147483649"]
 NUMBERS = [
     b"0", b"1", b"-1", b"7", b"12", b"-12", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808",
     b"92233720368547758070", b"", b"+1", b"01", b"-0", b" 1", b"1 ", b"x",
@@ -97,6 +98,8 @@ class Commands:
                 lambda: [b"setbit", self._key(), self._number(), self._one(b"0", b"1", b"1", b"2", b"x")],
                 lambda: [b"getbit", self._key(), self._number()],
                 lambda: [b"bitcount", self._key(), *self._bounds()],
+                lambda: [b"select", self._one(*DATABASES)],
+                lambda: [b"move", self._key(), self._one(*DATABASES)],
                 self._expire,
                 self._wrong,
             ]
@@ -120,7 +123,8 @@ class Commands:
         return bounds[: self._random.choice([0, 1, 2, 2, 3, 3])]
 
     def _copy_options(self) -> list[bytes]:
-        return self._random.choice([[], [], [b"replace"], [b"REPLACE", b"db", b"0"], [b"db", b"1"], [b"db"], [b"odd"]])
+        db = [b"db", self._one(*DATABASES)]
+        return self._random.choice([[], [], [b"replace"], [b"REPLACE", *db], db, db, [b"db"], [b"odd"]])
 
     def _wrong(self) -> list[bytes]:
         """Any number of arguments."""
@@ -136,7 +140,7 @@ def same(name: bytes, ours: bytes, real: bytes) -> bool:
 
 @pytest.fixture(scope="module")
 def redis(tmp_path_factory):
-    server = RealRedis(tmp_path_factory.mktemp("redis"))
+    server = RealRedis(tmp_path_factory.mktemp("redis"), databases=16)
     yield server
     server.close()
 
@@ -145,6 +149,7 @@ def set_out(conn: Client, redis: RealRedis, seed: int) -> Commands:
     """Both servers empty, and of one time."""
     conn.pass_time(time.time() - conn.service.time_ms / 1000)
     redis(b"flushall")
+    assert encode(conn("select 0"), 2) == redis(b"select", b"0")
     return Commands(seed, round(time.time()))
 
 
@@ -152,9 +157,12 @@ def set_out(conn: Client, redis: RealRedis, seed: int) -> Commands:
 @pytest.mark.parametrize("seed", seeds(40, quick=20))
 def test_random_commands_are_answered_as_by_redis(conn: Client, redis: RealRedis, seed: int) -> None:
     commands = set_out(conn, redis, seed)
+    rng = random.Random(seed)
     said = []
     for _ in range(200):
         command = commands.next()
+        if rng.random() < 0.1:
+            command = rng.choice([[b"dbsize"]] * 4 + [[b"keys", b"a*"]] * 2 + [[b"flushdb"], [b"flushall"]])
         said.append(command)
         ours, real = encode(conn(*command), 2), redis(*command)
         assert same(command[0], ours, real), (said[-12:], ours, real)
@@ -167,6 +175,7 @@ def test_random_transactions_are_answered_as_by_redis(conn: Client, redis: RealR
     clients = [conn, conn.another()]
     for number in (0, 1):
         redis(b"reset", connection=number)
+        clients[number]("select 0")     # a first SELECT that fails differs from Redis
     commands = set_out(conn, redis, seed)
     rng = random.Random(seed)
     said = []
@@ -178,6 +187,7 @@ def test_random_transactions_are_answered_as_by_redis(conn: Client, redis: RealR
             about = [b"multi", b"multi", b"exec", b"exec", b"EXEC", b"discard", b"unwatch"]
             command = [rng.choice(about)] if rng.random() < 0.6 else [b"watch", rng.choice(KEYS)]
             command += [b"odd"] * (rng.random() < 0.03)
+        redis(b"select", b"%d" % clients[number].session.db, connection=2)
         if command[0] == b"watch" and redis(b"exists", command[1], connection=2) == b":0\r\n":
             continue
         said.append((number, command))

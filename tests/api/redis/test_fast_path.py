@@ -22,7 +22,7 @@ VALUES = [b"", b"1", b"-5", b"abc", b"9" * 30, b"\r\n\0\xff", b"007", b"%d" % (2
 NUMBERS = [b"1", b"-3", b"0", b"+1", b"01", b"x", b""]
 TIMES = [b"100", b"0", b"-1", b"x", b"1" + b"0" * 17, b"9" * 30]
 
-key = st.sampled_from([*KEYS, b"", b"k" * 512])
+key = st.sampled_from([*KEYS, b"", b"k" * 512, b"k" * 4096, b"k" * 4097])
 commands = st.one_of(
     st.tuples(st.sampled_from([b"GET", b"Del", b"INCR", b"decr", b"STRLEN", b"PERSIST"]), key),
     st.tuples(st.sampled_from([b"SET", b"SETNX"]), key, st.sampled_from(VALUES)),
@@ -32,6 +32,7 @@ commands = st.one_of(
     st.tuples(st.sampled_from([b"PING", b"GET", b"MULTI", b"EXEC", b"DISCARD"])),
     st.lists(key, max_size=6).map(lambda arguments: (b"MSET", *arguments)),
     st.tuples(st.just(b"PING"), st.just(b"hi")),
+    st.tuples(st.just(b"SELECT"), st.sampled_from([b"0", b"1", b"16"])),
     st.tuples(st.just(b"HELLO"), st.sampled_from([b"2", b"3"])),
 )
 
@@ -52,7 +53,7 @@ def test_replies_match_those_without_the_fast_path(said: list[tuple[bytes, ...]]
     async def scenario() -> None:
         with pytest.MonkeyPatch.context() as patch:
             async with AsyncExitStack() as stack:
-                quick, slow = [await stack.enter_async_context(serving()) for _ in range(2)]
+                quick, slow = [await stack.enter_async_context(serving(version=7)) for _ in range(2)]
                 answers = await all_said(await quick.connect(), said)
                 patch.setattr(Session, "fast_path_allowed", False)
                 assert answers == await all_said(await slow.connect(), said)

@@ -54,12 +54,12 @@ def overtaken_by(key, conn, monkeypatch):
     """Have somebody make and delete a key just before the next transaction that writes gets into the log."""
     write = conn.service.write
 
-    def overtaken(caller, opcode, no_key, steps, deliver):
+    def overtaken(caller, opcode, no_key, steps, deliver, **options):
         if decode(steps).compares:
             monkeypatch.undo()
             write(UNRESTRICTED, Opcode.PUT, key, b"1", lambda *answer: None)
             write(UNRESTRICTED, Opcode.DELETE, key, b"", lambda *answer: None)
-        write(caller, opcode, no_key, steps, deliver)
+        write(caller, opcode, no_key, steps, deliver, **options)
 
     monkeypatch.setattr(conn.service, "write", overtaken)
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
-from fastkv.api.redis.txn_buffer import TxnBuffer, WatchedKeyChanged, encode_deadline
+from fastkv.api.redis.txn_buffer import TxnBuffer, WatchedKeyChanged, expiry_at
 from fastkv.service.principal import UNRESTRICTED
 from tests.api.redis.conftest import Client
 
@@ -37,7 +37,7 @@ def test_a_condition_must_still_hold_at_commit(conn):
     run(conn, attempts.execute(add_one))
 
     def add_to_none(keys: TxnBuffer) -> int:
-        keys.require({b"n": 0})
+        keys.require({(0, b"n"): 0})
         return add_one(keys)
 
     with pytest.raises(WatchedKeyChanged):
@@ -47,11 +47,11 @@ def test_a_condition_must_still_hold_at_commit(conn):
 
 def test_a_rewritten_value_keeps_its_deadline_to_the_millisecond(conn):
     def store(keys: TxnBuffer) -> None:
-        keys.put(b"k", b"old", encode_deadline(keys.now_ms + 5000))
+        keys.put(b"k", b"old", expiry_at(keys.now_ms + 5000))
 
     def rewrite(keys: TxnBuffer) -> int | None:
         was = keys.get(b"k")
-        keys.put(b"k", b"new", was.lease)
+        keys.put(b"k", b"new", was.expiry)
         return keys.deadline_ms(was)
 
     attempts = OptimisticTxnRunner(conn.service, UNRESTRICTED)

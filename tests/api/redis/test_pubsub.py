@@ -114,6 +114,6 @@ def words(messages: bytes) -> list[bytes]:
     return [line for kind in (b"*3", b"*4") for each in messages.split(kind)[1:] for line in [each.split(b"\r\n")[-2]]]
 
 
-@pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@1__:a"])
+@pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@16__:a"])
 def test_unused_channels_can_be_subscribed_to(conn: Client, name: str) -> None:
     assert encode(conn("subscribe", name), 2).startswith(b"*3\r\n$9\r\nsubscribe\r\n")

@@ -235,8 +235,8 @@ OVER_A_LIMIT = {
     "memory for JSON": ("cjson.decode('[' .. ('[],'):rep(4e5) .. '1]')", "not enough memory"),
     "JSON": ("cjson.encode(repeated(ARGV[1], 20))", "Cannot serialise more than"),
     "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "arguments of a command exceed"),
-    "written key": ("redis.call('set', ('k'):rep(512), 1)", "key length must be"),
-    "read key": ("redis.call('get', ('k'):rep(512))", "key length must be"),
+    "written key": ("redis.call('set', ('k'):rep(4097), 1)", "key length must be"),
+    "read key": ("redis.call('get', ('k'):rep(4097))", "key length must be"),
     "value": ("redis.call('set', 'k', ARGV[1] .. 'x')", "exceeds maximum allowed size"),
 }
 

@@ -60,9 +60,9 @@ class Conversation:
 class Served:
     """A Redis port over a node of its own."""
 
-    def __init__(self, limits: Limits, tls: NodeTls | None = None) -> None:
+    def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = 4) -> None:
         loop = asyncio.get_running_loop()
-        self.bench = DrivenNode(loop, protocol_version=4)
+        self.bench = DrivenNode(loop, protocol_version=version)
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits)
         self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
@@ -78,8 +78,8 @@ class Served:
 
 
 @asynccontextmanager
-async def serving(limits: Limits | None = None, tls: NodeTls | None = None) -> AsyncIterator[Served]:
-    served = Served(limits or Limits(), tls)
+async def serving(limits: Limits | None = None, tls: NodeTls | None = None, version: int = 4) -> AsyncIterator[Served]:
+    served = Served(limits or Limits(), tls, version)
     await served.server.start("127.0.0.1", 0)
     try:
         yield served

@@ -17,8 +17,8 @@ YEAR_10000_S = 253_402_300_800
 @pytest.mark.parametrize("command", ["GET", "SETNX {} 1", "SET {} 1", "MSET a 1 {} 1", "INCR", "DEL a {}", "TTL"])
 def test_an_oversized_key_is_reported(conn, command):
     text = command if "{}" in command else f"{command} {{}}"
-    assert str(conn(text.format("k" * 512))) == "ERR key length must be 1 to 511 bytes, got 512"
-    assert not isinstance(conn(text.format("k" * 511)), CommandError)
+    assert str(conn(text.format("k" * 4097))) == "ERR key length must be 1 to 4096 bytes, got 4097"
+    assert not isinstance(conn(text.format("k" * 4096)), CommandError)
     assert conn("GET a") in (None, b"1")
 
 

@@ -53,7 +53,7 @@ def test_a_failure_does_not_affect_other_clients(conn):
 
     session = conn.session
     before, failed, after = together(
-        conn, said(conn.another(), "INCR n"), session.execute(fail, [b"n"], writes=True), said(conn.another(), "INCR n")
+        conn, said(conn.another(), "INCR n"), session.execute(fail, [(0, b"n")], writes=True), said(conn.another(), "INCR n")
     )
     assert (before, after) == ([1], [2])
     with pytest.raises(ValueError, match="a mistake"):

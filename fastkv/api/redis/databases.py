@@ -1,0 +1,137 @@
+"""Numbered databases: SELECT, MOVE, DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
+
+SELECT does not depend on the cluster's protocol version. While the cluster cannot store another database yet, each
+write to one fails instead. A failed SELECT would be worse: ioredis only logs it, and then uses database 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
+from fastkv.api.redis.command_table import ONE_KEY, Command
+from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
+from fastkv.api.redis.scans import FIRST_KEY, read_page
+from fastkv.api.redis.server_commands import is_flush_mode
+from fastkv.api.redis.service_call import try_service
+from fastkv.api.redis.session import Session
+from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.service.results import TxnResult, WriteResult
+from fastkv.wire.requests import DeleteRange, Range, Txn
+
+SAME_OBJECT = "ERR source and destination objects are the same"
+INT32_MIN, INT32_MAX = -(1 << 31), (1 << 31) - 1
+
+
+def parse_db(text: bytes, databases: int) -> int:
+    """Parse the number of a database. Raise CommandError, with the text of Redis, unless it is below `databases`."""
+    db = parse_int64(text)
+    if not INT32_MIN <= db <= INT32_MAX:
+        raise CommandError(f"ERR value is out of range, value must between {INT32_MIN} and {INT32_MAX}")
+    if not 0 <= db < databases:
+        raise CommandError("ERR DB index is out of range")
+    return db
+
+
+async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """SELECT index: use this database for later commands."""
+    session.select(parse_db(arguments[0], session.service.config.limits.databases))
+    return OK
+
+
+def move(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
+    """MOVE key index: move a key with its expiry and return 1, or return 0 if it is missing or the target exists."""
+    key, db = arguments[0], parse_db(arguments[1], keys.databases)
+    if db == keys.db:
+        raise CommandError(SAME_OBJECT)
+    value = keys.get(key)
+    with keys.in_db(db):
+        if value is None or keys.get(key) is not None:
+            return 0
+        keys.put_all({key: value})
+    return int(keys.delete(key))
+
+
+async def swap(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """SWAPDB index1 index2: return an error, because a key's database is part of its name in the store."""
+    raise CommandError("ERR SWAPDB is not supported by fastkv; use MOVE, or let clients SELECT the other database")
+
+
+async def size(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """DBSIZE: count the keys of the selected database."""
+    db = session.require_db()
+    await session.confirm_state()
+    return session.service.status().databases.get(db, 0)
+
+
+async def flush_db(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """FLUSHDB [ASYNC|SYNC]: delete all keys of the selected database, atomically if they fit into one log entry."""
+    if not is_flush_mode(arguments):
+        raise CommandError(SYNTAX_ERROR)
+    db = session.require_db()
+    if not await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db)]):
+        await _flush_in_batches(session, [db])
+    return OK
+
+
+async def flush_all(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """FLUSHALL [ASYNC|SYNC]: delete the keys of all databases, atomically if they fit into one log entry."""
+    if not is_flush_mode(arguments):
+        raise CommandError(SYNTAX_ERROR)
+    service = session.service
+    with session.shared_deadline():
+        if service.protocol_version < DATABASE_MIN_VERSION:
+            await session.confirm_state()       # this node may only be lagging
+        count = service.config.limits.databases if service.protocol_version >= DATABASE_MIN_VERSION else 1
+        if await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in range(count)]):
+            return OK
+    await _flush_in_batches(session, range(count))
+    return OK
+
+
+async def _flush_in_batches(session: Session, databases: Iterable[int]) -> None:
+    try:
+        for db in databases:
+            await _delete_in_batches(session, DeleteRange(FIRST_KEY, b"", db), MAX_KEYS_PER_ENTRY)
+    except CommandError as error:
+        reason = str(error).partition(" ")[2]
+        raise CommandError(f"UNCERTAIN the flush may have deleted only some keys: {reason}", error.code) from None
+
+
+async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) -> bool:
+    """Delete the keys in these ranges. Return False, and delete none, if they are too many for one entry."""
+    session.connection.wrote = True
+    kv, caller = session.service.kv, session.caller
+    async with session.timeout(Status.OUTCOME_UNKNOWN):
+        result: WriteResult | TxnResult | None
+        if len(ranges) == 1:
+            result = await try_service(lambda done: kv.write(caller, ranges[0], done), Status.TOO_MANY_KEYS)
+        else:
+            result = await try_service(lambda done: kv.transact(caller, Txn(then=ranges), done), Status.TOO_MANY_KEYS)
+    return result is not None
+
+
+async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: int) -> None:
+    """Delete the keys in a range, about `batch_size` per log entry."""
+    request, start = Range(keys.start, keys.end, batch_size, keys_only=True, db=keys.db), keys.start
+    while True:
+        names, cursor = await read_page(session, request)
+        # The page's last key is left to the next batch, because the key after it may be too long for a bound.
+        batch = DeleteRange(start, names[-1] if cursor else keys.end, keys.db)
+        if batch.start != batch.end and not await _delete_atomically(session, [batch]):
+            await _delete_in_batches(session, batch, max(1, batch_size // 2))
+        if not cursor:
+            return
+        request, start = replace(request, cursor=cursor), batch.end
+
+
+COMMANDS = (
+    Command("dbsize", 1, on_session=size, no_multi=True),
+    Command("flushall", -1, on_session=flush_all, writes=True, no_multi=True),
+    Command("flushdb", -1, on_session=flush_db, writes=True, no_multi=True),
+    Command("move", 3, move, keys=ONE_KEY, reads=True, writes=True),
+    Command("select", 2, on_session=select),
+    Command("swapdb", 3, on_session=swap, no_multi=True),
+)
