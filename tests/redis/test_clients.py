@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 import redis
+from django.core.cache.backends.redis import RedisCache
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY
 from tests.e2e.cluster import Cluster
@@ -95,6 +96,36 @@ def test_more_keys_than_one_command_may_delete_are_flushed(nodes: list[redis.Red
     assert nodes[2].dbsize() == 0
 
 
+def test_redis_py_and_django_use_the_database_of_their_url(cluster: Cluster, nodes: list[redis.Redis]) -> None:
+    nodes[0].flushall()
+    first, second, _ = (f"redis://127.0.0.1:{node.raft_port}/1" for node in cluster)
+    cache, key, value = RedisCache(first, {}), "k" * 200, bytes(2 << 20)
+    cache.set(key, value)
+    assert cache.get(key) == value
+    with redis.Redis.from_url(second) as one:
+        assert (one.dbsize(), nodes[2].dbsize()) == (1, 0)
+        long_key, largest = "k" * 4096, bytes(4 << 20)
+        one.set(long_key, largest)
+        with one.pipeline(transaction=False) as pipeline:
+            for _ in range(12):
+                pipeline.get(long_key)
+            assert all(each == largest for each in pipeline.execute())
+        assert one.move(long_key, 0)
+        cache.clear()
+        assert (one.dbsize(), nodes[2].dbsize()) == (0, 1)
+
+
+def test_ioredis_never_falls_back_to_database_0(cluster: Cluster, nodes: list[redis.Redis], modules: Path) -> None:
+    nodes[0].flushall()
+    command = ["node", "selecting.mjs", str(next(iter(cluster)).raft_port), "1", "16"]
+    done = subprocess.run(command, cwd=modules, capture_output=True, text=True, timeout=60, check=True)
+    written, refused = json.loads(done.stdout)
+    assert written == "OK"
+    assert "no database is selected" in refused
+    assert nodes[1].dbsize() == 0
+    assert list(nodes[1].info("keyspace")) == ["db1"]
+
+
 def test_a_node_names_the_others_as_a_sentinel_does(cluster: Cluster) -> None:
     ports = [node.raft_port for node in cluster]
     name = nodes_name(cluster)
@@ -137,7 +168,7 @@ def test_django_s_own_tests_of_its_cache(cluster: Cluster, tmp_path: Path) -> No
     django = tmp_path / f"django-{DJANGO}"
     environment = {
         **os.environ,
-        "REDIS_URL": f"redis://127.0.0.1:{next(iter(cluster)).raft_port}",
+        "REDIS_URL": f"redis://127.0.0.1:{next(iter(cluster)).raft_port}/1",
         "PYTHONPATH": f"{tmp_path}:{django}:{django}/tests",
     }
     command = [sys.executable, "runtests.py", "cache.tests.RedisCacheTests"]

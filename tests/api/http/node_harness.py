@@ -19,7 +19,7 @@ class DrivenNode(Bench):
     def __init__(self, loop: asyncio.AbstractEventLoop, **options: Any) -> None:
         self._loop = loop
         self._runs = False
-        super().__init__(("node-1",), value_limit_bytes=1 << 20, open_limit_bytes=1 << 22, **options)
+        super().__init__(("node-1",), **{"value_limit_bytes": 1 << 20, "open_limit_bytes": 1 << 22, **options})
 
     def begin(self) -> None:
         """Become leader and wait until the cluster uses the newest protocol version."""

@@ -11,7 +11,7 @@ import pytest
 
 from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.session import ClientRegistry
-from fastkv.config import NodeConfig
+from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import NodeService
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.node_harness import DrivenNode
@@ -71,7 +71,7 @@ class Client:
 def connected(protocol_version: int = PROTOCOL_VERSION) -> Iterator[Client]:
     """Start a node, and connect a client to it."""
     with closing(asyncio.new_event_loop()) as loop:
-        bench = DrivenNode(loop, protocol_version=protocol_version)
+        bench = DrivenNode(loop, protocol_version=protocol_version, value_limit_bytes=Limits().value_bytes)
         bench.begin()
         service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
         yield Client(loop, bench, ClientRegistry(service))

@@ -147,10 +147,10 @@ def test_exec_has_one_deadline_for_permissions_and_commit(anonymous: Client, mon
     now_s = [0.0]
 
     def slow(request: Callable[..., None]) -> Callable[..., None]:
-        def start(*arguments: object) -> None:
+        def start(*arguments: object, **options: object) -> None:
             loop = asyncio.get_running_loop()
             now_s[0] += 3
-            loop.call_later(0, request, *arguments)
+            loop.call_later(0, lambda: request(*arguments, **options))
 
         return start
 

@@ -163,6 +163,7 @@ def test_random_commands_are_answered_as_by_redis(conn: Client, redis: RealRedis
         command = commands.next()
         if rng.random() < 0.1:
             command = rng.choice([[b"dbsize"]] * 4 + [[b"keys", b"a*"]] * 2 + [[b"flushdb"], [b"flushall"]])
+            redis(b"exists", *KEYS)     # Redis counts expired keys until they are accessed
         said.append(command)
         ours, real = encode(conn(*command), 2), redis(*command)
         assert same(command[0], ours, real), (said[-12:], ours, real)

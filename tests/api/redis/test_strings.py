@@ -23,7 +23,7 @@ def test_an_oversized_key_is_reported(conn, command):
 
 
 def test_a_command_that_is_refused_does_nothing(conn):
-    reply = conn("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((1 << 20) + 1))
+    reply = conn("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((4 << 20) + 1))
     assert str(reply).startswith("ERR string exceeds")
     assert conn("EXISTS a b c") == 0
 

@@ -51,10 +51,8 @@ def test_a_failure_does_not_affect_other_clients(conn):
         keys.put(b"n", b"9")
         raise ValueError("a mistake in the function")
 
-    session = conn.session
-    before, failed, after = together(
-        conn, said(conn.another(), "INCR n"), session.execute(fail, [(0, b"n")], writes=True), said(conn.another(), "INCR n")
-    )
+    failing = conn.session.execute(fail, [(0, b"n")], writes=True)
+    before, failed, after = together(conn, said(conn.another(), "INCR n"), failing, said(conn.another(), "INCR n"))
     assert (before, after) == ([1], [2])
     with pytest.raises(ValueError, match="a mistake"):
         raise failed

@@ -1,0 +1,149 @@
+"""Numbered databases, long keys and large values through Redis commands."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.frontend.acl import Grants
+from fastkv.api.redis import databases, limits, multi
+from fastkv.api.redis.replies import NULL_ARRAY, OK, encode
+from fastkv.service.principal import Caller
+from tests.api.redis.conftest import Client, connected
+from tests.api.redis.test_pubsub import heard
+from tests.api.redis.test_scans import scanned, store
+from tests.api.redis.test_server import run, serving
+
+NO_DATABASE = "ERR no database is selected because SELECT failed; select one from 0 to 15"
+
+
+def in_db(conn: Client, db: int) -> Client:
+    other = conn.another()
+    assert other("select", db) == OK
+    return other
+
+
+def test_commands_see_only_the_selected_database(conn: Client) -> None:
+    one = in_db(conn, 1)
+    store(conn, ["zero"])
+    keys = [b"a", b"b", b"\xff"]
+    store(one, keys)
+    store(in_db(conn, 2), ["two"])
+    assert scanned(one, "count", "1") == keys
+    assert encode(one("keys *"), 2) == encode(keys, 2)
+    assert one("randomkey") in keys
+    assert one("eval", "return redis.call('exists', 'a', 'zero', 'b')", 0) == 2
+    assert b" db=1 " in one("client info")
+    assert conn("config get databases") == {b"databases": b"16"}
+    assert (one("flushdb"), one("dbsize"), conn("dbsize")) == (OK, 0, 1)
+    assert (one("reset"), one("get zero")) == ("RESET", b"v")
+    revision = conn.bench.machine.revision
+    assert conn("flushall") == OK
+    assert (conn.service.status().keys, conn.bench.machine.revision) == (0, revision + 1)
+    assert "SWAPDB is not supported" in str(conn("swapdb 0 1"))
+
+
+def test_select_in_a_script_ends_with_the_script(conn: Client) -> None:
+    conn("multi")
+    conn("eval", "redis.call('select', 3) redis.call('set', 'k', 'three')", 0)
+    conn("get k")
+    assert conn("exec") == [None, None]
+    assert in_db(conn, 3)("get k") == b"three"
+
+
+def test_a_watch_stays_in_its_database(conn: Client) -> None:
+    for written_db, reply in ((2, [OK, OK]), (1, NULL_ARRAY)):
+        for command in ("select 1", "watch k", "select 2", "multi", "select 3", "set a 1"):
+            conn(command)
+        other = in_db(conn, written_db)
+        other("set k 1"), other("del k")
+        assert conn("exec") == reply
+        assert conn.session.db == (2 if reply is NULL_ARRAY else 3)
+
+
+def test_a_failed_first_select_leaves_no_database() -> None:
+    async def scenario() -> None:
+        async with serving(version=7) as served:
+            new, used = await served.connect(), await served.connect()
+            refused = ["SET k 1", "GET k", "APPEND k 1", "WATCH k", "FLUSHDB", "DBSIZE", "SCAN 0", "KEYS *"]
+            new.send("SELECT 16", *refused, "SELECT 1", "SET k 1")
+            replies = [str(each) if isinstance(each, Exception) else each for each in await new.answers(11)]
+            assert replies == ["ERR DB index is out of range", *[NO_DATABASE] * len(refused), b"OK", b"OK"]
+            used.send("GET k", "SELECT 16", "SET k 0")
+            assert (await used.answers(3))[::2] == [None, b"OK"], "as in Redis, it stays in its database"
+
+    run(scenario)
+
+
+def test_a_select_in_a_rejected_pipeline_leaves_no_database(conn: Client) -> None:
+    conn("set k 1")
+    multi.after_rejection(conn.session, b"select")
+    assert str(conn("set k 2")) == NO_DATABASE
+
+
+@pytest.mark.parametrize("command", ["SET k 1", "MSET k 1", "INCR k", "APPEND k 1", "FLUSHDB"])
+def test_an_older_cluster_refuses_writes_to_other_databases(command: str) -> None:
+    async def scenario() -> None:
+        async with serving(version=6) as served:
+            client = await served.connect()
+            client.send("SET k 0", "SELECT 1", command, "SELECT 0", "GET k")
+            _, selected, refused, _, kept = await client.answers(5)
+            assert (selected, kept) == (b"OK", b"0")
+            assert "until all nodes of the cluster are upgraded" in str(refused)
+
+    run(scenario)
+
+
+def test_flushall_works_in_an_older_cluster() -> None:
+    with connected(6) as conn:
+        assert (conn("set k 1"), conn("flushall"), conn("dbsize")) == (OK, OK, 0)
+
+
+def test_a_flush_in_batches_deletes_the_longest_keys(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    one = in_db(conn, 1)
+    store(conn, ["kept"])
+    store(one, [b"k" * 4095 + bytes([last]) for last in range(250, 256)])
+    assert len(scanned(one, "match", b"k" * 4095 + b"*", "count", "1")) == 6
+    monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 2)
+    conn._loop.run_until_complete(databases._flush_in_batches(one.session, [1]))
+    assert (one("dbsize"), conn("dbsize")) == (0, 1)
+
+
+def test_the_longest_value_moves_under_the_longest_key(conn: Client) -> None:
+    key, value = b"k" * 4096, b"v" * (4 << 20)
+    assert conn("eval", "return redis.call('set', KEYS[1], ARGV[1], 'ex', 100)", 1, key, value) == OK
+    assert conn("move", key, 15) == 1
+    last = in_db(conn, 15)
+    assert (last("get", key) == value, last("ttl", key), last("lcs", key, "missing")) == (True, 100, b"")
+
+
+def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_WATCHED_BYTES", 5000)
+    assert conn("watch", "a" * 4096) == OK
+    assert "can watch at most" in str(conn("watch", "b" * 4096))
+
+
+def test_notifications_name_their_database(conn: Client) -> None:
+    named, everywhere = conn.another(), conn.another()
+    named("subscribe __keyspace@1__:k")
+    everywhere("psubscribe __keyevent@*__:del")
+    conn("set k v")
+    conn("move k 1")
+    in_db(conn, 1)("del k")
+    assert heard(named) == b"".join(encode([b"message", b"__keyspace@1__:k", word], 2) for word in (b"set", b"del"))
+    assert heard(everywhere) == b"".join(
+        encode([b"pmessage", b"__keyevent@*__:del", b"__keyevent@%d__:del" % db, b"k"], 2) for db in (0, 1)
+    )
+    everywhere("punsubscribe")
+    assert len(conn.bench.node.watches) == 1
+
+
+def test_permissions_apply_to_each_database(conn: Client) -> None:
+    grants = Grants("bob")
+    grants.replace([(b"", b"", 1)], [(b"", b"", 1)])
+    conn.session.set_caller(Caller("bob", grants))
+    assert (conn("select 1"), conn("set k v")) == (OK, OK)
+    refused = ["move k 0", "copy k k db 2", "flushall", "subscribe __keyspace@2__:k", "psubscribe __keyevent@*__:set"]
+    assert [command for command in refused if not str(conn(command)).startswith("NOPERM")] == []
+    assert len(conn.bench.node.watches) == 0
+    assert conn("flushdb") == OK
+    assert conn("psubscribe __keyspace@1__:*")[0][2] == 1
