@@ -34,10 +34,12 @@ def _fastkv_shared_server() -> Iterator[TemporaryCluster]:
 
 @pytest.fixture
 def fastkv_client(_fastkv_shared_server: TemporaryCluster) -> Iterator[Client]:
-    """Connect to a node that all tests share, after deleting its keys and leases."""
+    """Connect to a node that all tests share, after deleting its leases and the keys of all databases."""
     with _fastkv_shared_server.connect() as kv:
         for lease in kv.leases().leases:
             with contextlib.suppress(LeaseNotFound):    # expired in the meantime
                 kv.revoke(lease.lease_id)
-        kv.delete_all()
+        for db in kv.status()["health"]["databases"]:
+            with _fastkv_shared_server.connect(db=int(db)) as used:
+                used.delete_all()
         yield kv

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import subprocess
 import sys
@@ -12,7 +13,7 @@ import redis
 
 from fastkv.cli.local_cluster.processes import running_nodes
 from fastkv.errors import ConfigError, FastKVError, Unavailable, ValueTooLarge
-from fastkv.testing import TemporaryCluster
+from fastkv.testing import TemporaryCluster, plugin
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.cluster import eventually
 
@@ -89,3 +90,11 @@ def test_a_failed_start_is_explained_and_cleaned_up(tmp_path: Path, monkeypatch:
         pass
     assert "PYTHONHASHSEED" in raised.value.__notes__[0]
     assert not list(tmp_path.iterdir())
+
+
+def test_the_shared_node_is_emptied_in_every_database() -> None:
+    with TemporaryCluster() as cluster, cluster.connect(db=3) as other:
+        other.put("left over", "1")
+        for kv in inspect.unwrap(plugin.fastkv_client)(cluster):
+            assert kv.status()["health"]["keys"] == 0
+        assert not other.get("left over")
