@@ -45,6 +45,7 @@ paths:
       operationId: get
       summary: Read a value
       parameters:
+        - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/Consistency"
         - $ref: "#/components/parameters/PastRevision"
         - name: after
@@ -81,6 +82,7 @@ paths:
             ETag: {$ref: "#/components/headers/ETag"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
+        "409": {$ref: "#/components/responses/WrongType"}
         "410": {$ref: "#/components/responses/Compacted"}
         "412": {$ref: "#/components/responses/PreconditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -91,6 +93,7 @@ paths:
       operationId: put
       summary: Store a value
       parameters:
+        - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Prev"
@@ -115,6 +118,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
+        "409": {$ref: "#/components/responses/WrongType"}
         "410": {$ref: "#/components/responses/AnswerLost"}
         "412": {$ref: "#/components/responses/PreconditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -130,6 +134,7 @@ paths:
       operationId: delete
       summary: Delete a key
       parameters:
+        - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Prev"
@@ -149,6 +154,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/KeyNotFound"}
+        "409": {$ref: "#/components/responses/WrongType"}
         "410": {$ref: "#/components/responses/AnswerLost"}
         "412": {$ref: "#/components/responses/PreconditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -162,6 +168,7 @@ paths:
       operationId: incr
       summary: Increment an integer stored as decimal text, or append to a value. Requires either incr or append
       parameters:
+        - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - name: incr
@@ -198,7 +205,7 @@ paths:
           description: The query does not have exactly one of incr and append
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "409":
-          description: The value is not an integer, or the sum overflows; nothing was changed
+          description: The key is not a string, its value is not an integer, or the sum overflows; nothing was changed
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "412": {$ref: "#/components/responses/PreconditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -214,6 +221,7 @@ paths:
       operationId: scan
       summary: Scan keys, with pagination or as an NDJSON stream
       parameters:
+        - $ref: "#/components/parameters/Db"
         - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
         - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
@@ -251,6 +259,7 @@ paths:
       operationId: delete_prefix
       summary: Delete all keys with a prefix
       parameters:
+        - $ref: "#/components/parameters/Db"
         - {name: prefix, in: query, required: true, description: Must not be empty, schema: {type: string, minLength: 1}}
         - $ref: "#/components/parameters/IdempotencyKey"
       responses:
@@ -329,7 +338,9 @@ paths:
     get:
       tags: [keys]
       operationId: lease_show
-      summary: Show a lease and its keys
+      summary: Show a lease and its keys in one database
+      parameters:
+        - $ref: "#/components/parameters/Db"
       responses:
         "200":
           description: The remaining TTL and the attached keys
@@ -398,8 +409,9 @@ paths:
       operationId: watch
       summary: Watch for changes
       parameters:
+        - $ref: "#/components/parameters/Db"
         - {name: prefix, in: query, description: Watch keys with this prefix, schema: {type: string}}
-        - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 511}}
+        - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 4096}}
         - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
         - name: from
@@ -431,6 +443,7 @@ paths:
       operationId: txn
       summary: Execute a transaction atomically
       parameters:
+        - $ref: "#/components/parameters/Db"
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
         required: true
@@ -447,7 +460,7 @@ paths:
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "409":
-          description: An incr step found a value that is not an integer, or overflowed; nothing was changed
+          description: A step found a key of the wrong type or a value that is not an integer, or overflowed; nothing was changed
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "410": {$ref: "#/components/responses/AnswerLost"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -812,8 +825,13 @@ components:
       name: key
       in: path
       required: true
-      description: 1 to 511 arbitrary bytes, percent-encoded; "/" and ":" need no encoding
-      schema: {type: string, minLength: 1, maxLength: 511}
+      description: 1 to 4,096 arbitrary bytes, percent-encoded; "/" and ":" need no encoding
+      schema: {type: string, minLength: 1, maxLength: 4096}
+    Db:
+      name: db
+      in: query
+      description: The database; must be below limits.databases (16 by default)
+      schema: {type: integer, minimum: 0, maximum: 254, default: 0}
     MemberId:
       name: id
       in: path
@@ -899,6 +917,9 @@ components:
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     CrossOrigin:
       description: A cross-origin request from a browser was rejected; nothing was done
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    WrongType:
+      description: The request needs the key's value, but the key is not a string; nothing was changed
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     KeyNotFound:
       description: Key not found
@@ -988,6 +1009,7 @@ components:
                 - INVALID_JSON
                 - EMPTY_BODY
                 - INVALID_KEY
+                - INVALID_DATABASE
                 - VALUE_REQUIRED
                 - INVALID_PARAMETER
                 - INVALID_REQUEST
@@ -1027,13 +1049,17 @@ components:
         key_base64: {$ref: "#/components/schemas/Base64"}
     Value:
       type: object
-      description: value, or value_base64 if the value is not valid UTF-8
+      description: value, or value_base64 if the value is not valid UTF-8, or type if the key is not a string
       oneOf:
         - {required: [value]}
         - {required: [value_base64]}
+        - {required: [type]}
       properties:
+        type: {$ref: "#/components/schemas/KeyType"}
         value: {type: string}
         value_base64: {$ref: "#/components/schemas/Base64"}
+    KeyType:
+      enum: [list, hash, set, zset, stream]
     Numbers:
       type: object
       required: [revision, version]
@@ -1056,8 +1082,9 @@ components:
         - $ref: "#/components/schemas/Key"
         - $ref: "#/components/schemas/Numbers"
         - type: object
-          description: value or value_base64, unless keys_only is set
+          description: value or value_base64, unless keys_only is set; type if the key is not a string
           properties:
+            type: {$ref: "#/components/schemas/KeyType"}
             value: {type: string}
             value_base64: {$ref: "#/components/schemas/Base64"}
     LeaseTime:

@@ -20,9 +20,9 @@ _BY_DIRECTORY = {
     "raft": "election follower leader leader_lease leader_state leader_transfer log messages progress quorum raft "
     "read_index ready thrifty unstable",
     "server": "peer_link scheduler ticker",
-    "service": "request_metrics",
+    "service": "key_value request_metrics results",
     "storage/wal": "format index wal",
-    "wire": "peer",
+    "wire": "peer requests",
 }
 SOURCES = [os.path.join(place, f"{name}.py") for place, names in _BY_DIRECTORY.items() for name in names.split()]
 """Paths relative to the package."""

@@ -212,7 +212,7 @@ class KeyValueService:
 
 def _write_deliver(request: Write | LeaseWrite, done: Callable[[WriteResult | Failure], None]) -> Deliver:
     def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == _OK or status == _KEY_NOT_FOUND:
+        if status in (_OK, _KEY_NOT_FOUND):
             result = decode_write(request, status, bool(flags & _CREATED), revision, payload)
             result.dropped = bool(flags & _RESULT_DROPPED)
             done(result)

@@ -10,18 +10,21 @@ from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from fastkv.codec import CompareTarget, Consistency, LeaseOp, Opcode, Relation
+from fastkv.codec import Consistency, LeaseOp, Opcode
 from fastkv.wire import transactions
 from fastkv.wire.client import ScanRequest, encode_append_argument
 from fastkv.wire.counter import encode_number
 from fastkv.wire.transactions import ABSOLUTE_FLAG, TTL_FLAG, encode_lease_argument
 from fastkv.wire.transactions import LAST_DEADLINE_MS as LAST_DEADLINE_MS
 from fastkv.wire.transactions import LONGEST_TTL_MS as LONGEST_TTL_MS
+from fastkv.wire.transactions import Compare as Compare
 from fastkv.wire.watches import ALL_CAUSES
 
 T = TypeVar("T")
 Incremental = Generator[None, None, T]
 """Work that yields after each small step, so that a server can spread it over event-loop iterations."""
+
+MAX_LEASE_ID = TTL_FLAG - 1
 
 # Plain integers, because each IntEnum member costs a lookup.
 _PUT, _GET_AND_SET = int(Opcode.PUT), int(Opcode.GET_AND_SET)
@@ -114,18 +117,6 @@ class Append:
     key: bytes
     value: bytes
     expiry: Expiry | None = None
-    db: int | None = None
-
-
-@dataclass(slots=True)
-class Compare:
-    """A condition on a key or, with `end`, on every key in [key, end)."""
-
-    key: bytes
-    what: CompareTarget
-    relation: Relation
-    operand: bytes | int
-    end: bytes | None = None
     db: int | None = None
 
 
@@ -227,11 +218,13 @@ def scan_request(request: Range) -> ScanRequest:
 
 
 def encode_txn(txn: Txn, enclosing_db: int = 0) -> Incremental[bytes]:
-    """Return the argument of TXN, yielding after each comparison and step."""
+    """Return the argument of TXN, yielding after each comparison and step.
+
+    The transaction's own database is never named in a step, because naming one requires protocol version 7.
+    """
     db = enclosing_db if txn.db is None else txn.db
-    compares, steps = [], []
-    for one in txn.compares:
-        compares.append(transactions.Compare(one.key, one.what, one.relation, one.operand, one.end, _other(one.db, db)))
+    compares = [compare._replace(db=None) if compare.db == db else compare for compare in txn.compares]
+    steps = []
     for step in (*txn.then, *txn.otherwise):
         if isinstance(step, Txn):
             opcode, body, _ = transactions.write_step(Opcode.TXN, b"", (yield from encode_txn(step, db)))
@@ -241,15 +234,10 @@ def encode_txn(txn: Txn, enclosing_db: int = 0) -> Incremental[bytes]:
             opcode, body, _ = transactions.scan_step(scan_request(step))
         else:
             opcode, body, _ = transactions.write_step(*encode_write(step))
-        steps.append(transactions.Step(opcode, body, _other(step.db, db)))
+        steps.append(transactions.Step(opcode, body, None if step.db == db else step.db))
         yield
     parts = []
     for part in transactions.encode_parts(compares, steps[: len(txn.then)], steps[len(txn.then) :]):
         parts.append(part)
         yield
     return b"".join(parts)
-
-
-def _other(db: int | None, enclosing_db: int) -> int | None:
-    """Return `db` only if it differs, because naming a database requires protocol version 7."""
-    return None if db == enclosing_db else db

@@ -6,28 +6,31 @@
 from __future__ import annotations
 
 import binascii
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn
 
-from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Opcode, Relation, prefix_end
+from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Relation, prefix_end
 from fastkv.config.parsers import parse_quantity
-from fastkv.wire.client import ScanRequest, encode_append_argument
-from fastkv.wire.counter import HIGH, LOW, encode_number
-from fastkv.wire.transactions import (
+from fastkv.wire.counter import HIGH, LOW
+from fastkv.wire.requests import (
     LONGEST_TTL_MS,
-    TTL_FLAG,
+    MAX_LEASE_ID,
+    Append,
     Compare,
+    Delete,
+    DeleteRange,
+    Expiry,
+    Get,
+    Increment,
+    Incremental,
+    Put,
+    Range,
     Step,
-    encode_parts,
-    get_step,
-    scan_step,
-    write_step,
+    Txn,
+    complete,
+    encode_txn,
 )
-
-T = TypeVar("T")
-Incremental = Generator[None, None, T]
-"""Work that yields after each small step, so that a server can spread it over event-loop iterations."""
 
 COMPARED = {
     "value": CompareTarget.VALUE_OF,
@@ -79,28 +82,14 @@ class Document:
     then: list[Operation]
     otherwise: list[Operation]
 
+    def request(self, db: int | None = None) -> Txn:
+        """Return the transaction as a request in database `db`."""
+        then, otherwise = ([operation.step for operation in branch] for branch in (self.then, self.otherwise))
+        return Txn(self.compares, then, otherwise, db)
+
     def encode(self) -> bytes:
         """Return the argument of TXN."""
-        return complete(self.encode_incrementally())
-
-    def encode_incrementally(self) -> Incremental[bytes]:
-        """Return the argument of TXN, yielding after each step."""
-        then, otherwise = ([operation.step for operation in branch] for branch in (self.then, self.otherwise))
-        parts = []
-        for part in encode_parts(self.compares, then, otherwise):
-            parts.append(part)
-            yield
-        return b"".join(parts)
-
-
-def complete(work: Incremental[T]) -> T:
-    """Run incremental work without pausing, and return its result."""
-    try:
-        while True:
-            next(work)
-    except StopIteration as finished:
-        result: T = finished.value
-        return result
+        return complete(encode_txn(self.request()))
 
 
 def parse_transaction(document: object, value_limit_bytes: int | None = None) -> Document:
@@ -185,13 +174,13 @@ class _Object:
             self.fail(f"{name} must be true or false")
         return found
 
-    def expiry(self) -> tuple[dict[str, Any], int | None]:
-        """Return `ttl` or `lease` as fields, and as the lease field of a request."""
+    def expiry(self) -> tuple[dict[str, Any], Expiry | None]:
+        """Return `ttl` or `lease` as fields, and as the expiry of a request."""
         if "lease" in self.fields:
             if "ttl" in self.fields:
                 self.fail("specify either ttl or lease, not both")
-            lease = self.integer("lease", 1, TTL_FLAG - 1)
-            return {"lease": lease}, lease
+            lease = self.integer("lease", 1, MAX_LEASE_ID)
+            return {"lease": lease}, Expiry(lease_id=lease)
         if "ttl" not in self.fields:
             return {}, None
         ttl = self.fields["ttl"]
@@ -201,7 +190,7 @@ class _Object:
             self.fail('ttl must be a number of seconds or a duration, such as 0.5 or "30s"')
         if not 0 < ttl <= LONGEST_TTL_MS // 1000:
             self.fail(f"ttl must be above 0 and at most {LONGEST_TTL_MS // 1000} seconds (100 years)", "INVALID_TTL")
-        return {"ttl": ttl}, TTL_FLAG | max(1, round(ttl * 1000))
+        return {"ttl": ttl}, Expiry(ttl_ms=max(1, round(ttl * 1000)))
 
 
 class _Parser:
@@ -246,8 +235,7 @@ class _Parser:
         place = f"{place}.{verb}"
         if verb == "txn":
             within = yield from self.transaction(place, fields, depth + 1)
-            argument = yield from within.encode_incrementally()
-            return Operation(verb, place, {"within": within}, write_step(Opcode.TXN, b"", argument))
+            return Operation(verb, place, {"within": within}, within.request())
         if isinstance(fields, str):
             fields = {FIELDS[verb][0]: fields}
         return Operation(verb, place, *self._step(verb, _Object(place, fields, FIELDS[verb])))
@@ -259,17 +247,17 @@ class _Parser:
             return _delete(obj)
         key = obj.key()
         if verb == "get":
-            return {"key": key}, get_step(key)
-        expiry, lease = obj.expiry()
+            return {"key": key}, Get(key)
+        expiry_fields, expiry = obj.expiry()
         if verb == "incr":
             by = obj.integer("by", LOW, HIGH, default=1)
-            return {"key": key, "by": by, **expiry}, write_step(Opcode.INCR, key, encode_number(by), lease)
+            return {"key": key, "by": by, **expiry_fields}, Increment(key, by, expiry)
         value = obj.value(self._value_limit_bytes)
-        fields = {"key": key, "value": value, **expiry}
+        fields = {"key": key, "value": value, **expiry_fields}
         if verb == "append":
-            return fields, write_step(Opcode.APPEND_VALUE, key, encode_append_argument(value), lease)
+            return fields, Append(key, value, expiry)
         prev = obj.flag("prev")
-        return {**fields, "prev": prev}, write_step(Opcode.GET_AND_SET if prev else Opcode.PUT, key, value, lease)
+        return {**fields, "prev": prev}, Put(key, value, expiry, prev)
 
 
 def _compare(place: str, value: object) -> Compare:
@@ -295,7 +283,7 @@ def _delete(obj: _Object) -> tuple[dict[str, Any], Step]:
     prev = obj.flag("prev")
     if not obj.has("prefix"):
         key = obj.key()
-        return {"key": key, "prev": prev}, write_step(Opcode.GET_AND_DELETE if prev else Opcode.DELETE, key)
+        return {"key": key, "prev": prev}, Delete(key, prev)
     prefix = obj.bound("prefix")
     if obj.data("key"):
         obj.fail("specify either a key or a prefix, not both")
@@ -303,12 +291,12 @@ def _delete(obj: _Object) -> tuple[dict[str, Any], Step]:
         obj.fail("prefix must not be empty: it would delete every key")
     if prev:
         obj.fail("prev requires a single key, not a prefix")
-    return {"prefix": prefix}, write_step(Opcode.DELETE_RANGE, prefix, prefix_end(prefix))
+    return {"prefix": prefix}, DeleteRange(prefix, prefix_end(prefix))
 
 
 def _scan(obj: _Object) -> tuple[dict[str, Any], Step]:
     start, end = range_within(obj.bound("prefix"), obj.bound("start"), obj.bound("end"))
     limit, reverse, keys_only = obj.integer("limit", 1, 2**32 - 1), obj.flag("reverse"), obj.flag("keys_only")
     fields = {"start": start, "end": end, "reverse": reverse, "keys_only": keys_only}
-    step = scan_step(ScanRequest(start, end, limit, reverse=reverse, keys_only=keys_only))
+    step = Range(start, end, limit, reverse=reverse, keys_only=keys_only)
     return {**fields, "limit": limit} if limit else fields, step

@@ -237,7 +237,7 @@ else  get stock:7
 
 def read_http(data: bytes) -> None:
     """Parse HTTP requests in chunks whose length is given by the first byte."""
-    reader = RequestParser(body_limit_bytes=1000, budget=BodyBudget(10_000))
+    reader = RequestParser(body_limit_bytes=1000, value_limit_bytes=500, budget=BodyBudget(10_000))
     step = max(1, data[0]) if data else 1
     for at in range(1, len(data), step):
         reader.feed(data[at : at + step])

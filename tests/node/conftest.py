@@ -81,6 +81,7 @@ class Bench:
         value_limit_bytes: int = 100,
         open_limit_bytes: int = 8192,
         member_update_ticks: int = 1,
+        memtable_bytes: int = 1 << 20,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -88,7 +89,7 @@ class Bench:
         self.store = MemoryStore(StoredState())
         self.machine = StateMachine(
             self.store,
-            memtable_bytes=1 << 20,
+            memtable_bytes=memtable_bytes,
             checkpoint_log_bytes=1 << 20,
             checkpoint_age_ticks=50,
             retry_ticks=10,

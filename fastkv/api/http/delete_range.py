@@ -7,14 +7,15 @@ result.
 
 from __future__ import annotations
 
-from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Consistency, Opcode, Status
+from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Consistency, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
 from fastkv.api.http.scan import Range
-from fastkv.wire.client import decode_scan_page
+from fastkv.service.results import Failure, Page, WriteResult
+from fastkv.wire.requests import Delete, DeleteRange
 
 PAGE_KEYS = 256
 """The maximum number of deletes in flight for one request."""
@@ -23,7 +24,8 @@ CONDITIONS = (b"if-match", b"if-none-match")
 
 def delete_prefix(context: Context, request: Request) -> None:
     """Handle `DELETE /kv?prefix=…`: respond with the number of deleted keys and the revision of the last deletion."""
-    prefix = Params(request.query, ("prefix",)).text("prefix")
+    params = Params(request.query, ("prefix", "db"))
+    prefix, db = params.text("prefix"), params.db(context.limits.databases)
     if not prefix:
         invalid("'prefix' is required and must not be empty, because that would delete every key")
     for name in CONDITIONS:
@@ -34,31 +36,32 @@ def delete_prefix(context: Context, request: Request) -> None:
     if version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")
-        _PagedDelete(context, request, prefix, {}).request_page()
+        _PagedDelete(context, request, prefix, db, {}).request_page()
         return
 
-    def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == Status.OK:
-            request.respond_json(200, {"deleted": int.from_bytes(payload, "little"), "revision": revision})
-        elif status == Status.TOO_MANY_KEYS and once is None:
-            _PagedDelete(context, request, prefix, {"in_parts": True}).request_page()
+    def done(request: Request, result: WriteResult | Failure) -> None:
+        if isinstance(result, WriteResult):
+            request.respond_json(200, {"deleted": result.number, "revision": result.revision})
+        elif result.status == Status.TOO_MANY_KEYS and once is None:
+            _PagedDelete(context, request, prefix, db, {"in_parts": True}).request_page()
         else:
-            request.fail(write_error(request, status, revision, payload))
+            request.fail(write_error(request, result))
 
-    request.finish = done
-    end = prefix_end(prefix)
-    context.service.write(request.caller, Opcode.DELETE_RANGE, prefix, end, request.deliver, once=once)
+    write = DeleteRange(prefix, prefix_end(prefix), db)
+    context.service.kv.write(request.caller, write, request.callback(done), once=once)
 
 
 class _PagedDelete:
     """Deletes the keys with a prefix one by one. `extra_fields` are added to the response."""
 
-    def __init__(self, context: Context, request: Request, prefix: bytes, extra_fields: dict[str, object]) -> None:
+    def __init__(
+        self, context: Context, request: Request, prefix: bytes, db: int, extra_fields: dict[str, object]
+    ) -> None:
         self._context = context
         self._request = request
         self._extra_fields = extra_fields
         self._range = Range(
-            prefix, prefix_end(prefix), reverse=False, keys_only=True, consistency=int(Consistency.LINEARIZABLE)
+            prefix, prefix_end(prefix), reverse=False, keys_only=True, consistency=int(Consistency.LINEARIZABLE), db=db
         )
         self._cursor = b""
         self._in_flight = 0
@@ -69,32 +72,30 @@ class _PagedDelete:
 
     def request_page(self) -> None:
         """Request the next page of keys."""
-        self._request.finish = self._page_done
         scan_request = self._range.request(self._cursor, PAGE_KEYS)
-        self._context.service.scan(self._request.caller, scan_request, self._request.deliver)
+        self._context.service.kv.range(self._request.caller, scan_request, self._request.callback(self._page_done))
 
-    def _page_done(self, request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status != Status.OK:
-            self._failure = error_from_status(status, payload)
+    def _page_done(self, request: Request, page: Page | Failure) -> None:
+        if isinstance(page, Failure):
+            self._failure = error_from_status(page.status, page.message)
             self._respond()
             return
-        page = decode_scan_page(payload)
         self._cursor = page.cursor
         self._revision = max(self._revision, page.revision)
-        self._in_flight = len(page.items)
-        if not page.items:
+        self._in_flight = page.count
+        if not page.count:
             self._respond()
-        for key, _ in page.items:
-            self._context.service.write(self._request.caller, Opcode.DELETE, key, b"", self._key_done)
+        for key, _ in page:
+            self._context.service.kv.write(request.caller, Delete(key, db=self._range.db), self._key_done)
 
-    def _key_done(self, status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _key_done(self, result: WriteResult | Failure) -> None:
         self._in_flight -= 1
-        if status == Status.OK:
+        if isinstance(result, Failure):
+            self._outcome_unknown = self._outcome_unknown or result.status == Status.OUTCOME_UNKNOWN
+            self._failure = error_from_status(result.status, result.message)
+        elif result.number:
             self._deleted += 1
-            self._revision = max(self._revision, revision)
-        elif status != Status.KEY_NOT_FOUND:
-            self._outcome_unknown = self._outcome_unknown or status == Status.OUTCOME_UNKNOWN
-            self._failure = error_from_status(status, payload)
+            self._revision = max(self._revision, result.revision)
         if self._in_flight:
             return
         try:

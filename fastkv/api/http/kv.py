@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
-from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv._core.codes import Status
 from fastkv.api.http.body_parser import value_from_body
 from fastkv.api.http.long_poll import wait_for_change
 from fastkv.api.http.params import (
@@ -29,52 +29,41 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.wire.client import STALE_PREFIX_BYTES, decode_record, decode_stale_prefix, encode_append_argument
-from fastkv.wire.counter import decode_number, encode_number, parse_counter
+from fastkv.service.results import TYPE_NAMES, Failure, GetResult, Record, WriteResult
+from fastkv.wire.counter import parse_counter
+from fastkv.wire.requests import Append, Delete, Get, Increment, Put, Write
 
-# Plain integers, because each IntEnum member costs a lookup and a slow comparison.
-_OK, _KEY_NOT_FOUND, _PRECONDITION_FAILED = map(int, (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED))
-_INVALID_REQUEST = int(Status.INVALID_REQUEST)
-_CREATED, _STALE, _RESULT_DROPPED = map(int, (FrameFlag.CREATED, FrameFlag.STALE, FrameFlag.RESULT_DROPPED))
-_PUT, _DELETE = int(Opcode.PUT), int(Opcode.DELETE)
-_GET_AND_SET, _GET_AND_DELETE = int(Opcode.GET_AND_SET), int(Opcode.GET_AND_DELETE)
 _PREFIX_BYTES = len(b"/kv/")
 
-_NO_FIELDS: Mapping[str, Any] = {}
-READ_PARAMS = ("consistency", "revision", "after", "wait")
-DELETE_PARAMS = ("if_revision", "prev")
+READ_PARAMS = ("consistency", "revision", "after", "wait", "db")
+DELETE_PARAMS = ("if_revision", "prev", "db")
 PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease")
+POST_PARAMS = ("append", "incr", "if_revision", "ttl", "lease", "db")
 
 
 def put(context: Context, request: Request) -> None:
     """Handle `PUT /kv/{key}`: respond with 201 for a new key and 200 for an existing one."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     params = Params(request.query, PUT_PARAMS)
-    compare, lease = write_condition(params, request.headers), expiry_param(params) if request.query else None
+    if_revision, expiry = write_condition(params, request.headers), expiry_param(params) if request.query else None
     once = idempotency_key(request.headers)
     request.value = value_from_body(request)
     data = request.value.encode() if isinstance(request.value, str) else request.value
     if len(data) > context.limits.value_bytes:
         message = f"value too large: {len(data)} bytes, the limit is {context.limits.value_bytes} (limits.value_bytes)"
         raise HttpError(413, "VALUE_TOO_LARGE", message)
-    operation, request.finish = (_GET_AND_SET, _get_and_set_done) if params.boolean("prev") else (_PUT, _put_done)
-    context.service.write(
-        request.caller, operation, request.key, data, request.deliver, compare=compare, lease=lease, once=once
-    )
+    write = Put(request.key, data, expiry, params.boolean("prev"), params.db(context.limits.databases))
+    done = request.callback(_put_with_prev_done if write.with_prev else _put_done)
+    context.service.kv.write(request.caller, write, done, if_revision=if_revision, once=once)
 
 
-def _get_and_set_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    if flags & _RESULT_DROPPED:
-        request.fail(_prev_lost_error(request.key, revision))
-    else:
-        _put_done(request, status, flags, revision, payload, {"prev": _prev_json(request, status, payload)})
+def _put_with_prev_done(request: Request, result: WriteResult | Failure) -> None:
+    _put_done(request, result, with_prev=True)
 
 
-def _put_done(
-    request: Request, status: int, flags: int, revision: int, payload: bytes, extra: Mapping[str, Any] = _NO_FIELDS
-) -> None:
-    if status != _OK:
-        request.fail(write_error(request, status, revision, payload))
+def _put_done(request: Request, result: WriteResult | Failure, with_prev: bool = False) -> None:
+    if isinstance(result, Failure):
+        request.fail(write_error(request, result))
         return
     fields: dict[str, Any] = {}
     set_bytes(fields, "key", request.key)
@@ -83,14 +72,19 @@ def _put_done(
     else:
         set_bytes(fields, "value", request.value)
     fields["message"] = "Key-value pair stored successfully"
-    fields["revision"] = revision
-    fields.update(extra)
-    request.respond_json(201 if flags & _CREATED else 200, fields, headers=etag(revision))
+    _respond_written(request, result, 201 if result.created else 200, fields, etag(result.revision), with_prev)
 
 
-def _prev_json(request: Request, status: int, record: bytes) -> dict[str, Any] | None:
-    """Return the record before the write, for `prev=true`, or None if the key did not exist."""
-    return record_json(None, decode_record(record), request.connection.server) if status == _OK and record else None
+def _respond_written(
+    request: Request, result: WriteResult, status: int, fields: dict[str, Any], headers: bytes, with_prev: bool
+) -> None:
+    if result.dropped:
+        request.fail(_prev_lost_error(request.key, result.revision))
+        return
+    fields["revision"] = result.revision
+    if with_prev:
+        fields["prev"] = None if result.prev is None else record_json(None, result.prev, request.connection.server)
+    request.respond_json(status, fields, headers=headers)
 
 
 def _prev_lost_error(key: bytes, revision: int) -> HttpError:
@@ -105,43 +99,31 @@ def delete(context: Context, request: Request) -> None:
     """Handle `DELETE /kv/{key}`."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     params = Params(request.query, DELETE_PARAMS)
-    compare = write_condition(params, request.headers)
-    once = idempotency_key(request.headers)
-    with_prev = params.boolean("prev")
-    operation, request.finish = (_GET_AND_DELETE, _get_and_delete_done) if with_prev else (_DELETE, _delete_done)
-    context.service.write(request.caller, operation, request.key, b"", request.deliver, compare=compare, once=once)
+    write = Delete(request.key, params.boolean("prev"), params.db(context.limits.databases))
+    _submit(context, request, params, write, _delete_with_prev_done if write.with_prev else _delete_done)
 
 
-def _get_and_delete_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    if flags & _RESULT_DROPPED:
-        request.fail(_prev_lost_error(request.key, revision))
-    else:
-        _delete_done(request, status, flags, revision, payload, {"prev": _prev_json(request, status, payload)})
+def _delete_with_prev_done(request: Request, result: WriteResult | Failure) -> None:
+    _delete_done(request, result, with_prev=True)
 
 
-def _delete_done(
-    request: Request, status: int, flags: int, revision: int, payload: bytes, extra: Mapping[str, Any] = _NO_FIELDS
-) -> None:
-    if status == _KEY_NOT_FOUND:
+def _delete_done(request: Request, result: WriteResult | Failure, with_prev: bool = False) -> None:
+    if isinstance(result, Failure):
+        request.fail(write_error(request, result))
+    elif not result.number:
         request.fail(key_not_found(request.key))
-        return
-    if status != _OK:
-        request.fail(write_error(request, status, revision, payload))
-        return
-    fields: dict[str, Any] = {}
-    set_bytes(fields, "key", request.key)
-    fields["message"] = "Key deleted successfully"
-    fields["revision"] = revision
-    fields.update(extra)
-    request.respond_json(200, fields)
+    else:
+        fields: dict[str, Any] = {}
+        set_bytes(fields, "key", request.key)
+        fields["message"] = "Key deleted successfully"
+        _respond_written(request, result, 200, fields, b"", with_prev)
 
 
 def get(context: Context, request: Request) -> None:
     """Handle `GET /kv/{key}`: respond with JSON, or with the raw value if the client requests that."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
-    request.finish = _get_done
     if not request.query:
-        context.service.read(request.caller, request.key, 0, request.deliver)
+        context.service.kv.get(request.caller, Get(request.key), request.callback(_get_done))
         return
     params = Params(request.query, READ_PARAMS)
     if params.has("after"):
@@ -149,30 +131,26 @@ def get(context: Context, request: Request) -> None:
         return
     if params.has("wait"):
         invalid("'wait' requires 'after'")
-    consistency, revision = params.consistency(), params.read_revision()
-    if revision is None:
-        context.service.read(request.caller, request.key, consistency, request.deliver)
-    else:
-        context.service.read_as_of(request.caller, request.key, revision, request.deliver)
+    read = Get(request.key, params.consistency(), params.read_revision(), params.db(context.limits.databases))
+    context.service.kv.get(request.caller, read, request.callback(_get_done))
 
 
-def _get_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    if status != _OK and status != _KEY_NOT_FOUND:
-        request.fail(read_error(status, revision, payload))
+def _get_done(request: Request, result: GetResult | Failure, unchanged_until: int = 0) -> None:
+    """Respond to a read. `unchanged_until` is the revision up to which a long poll saw no change."""
+    if isinstance(result, Failure):
+        request.fail(read_error(result))
         return
     fields: dict[str, Any] = {}
     headers = NEGOTIATED
-    if flags & _STALE:
-        applied_index, age_ms = decode_stale_prefix(payload)
-        payload = payload[STALE_PREFIX_BYTES:]
-        headers += b"X-Fastkv-Applied-Index: %d\r\nX-Fastkv-Age-Ms: %d\r\n" % (applied_index, age_ms)
-        fields = {"applied_index": applied_index, "age_ms": age_ms}
-    if status == _KEY_NOT_FOUND:
-        if revision:
-            fields["revision"] = revision      # a long poll saw no change up to this revision
+    record, stale = result.record, result.staleness
+    if stale is not None:
+        headers += b"X-Fastkv-Applied-Index: %d\r\nX-Fastkv-Age-Ms: %d\r\n" % (stale.applied_index, stale.age_ms)
+        fields = {"applied_index": stale.applied_index, "age_ms": stale.age_ms}
+    if record is None:
+        if unchanged_until:
+            fields["revision"] = unchanged_until
         request.fail(key_not_found(request.key, fields, headers))
         return
-    record = decode_record(payload)
     revision = record.mod_revision
     if b"if-match" in request.headers and not etag_matches(request.headers[b"if-match"], revision):
         request.fail(precondition_failed(request.key, revision))
@@ -181,80 +159,78 @@ def _get_done(request: Request, status: int, flags: int, revision: int, payload:
         request.not_modified(revision)
         return
     headers += etag(revision)
-    server = request.connection.server
     if accepts(request, BYTES):
-        for name, number in expiry_fields(record.lease, server).items() if record.lease else ():
-            headers += b"X-Fastkv-%b: %b\r\n" % (name.capitalize().encode(), str(number).encode())
-        # nosniff: a browser must not render a stored value as a page of this origin.
-        headers += b"X-Fastkv-Version: %d\r\nX-Content-Type-Options: nosniff\r\n" % record.version
-        request.respond(200, record.value, content_type=BYTES, headers=headers)
+        _respond_raw(request, record, headers)
         return
-    body = record_json(request.key, record, server)
+    body = record_json(request.key, record, request.connection.server)
     if fields:
         body.update(fields)
     request.respond(200, json_body(body), headers=headers)
 
 
+def _respond_raw(request: Request, record: Record, headers: bytes) -> None:
+    if record.type:
+        fields: dict[str, Any] = {"type": TYPE_NAMES[record.type]}
+        set_bytes(fields, "key", request.key)
+        message = f"the key holds a {fields['type']}, which has no raw value; read it with a Redis client"
+        request.fail(HttpError(409, "WRONG_TYPE", message, fields=fields))
+        return
+    for name, number in expiry_fields(record, request.connection.server).items():
+        headers += b"X-Fastkv-%b: %b\r\n" % (name.capitalize().encode(), str(number).encode())
+    # nosniff: a browser must not render a stored value as a page of this origin.
+    headers += b"X-Fastkv-Version: %d\r\nX-Content-Type-Options: nosniff\r\n" % record.version
+    request.respond(200, record.value, content_type=BYTES, headers=headers)
+
+
 def post(context: Context, request: Request) -> None:
     """Handle `POST /kv/{key}`: increment a number with `?incr=N`, or append to the value with `?append=true`."""
-    params = Params(request.query, ("append", "incr", "if_revision", "ttl", "lease"))
+    params = Params(request.query, POST_PARAMS)
     if params.has("incr") == params.boolean("append"):
         message = "POST requires exactly one of ?incr=N and ?append=true; use PUT to store a value"
         raise HttpError(405, "METHOD_NOT_ALLOWED", message, headers=b"Allow: DELETE, GET, HEAD, POST, PUT\r\n")
+    request.key = key_from_path(request.path[_PREFIX_BYTES:])
+    expiry, db = expiry_param(params), params.db(context.limits.databases)
     if params.has("incr"):
-        _increment(context, request, params)
+        delta = parse_counter(params.text("incr").strip())
+        if delta is None:
+            invalid("'incr' must be a 64-bit integer, such as 1 or -3")
+        _submit(context, request, params, Increment(request.key, delta, expiry, db), _increment_done)
     else:
-        _append(context, request, params)
+        value = value_from_body(request)
+        request.op = "append"
+        data = value.encode() if isinstance(value, str) else value
+        _submit(context, request, params, Append(request.key, data, expiry, db), _append_done)
 
 
-def _increment(context: Context, request: Request, params: Params) -> None:
-    delta = parse_counter(params.text("incr").strip())
-    if delta is None:
-        invalid("'incr' must be a 64-bit integer, such as 1 or -3")
-    request.finish = _increment_done
-    _submit_update(context, request, params, Opcode.INCR, encode_number(delta))
+def _submit(
+    context: Context,
+    request: Request,
+    params: Params,
+    write: Write,
+    finish: Callable[[Request, WriteResult | Failure], None],
+) -> None:
+    if_revision, once = write_condition(params, request.headers), idempotency_key(request.headers)
+    context.service.kv.write(request.caller, write, request.callback(finish), if_revision=if_revision, once=once)
 
 
-def _append(context: Context, request: Request, params: Params) -> None:
-    value = value_from_body(request)
-    request.op = "append"
-    request.finish = _append_done
-    data = value.encode() if isinstance(value, str) else value
-    _submit_update(context, request, params, Opcode.APPEND_VALUE, encode_append_argument(data))
+def _increment_done(request: Request, result: WriteResult | Failure) -> None:
+    _respond_updated(request, result, lambda number: {"value": str(number)})
 
 
-def _submit_update(context: Context, request: Request, params: Params, operation: int, argument: bytes) -> None:
-    request.key = key_from_path(request.path.removeprefix(b"/kv/"))
-    context.service.write(
-        request.caller,
-        operation,
-        request.key,
-        argument,
-        request.deliver,
-        compare=write_condition(params, request.headers),
-        lease=expiry_param(params),
-        once=idempotency_key(request.headers),
-    )
-
-
-def _increment_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    _respond_updated(request, status, revision, payload, lambda number: {"value": str(number)})
-
-
-def _append_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    _respond_updated(request, status, revision, payload, lambda number: {"value_bytes": number})
+def _append_done(request: Request, result: WriteResult | Failure) -> None:
+    _respond_updated(request, result, lambda number: {"value_bytes": number})
 
 
 def _respond_updated(
-    request: Request, status: int, revision: int, payload: bytes, make_fields: Callable[[int], dict[str, object]]
+    request: Request, result: WriteResult | Failure, make_fields: Callable[[int], dict[str, object]]
 ) -> None:
-    if status != Status.OK:
-        request.fail(write_error(request, status, revision, payload))
+    if isinstance(result, Failure):
+        request.fail(write_error(request, result))
         return
     body: dict[str, object] = {}
     set_bytes(body, "key", request.key)
-    body |= {**make_fields(decode_number(payload)), "revision": revision}
-    request.respond_json(200, body, headers=etag(revision))
+    body |= {**make_fields(result.number), "revision": result.revision}
+    request.respond_json(200, body, headers=etag(result.revision))
 
 
 def accepts(request: Request, content_type: bytes) -> bool:
@@ -288,15 +264,15 @@ def precondition_failed(key: bytes, revision: int) -> HttpError:
     )
 
 
-def write_error(request: Request, status: int, revision: int, payload: bytes) -> HttpError:
+def write_error(request: Request, failure: Failure) -> HttpError:
     """Return the error for a write that failed or whose outcome is unknown."""
-    if status == _PRECONDITION_FAILED:
-        return precondition_failed(request.key, revision)
+    if failure.status == Status.PRECONDITION_FAILED:
+        return precondition_failed(request.key, failure.revision)
     fields: dict[str, Any] = {}
     if request.key:
         set_bytes(fields, "key", request.key)
-    if status == _INVALID_REQUEST and b"idempotency-key" in request.headers:
+    if failure.status == Status.INVALID_REQUEST and b"idempotency-key" in request.headers:
         # This node encoded the command itself, so a reused idempotency key is the only possible cause.
         message = "this Idempotency-Key was already used for a different write; nothing was changed"
         return HttpError(422, "IDEMPOTENCY_KEY_REUSED", message, fields=fields)
-    return error_from_status(status, payload, fields)
+    return error_from_status(failure.status, failure.message, fields)

@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid, ttl_to_ms
 from fastkv.api.http.request import Context, Request
-from fastkv.api.http.responses import error_from_status, json_body, set_bytes
+from fastkv.api.http.responses import json_body, read_error, set_bytes
 from fastkv.service.chunked import map_in_chunks
-from fastkv.wire.transactions import encode_lease_argument
-from fastkv.wire.watches import Lease, decode_leases, decode_leases_at, lease_count_of
+from fastkv.service.results import Failure, Lease, Leases, LeaseWithKeys, WriteResult
+from fastkv.wire.requests import GrantLease, KeepLeaseAlive, LeaseWrite, RevokeLease
 
 PREFIX = b"/lease/"
 
@@ -25,87 +24,80 @@ def grant(context: Context, request: Request) -> None:
         invalid('the body must be an object with only a ttl in seconds, such as {"ttl": 30}')
     ttl_ms = ttl_to_ms(body["ttl"])
 
-    def done(revision: int, payload: bytes) -> None:
-        request.respond_json(201, {"lease": int.from_bytes(payload, "little"), "ttl": ttl_ms / 1000})
+    def done(result: WriteResult) -> None:
+        request.respond_json(201, {"lease": result.number, "ttl": ttl_ms / 1000})
 
-    _submit(context, request, encode_lease_argument(LeaseOp.GRANT, ttl_ms=ttl_ms), done)
+    _submit(context, request, GrantLease(ttl_ms), done)
 
 
 def keep_alive(context: Context, request: Request) -> None:
     """Handle `PUT /lease/{id}`: reset the lease's TTL."""
     lease_id = _lease_id(request)
 
-    def done(revision: int, payload: bytes) -> None:
-        request.respond_json(200, {"lease": lease_id, "ttl": int.from_bytes(payload, "little") / 1000})
+    def done(result: WriteResult) -> None:
+        request.respond_json(200, {"lease": lease_id, "ttl": result.number / 1000})
 
-    _submit(context, request, encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id), done)
+    _submit(context, request, KeepLeaseAlive(lease_id), done)
 
 
 def revoke(context: Context, request: Request) -> None:
     """Handle `DELETE /lease/{id}`: revoke the lease and delete its keys."""
     lease_id = _lease_id(request)
 
-    def done(revision: int, payload: bytes) -> None:
-        request.respond_json(200, {"lease": lease_id, "revoked": True, "revision": revision})
+    def done(result: WriteResult) -> None:
+        request.respond_json(200, {"lease": lease_id, "revoked": True, "revision": result.revision})
 
-    _submit(context, request, encode_lease_argument(LeaseOp.REVOKE, lease_id), done)
+    _submit(context, request, RevokeLease(lease_id), done)
 
 
-def _submit(context: Context, request: Request, argument: bytes, done: Callable[[int, bytes], None]) -> None:
+def _submit(context: Context, request: Request, write: LeaseWrite, done: Callable[[WriteResult], None]) -> None:
     Params(request.query, ())
     request.op = "lease"
 
-    def finish(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == Status.OK:
-            done(revision, payload)
+    def finish(request: Request, result: WriteResult | Failure) -> None:
+        if isinstance(result, Failure):
+            request.fail(write_error(request, result))
         else:
-            request.fail(write_error(request, status, revision, payload))
+            done(result)
 
-    request.finish = finish
-    once = idempotency_key(request.headers)
-    context.service.write(request.caller, Opcode.LEASE, b"", argument, request.deliver, once=once)
+    context.service.kv.write_lease(request.caller, write, request.callback(finish), idempotency_key(request.headers))
 
 
 def leases(context: Context, request: Request) -> None:
     """Handle `GET /lease`: list all leases."""
+    Params(request.query, ())
+    context.service.kv.leases(request.caller, request.callback(_leases_done))
 
-    def done(payload: bytes) -> None:
-        def encode_chunk(numbers: Sequence[int]) -> bytes:
-            return json_body([_lease_json(info) for info in decode_leases_at(payload, numbers)]).strip(b"[]\n")
 
-        def respond(chunks: list[bytes]) -> None:
-            request.respond(200, b'{"leases":[%b]}\n' % b",".join(chunks))
+def _leases_done(request: Request, found: Leases | Failure) -> None:
+    if isinstance(found, Failure):
+        request.fail(read_error(found))
+        return
 
-        map_in_chunks(range(lease_count_of(payload)), encode_chunk, respond)
+    def encode_chunk(positions: Sequence[int]) -> bytes:
+        return json_body([_lease_json(info) for info in found.at(positions)]).strip(b"[]\n")
 
-    _query(context, request, 0, done)
+    def respond(chunks: list[bytes]) -> None:
+        request.respond(200, b'{"leases":[%b]}\n' % b",".join(chunks))
+
+    map_in_chunks(range(found.count), encode_chunk, respond)
 
 
 def lease(context: Context, request: Request) -> None:
-    """Handle `GET /lease/{id}`: return one lease and its keys."""
-
-    def done(payload: bytes) -> None:
-        found = decode_leases(payload)
-        keys: list[dict[str, Any]] = [{} for _ in found.keys]
-        for fields, key in zip(keys, found.keys, strict=True):
-            set_bytes(fields, "key", key)
-        request.respond_json(200, {**_lease_json(found.leases[0]), "keys": keys})
-
-    _query(context, request, _lease_id(request), done)
-
-
-def _query(context: Context, request: Request, lease_id: int, done: Callable[[bytes], None]) -> None:
-    Params(request.query, ())
+    """Handle `GET /lease/{id}`: return one lease, and its keys in one database."""
+    lease_id, db = _lease_id(request), Params(request.query, ("db",)).db(context.limits.databases)
     request.op = "leases"
+    context.service.kv.lease(request.caller, lease_id, request.callback(_lease_done), db)
 
-    def finish(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status == Status.OK:
-            done(payload)
-        else:
-            request.fail(error_from_status(status, payload))
 
-    request.finish = finish
-    context.service.leases(request.caller, lease_id, request.deliver)
+def _lease_done(request: Request, found: LeaseWithKeys | Failure) -> None:
+    if isinstance(found, Failure):
+        request.fail(read_error(found))
+        return
+    keys: list[dict[str, Any]] = [{} for _ in found.keys]
+    for fields, key in zip(keys, found.keys, strict=True):
+        set_bytes(fields, "key", key)
+    request.respond_json(200, {**_lease_json(found.lease), "keys": keys})
 
 
 def _lease_json(info: Lease) -> dict[str, Any]:

@@ -6,19 +6,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from fastkv._core.codes import Consistency, Status
+from fastkv._core.codes import Status
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
-from fastkv.api.http.request import Context, Request, ResultHandler
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import read_error
-from fastkv.node.watches import WatchFilter
-from fastkv.service.interface import Deliver
-from fastkv.wire.client import decode_record
+from fastkv.service.results import Events, Failure, GetResult
+from fastkv.wire.requests import Get, Watch
 
 WAIT_S = 30.0
 MAX_WAIT_S = 600
 
+Respond = Callable[[Request, GetResult | Failure, int], None]
+"""Sends the response, given the read and the revision up to which the key was seen unchanged."""
 
-def wait_for_change(context: Context, request: Request, params: Params, respond: ResultHandler) -> None:
+
+def wait_for_change(context: Context, request: Request, params: Params, respond: Respond) -> None:
     """Wait for a change as specified by `after` and `wait`, then respond with the key's current state."""
     for name in ("consistency", "revision"):
         if params.has(name):
@@ -27,8 +29,9 @@ def wait_for_change(context: Context, request: Request, params: Params, respond:
     wait_s = params.seconds("wait") if params.has("wait") else WAIT_S
     if wait_s > MAX_WAIT_S:
         invalid(f"'wait' must be at most {MAX_WAIT_S} seconds")
+    db = params.db(context.limits.databases)
     request.op = "wait"
-    request.long_lived = poll = LongPoll(context, request, after, wait_s, respond)
+    request.long_lived = poll = LongPoll(context, request, db, after, wait_s, respond)
     poll.start()
 
 
@@ -40,8 +43,11 @@ class LongPoll:
     the key existed at `after`.
     """
 
-    def __init__(self, context: Context, request: Request, after: int, wait_s: float, respond: ResultHandler) -> None:
-        self._service = context.service
+    def __init__(
+        self, context: Context, request: Request, db: int, after: int, wait_s: float, respond: Respond
+    ) -> None:
+        self._kv = context.service.kv
+        self._db = db
         self._request = request
         self._after = after
         self._wait_s = wait_s
@@ -59,63 +65,58 @@ class LongPoll:
 
     def _watch(self, after: int | None) -> None:
         request = self._request
-        watch_filter = WatchFilter(request.key)
-        cancel_watch = self._service.watch(request.caller, watch_filter, after, self._on_notification, lambda: 0)
+        watch = Watch(request.key, after=after, db=self._db)
+        cancel_watch = self._kv.watch(request.caller, watch, self._on_notification, lambda: 0)
         if self._done:
             cancel_watch()
         else:
             self._cancel_watch = cancel_watch
 
-    def _on_notification(self, status: int, revision: int, events: bytes) -> None:
+    def _on_notification(self, events: Events | Failure) -> None:
         try:
             if not self._done:
-                self._handle_notification(status, revision, events)
+                self._handle_notification(events)
         except Exception:
             self._request.fail_internal()
 
-    def _handle_notification(self, status: int, revision: int, events: bytes) -> None:
-        if status == Status.OK and revision < self._after:
-            self._stop()
-            self._request.fail(read_error(Status.FUTURE_REVISION, revision, b""))
-        elif status == Status.OK:
-            self._unchanged_until = revision
-            if events:
+    def _handle_notification(self, events: Events | Failure) -> None:
+        if isinstance(events, Failure):
+            if events.status in (Status.COMPACTED, Status.WATCH_ENDED):
+                self.finish_now()        # the key may have changed
+            else:
+                self._fail(events)
+        elif events.revision < self._after:
+            self._fail(Failure(Status.FUTURE_REVISION, revision=events.revision))
+        else:
+            self._unchanged_until = events.revision
+            if events.nbytes:
                 self.finish_now()
             elif not self._read_started:
                 self._read_started = True
                 self._timer = asyncio.get_running_loop().call_later(self._wait_s, self.finish_now)
                 self._read(self._on_first_read)
-        elif status in (Status.COMPACTED, Status.WATCH_ENDED):
-            self.finish_now()        # the key may have changed
-        else:
-            self._stop()
-            self._request.fail(read_error(status, revision, events))
 
-    def _read(self, done: Deliver) -> None:
-        def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
-            try:
-                done(status, flags, revision, payload)
-            except Exception:
-                self._request.fail_internal()
+    def _fail(self, failure: Failure) -> None:
+        self._stop()
+        self._request.fail(read_error(failure))
 
-        self._service.read(self._request.caller, self._request.key, Consistency.LINEARIZABLE, deliver)
+    def _read(self, finish: Callable[[Request, GetResult | Failure], None]) -> None:
+        request = self._request
+        self._kv.get(request.caller, Get(request.key, db=self._db), request.callback(finish))
 
-    def _on_first_read(self, status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _on_first_read(self, request: Request, result: GetResult | Failure) -> None:
         """Handle the read that follows the start of the watch."""
         if self._done:
             return
-        if status == Status.KEY_NOT_FOUND:
-            if self._after:     # the history shows whether the key existed at that revision
-                self._cancel_watch()
-                self._watch(self._after)
-        elif status != Status.OK or decode_record(payload).mod_revision > self._after:
-            self._finish(status, flags, revision, payload)
+        if isinstance(result, Failure) or (result.record is not None and result.record.mod_revision > self._after):
+            self._finish(request, result)
+        elif result.record is None and self._after:     # the history shows whether the key existed at that revision
+            self._cancel_watch()
+            self._watch(self._after)
 
-    def _finish(self, status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _finish(self, request: Request, result: GetResult | Failure) -> None:
         self._stop()
-        if not self._request.finished:
-            self._request.finish = self._respond
-            self._request.deliver(status, flags, self._unchanged_until, payload)
+        self._respond(request, result, self._unchanged_until)
 
     def finish_now(self) -> None:
         """Stop waiting and respond with the key's current state."""

@@ -13,10 +13,10 @@ from typing import NoReturn
 
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency
 from fastkv.api.http.responses import HttpError
-from fastkv.wire.transactions import TTL_FLAG
+from fastkv.wire.requests import MAX_LEASE_ID, Expiry
 
 MAX_REVISION = 2**64 - 1
-MAX_LEASE = 2**63 - 1
+MAX_LEASE = MAX_LEASE_ID
 MAX_TTL_S = 36600 * 24 * 3600
 MAX_IDEMPOTENCY_KEY_BYTES = 256
 IS_IDEMPOTENCY_KEY = 1 << 63
@@ -142,6 +142,19 @@ class Params:
             invalid(f"'{name}' must be true or false, not {excerpt(value)!r}")
         return parsed
 
+    def db(self, databases: int) -> int:
+        """Parse `db=`, which must be below `databases`. The default is 0.
+
+        Unlike other parameters, it may not be empty: `?db=$UNSET` must not write to database 0.
+        """
+        if "db" not in self._values:
+            return 0
+        text = self.text("db").strip()
+        if not _DIGITS.fullmatch(text) or int(text) >= databases:
+            message = f"'db' must be an integer from 0 to {databases - 1} (see limits.databases), not {excerpt(text)!r}"
+            raise HttpError(400, "INVALID_DATABASE", message)
+        return int(text)
+
     def consistency(self) -> int:
         """Parse `consistency=linearizable|lease|stale`. The default is linearizable."""
         text = self.text("consistency").strip().lower()
@@ -158,13 +171,13 @@ class Params:
         return self.integer("revision", 0, low=0, high=MAX_REVISION)
 
 
-def expiry_param(params: Params) -> int | None:
-    """Return the lease field of a write, from `ttl=` or `lease=`, or None if neither is present."""
+def expiry_param(params: Params) -> Expiry | None:
+    """Return the expiry of a write, from `ttl=` or `lease=`, or None if neither is present."""
     if not params.has("ttl"):
-        return params.integer("lease", 0, low=1, high=MAX_LEASE) if params.has("lease") else None
+        return Expiry(lease_id=params.integer("lease", 0, low=1, high=MAX_LEASE)) if params.has("lease") else None
     if params.has("lease"):
         invalid("specify 'ttl' or 'lease', not both")
-    return TTL_FLAG | ttl_to_ms(params.seconds("ttl"))
+    return Expiry(ttl_ms=ttl_to_ms(params.seconds("ttl")))
 
 
 def ttl_to_ms(seconds: float) -> int:

@@ -24,9 +24,13 @@ from httptools import (
 
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 
-HEAD_LIMIT_BYTES: Final = 16 * 1024
-"""Limit on the request line, headers and trailers together, and on any run of bytes that triggers no callback."""
+HEAD_LIMIT_BYTES: Final = 64 * 1024
+"""Limit on the request line, headers and trailers together, and on any run of bytes that triggers no callback.
 
+The longest URL of a scan has 53 KiB: a prefix, a start and an end, fully percent-encoded, and a cursor with three keys.
+"""
+
+_SLICE_BYTES: Final = 16 * 1024
 _HEADER_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
 _ASCII = bytes(range(128))
 _EMPTY_LINE = re.compile(rb"(?:\A|\r\n)\r\n|\A\n")
@@ -102,13 +106,14 @@ class RequestParser:
     parser is *stopped* and ignores all further bytes.
     """
 
-    def __init__(self, *, body_limit_bytes: int, budget: BodyBudget) -> None:
+    def __init__(self, *, body_limit_bytes: int, value_limit_bytes: int, budget: BodyBudget) -> None:
         self.stopped = False
         self.refused = False
         """Whether the parser stopped on an error, so the client may still be sending."""
         self._events: list[Event] = []
         self._parser = HttpRequestParser(self)
         self._body_limit_bytes = body_limit_bytes
+        self._value_limit_bytes = value_limit_bytes
         self._budget = budget
         self._request: RequestParsed | None = None
         self._head_bytes = 0
@@ -125,12 +130,12 @@ class RequestParser:
     def feed(self, data: bytes) -> list[Event]:
         """Parse bytes from the socket and return the events that they complete."""
         before = self._request
-        if len(data) <= HEAD_LIMIT_BYTES:
+        if len(data) <= _SLICE_BYTES:
             self._feed(data)
         else:
             # Feed in slices, so that oversized headers are detected even if they arrive in one read.
-            for start in range(0, len(data), HEAD_LIMIT_BYTES):
-                self._feed(data[start : start + HEAD_LIMIT_BYTES])
+            for start in range(0, len(data), _SLICE_BYTES):
+                self._feed(data[start : start + _SLICE_BYTES])
         events = self._events
         self._events = []
         if self._request is not None and self._request is not before:
@@ -266,8 +271,7 @@ class RequestParser:
             self._refuse(501, "UNSUPPORTED", "unsupported Transfer-Encoding; use chunked, with HTTP/1.1")
             return
         length = int(headers.get(b"content-length", b"0"))  # httptools has checked that these are digits
-        if length > self._body_limit_bytes:
-            self._refuse_body()
+        if self._refuse_if_too_large(request, length):
             return
         if b"upgrade" in headers and self._parser.should_upgrade():
             if coding is not None:
@@ -283,14 +287,13 @@ class RequestParser:
 
     def on_body(self, data: bytes) -> None:
         self._unparsed_bytes = 0
-        if self._request is None:
+        request = self._request
+        if request is None or self._refuse_if_too_large(request, self._body_bytes + len(data)):
             return
         self._body.append(data)
         self._body_bytes += len(data)
         self._budget.used_bytes += len(data)
-        if self._body_bytes > self._body_limit_bytes:
-            self._refuse_body()
-        elif self._budget.used_bytes > self._budget.limit_bytes:
+        if self._budget.used_bytes > self._budget.limit_bytes:
             self._refuse(429, "OVERLOADED", "too much request data is buffered; nothing was done", headers=RETRY_AFTER)
 
     def on_message_complete(self) -> None:
@@ -312,8 +315,16 @@ class RequestParser:
 
     # -- helpers -------------------------------------------------------------------------------------------------------
 
-    def _refuse_body(self) -> None:
-        self._refuse(413, "VALUE_TOO_LARGE", f"request body too large: the limit is {self._body_limit_bytes} bytes")
+    def _refuse_if_too_large(self, request: RequestParsed, body_bytes: int) -> bool:
+        """Refuse a body of at least `body_bytes` before it is buffered, if that is too large. Return whether it is."""
+        if body_bytes > self._body_limit_bytes:
+            message = f"request body too large: the limit is {self._body_limit_bytes} bytes (limits.http_body_bytes)"
+        elif body_bytes > self._value_limit_bytes and _is_raw_value(request):
+            message = f"value too large: the limit is {self._value_limit_bytes} bytes (limits.value_bytes)"
+        else:
+            return False
+        self._refuse(413, "VALUE_TOO_LARGE", message)
+        return True
 
     def _feed_upgrade_body(self, data: bytes) -> bytes:
         """Consume the body of a request whose upgrade was declined, and return the remaining bytes."""
@@ -329,6 +340,11 @@ class RequestParser:
         self._body = []
         self._body_bytes = 0
         return body[0] if len(body) == 1 else b"".join(body)
+
+
+def _is_raw_value(request: RequestParsed) -> bool:
+    """Return whether the body is certain to be a value by itself, and not JSON that contains one."""
+    return request.path.startswith(b"/kv/") and b"json" not in request.headers.get(b"content-type", b"").lower()
 
 
 def _origin_form(target: bytes) -> bytes:

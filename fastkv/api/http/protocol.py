@@ -86,7 +86,11 @@ class HttpProtocol(asyncio.Protocol):
         self.is_local = False
         """Whether the client is on this machine."""
         self._transport: asyncio.Transport | None = None
-        self._parser = RequestParser(body_limit_bytes=server.limits.http_body_bytes, budget=server.body_budget)
+        self._parser = RequestParser(
+            body_limit_bytes=server.limits.http_body_bytes,
+            value_limit_bytes=server.limits.value_bytes,
+            budget=server.body_budget,
+        )
         self._queue: deque[Request] = deque()
         self._dispatched = 0
         self._output: list[bytes] = []

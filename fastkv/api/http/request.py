@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
 from fastkv.api.http.parser import RequestParsed
@@ -37,8 +37,7 @@ CLIENT_GONE = "CLIENT_GONE"
 LARGE_TXN_BYTES = 16 << 10
 """A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
 
-ResultHandler = Callable[["Request", int, int, int, bytes], None]
-"""A handler's callback for the node's result: `finish(request, status, flags, revision, payload)`."""
+T = TypeVar("T")
 
 
 class Context(NamedTuple):
@@ -119,7 +118,7 @@ class Request:
     """An HTTP request, and the state that its handler needs while the node processes it.
 
     A handler calls exactly one of `respond`, `respond_json`, `fail`, `not_modified` and `start_stream`. It may do so
-    immediately, or pass `deliver` to the node and respond in `finish`.
+    immediately, or in a function that it passes to the service through `callback`.
     """
 
     __slots__ = (
@@ -127,7 +126,6 @@ class Request:
         "caller",
         "connection",
         "failure",
-        "finish",
         "finished",
         "headers",
         "http_1_0",
@@ -165,7 +163,6 @@ class Request:
         self.started = 0.0
         self.key = b""
         self.value: str | bytes = b""
-        self.finish: ResultHandler | None = None
         self.output = b""
         """Response bytes that are waiting for earlier responses to be sent."""
         self.finished = False
@@ -193,17 +190,22 @@ class Request:
 
     # -- results from the node -----------------------------------------------------------------------------------------
 
-    def deliver(self, status: int, flags: int, revision: int, payload: bytes) -> None:
-        """Pass the node's result to `finish`; a `service.Deliver`. An exception there fails only this request."""
-        finish = self.finish
-        assert finish is not None, "the node delivered a result twice"
-        self.finish = None
-        if self.finished:
-            return  # a stream whose client has disconnected
-        try:
-            finish(self, status, flags, revision, payload)
-        except Exception:
-            self.fail_internal()
+    def callback(self, finish: Callable[[Request, T], None]) -> Callable[[T], None]:
+        """Return a callback that passes the service's result to `finish`. An exception fails only this request."""
+        delivered = False
+
+        def done(result: T) -> None:
+            nonlocal delivered
+            assert not delivered, "the node delivered a result twice"
+            delivered = True
+            if self.finished:
+                return  # a stream whose client has disconnected
+            try:
+                finish(self, result)
+            except Exception:
+                self.fail_internal()
+
+        return done
 
     def fail_internal(self) -> None:
         """Log the current exception and fail the request. Call this from an `except` block.

@@ -10,6 +10,7 @@ import orjson
 
 from fastkv._core.codes import Status
 from fastkv.errors import error_for
+from fastkv.service.results import Failure
 
 JSON: Final = b"application/json"
 NDJSON = b"application/x-ndjson"
@@ -46,6 +47,7 @@ _HTTP_STATUS = {
     "VALUE_TOO_LARGE": 413,
     "TOO_LARGE": 413,
     "INVALID_REQUEST": 400,
+    "INVALID_DATABASE": 400,
     "UNSUPPORTED": 501,
     "UNAUTHENTICATED": 401,
     "PERMISSION_DENIED": 403,
@@ -58,6 +60,7 @@ _HTTP_STATUS = {
     "OUTCOME_UNKNOWN": 504,
     "CHANGE_REFUSED": 409,
     "NOT_A_NUMBER": 409,
+    "WRONG_TYPE": 409,
     "ANSWER_LOST": 410,
     "LEASE_NOT_FOUND": 404,
     "WRITTEN_TWICE": 400,
@@ -170,9 +173,10 @@ def is_event_source(headers: dict[bytes, bytes]) -> bool:
     return headers.get(b"accept", b"").strip().lower() == EVENTS
 
 
-def read_error(status: int, revision: int, payload: bytes) -> HttpError:
+def read_error(failure: Failure) -> HttpError:
     """Return the error for a failed read or watch. History errors report the available limit in `revision`."""
-    return error_from_status(status, payload, {"revision": revision} if status in _STATUSES_WITH_REVISION else None)
+    fields = {"revision": failure.revision} if failure.status in _STATUSES_WITH_REVISION else None
+    return error_from_status(failure.status, failure.message, fields)
 
 
 def error_from_status(status: int, payload: bytes, fields: dict[str, Any] | None = None) -> HttpError:

@@ -11,26 +11,26 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv._core.codes import Status
 from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.records import record_json
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
-from fastkv.wire.client import ScanPage, ScanRequest, decode_scan_page, encode_scan_request
+from fastkv.service.results import Failure, Page
+from fastkv.wire import requests
 from fastkv.wire.transaction_json import range_within
 
-LIST_PARAMS = ("prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision")
+LIST_PARAMS = ("prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision", "db")
 STREAM_PAGE_ITEMS = 256
 """Items per page of a stream. Kept small so that reading a page does not block the event loop."""
 MAX_LIMIT = 2**32 - 1
 
 _CURSOR = struct.Struct("<BBBHH")
 """Header of the client's cursor: version, consistency, flags (1 reverse, 2 keys_only), start length, end length. It is
-followed by start, end and the node's cursor.
+followed by start, end and the node's cursor. With the flag 4, which older nodes reject, a database byte precedes start.
 """
 _CURSOR_VERSION = 1
-_REVERSE, _KEYS_ONLY = 1, 2
+_REVERSE, _KEYS_ONLY, _WITH_DB = 1, 2, 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,26 +43,27 @@ class Range:
     reverse: bool
     keys_only: bool
     consistency: int
+    db: int = 0
 
-    def request(self, cursor: bytes, limit: int, revision: int | None = None) -> bytes:
-        """Encode the SCAN request for a page. `revision` applies to the first page; the cursor then preserves it."""
-        return encode_scan_request(
-            ScanRequest(
-                start=self.start,
-                end=self.end,
-                reverse=self.reverse,
-                keys_only=self.keys_only,
-                consistency=self.consistency,
-                cursor=cursor,
-                limit=limit,
-                revision=None if cursor else revision,
-            )
+    def request(self, cursor: bytes, limit: int, revision: int | None = None) -> requests.Range:
+        """Return the request for a page. `revision` applies to the first page; the cursor then preserves it."""
+        return requests.Range(
+            start=self.start,
+            end=self.end,
+            reverse=self.reverse,
+            keys_only=self.keys_only,
+            consistency=self.consistency,
+            cursor=cursor,
+            limit=limit,
+            revision=None if cursor else revision,
+            db=self.db,
         )
 
     def encode_cursor(self, cursor: bytes) -> str:
         """Return the client's cursor, which combines this range with the node's cursor."""
-        flags = self.reverse * _REVERSE | self.keys_only * _KEYS_ONLY
+        flags = self.reverse * _REVERSE | self.keys_only * _KEYS_ONLY | bool(self.db) * _WITH_DB
         head = _CURSOR.pack(_CURSOR_VERSION, self.consistency, flags, len(self.start), len(self.end))
+        head += bytes([self.db]) if self.db else b""
         return urlsafe_b64encode(head + self.start + self.end + cursor).rstrip(b"=").decode()
 
 
@@ -72,22 +73,24 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
     if len(data) < _CURSOR.size:
         raise ValueError("cursor is too short")
     version, consistency, flags, start_bytes, end_bytes = _CURSOR.unpack_from(data)
-    end_at, cursor_at = _CURSOR.size + start_bytes, _CURSOR.size + start_bytes + end_bytes
-    if version != _CURSOR_VERSION or consistency > 2 or flags > 3 or cursor_at >= len(data):
+    start_at = _CURSOR.size + bool(flags & _WITH_DB)
+    end_at, cursor_at = start_at + start_bytes, start_at + start_bytes + end_bytes
+    if version != _CURSOR_VERSION or consistency > 2 or flags > 7 or cursor_at >= len(data):
         raise ValueError("invalid cursor header")
     original = Range(
-        start=data[_CURSOR.size : end_at],
+        start=data[start_at:end_at],
         end=data[end_at:cursor_at],
         reverse=bool(flags & _REVERSE),
         keys_only=bool(flags & _KEYS_ONLY),
         consistency=consistency,
+        db=data[_CURSOR.size] if flags & _WITH_DB else 0,
     )
     if original.encode_cursor(data[cursor_at:]).encode() != text:
         raise ValueError("non-canonical cursor encoding")
     return original, data[cursor_at:]
 
 
-def parse_range(params: Params) -> tuple[Range, bytes]:
+def parse_range(params: Params, databases: int) -> tuple[Range, bytes]:
     """Return the requested range and the node's cursor, which is empty for the first page."""
     prefix, start, end = params.text("prefix"), params.text("start"), params.text("end")
     first, end_key = range_within(prefix, start, end)
@@ -97,6 +100,7 @@ def parse_range(params: Params) -> tuple[Range, bytes]:
         reverse=params.boolean("reverse"),
         keys_only=params.boolean("keys_only"),
         consistency=params.consistency(),
+        db=params.db(databases),
     )
     if not params.has("cursor"):
         return requested, b""
@@ -104,10 +108,13 @@ def parse_range(params: Params) -> tuple[Range, bytes]:
         original, cursor = decode_cursor(params.text("cursor"))
     except ValueError:
         invalid("invalid cursor; pass the cursor of the previous page unchanged")
+    if original.db >= databases:
+        message = f"the cursor is for database {original.db}, but this node has {databases} (limits.databases)"
+        raise HttpError(400, "INVALID_DATABASE", message)
     bounded = any(params.has(name) for name in ("prefix", "start", "end"))
     if bounded and (requested.start, requested.end) != (original.start, original.end):
         invalid("'prefix', 'start' and 'end' must match the cursor's first page, or be omitted")
-    for name in ("reverse", "keys_only", "consistency"):
+    for name in ("reverse", "keys_only", "consistency", "db"):
         if params.has(name) and getattr(requested, name) != getattr(original, name):
             invalid(f"'{name}' must match the cursor's first page, or be omitted")
     return original, cursor
@@ -116,17 +123,16 @@ def parse_range(params: Params) -> tuple[Range, bytes]:
 def list_keys(context: Context, request: Request) -> None:
     """Handle `GET /kv`: respond with one page as JSON, or stream all items as NDJSON."""
     params = Params(request.query, LIST_PARAMS)
-    requested, cursor = parse_range(params)
+    requested, cursor = parse_range(params, context.limits.databases)
     limit, at_revision = params.integer("limit", 0, low=1, high=MAX_LIMIT), params.read_revision()
     if accepts(request, NDJSON) and request.method == b"GET":
         _Stream(context, request, requested, cursor, limit, at_revision).request_page()
         return
 
-    def page_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status != Status.OK:
-            request.fail(read_error(status, revision, payload))
+    def page_done(request: Request, page: Page | Failure) -> None:
+        if isinstance(page, Failure):
+            request.fail(read_error(page))
             return
-        page = decode_scan_page(payload)
         if at_revision not in (None, page.revision):
             request.fail(_revision_mismatch(page.revision))
             return
@@ -135,10 +141,9 @@ def list_keys(context: Context, request: Request) -> None:
         body = {"items": items, "count": len(items), "cursor": next_cursor, "revision": page.revision}
         request.respond_json(200, body, headers=NEGOTIATED)
 
-    request.finish = page_done
     max_items = context.limits.scan_page_items
     scan_request = requested.request(cursor, min(limit or max_items, max_items), at_revision)
-    context.service.scan(request.caller, scan_request, request.deliver)
+    context.service.kv.range(request.caller, scan_request, request.callback(page_done))
 
 
 def _revision_mismatch(revision: int) -> HttpError:
@@ -146,9 +151,9 @@ def _revision_mismatch(revision: int) -> HttpError:
     return HttpError(400, "INVALID_PARAMETER", f"'revision' must match the cursor's ({revision}), or be omitted")
 
 
-def _items(page: ScanPage, request: Request, *, keys_only: bool) -> list[dict[str, Any]]:
+def _items(page: Page, request: Request, *, keys_only: bool) -> list[dict[str, Any]]:
     server = request.connection.server
-    return [record_json(key, record, server, with_value=not keys_only) for key, record in page.items]
+    return [record_json(key, record, server, with_value=not keys_only) for key, record in page]
 
 
 class _Stream:
@@ -174,19 +179,17 @@ class _Stream:
         """Request the next page."""
         max_items = min(STREAM_PAGE_ITEMS, self._context.limits.scan_page_items)
         limit = max_items if self._remaining is None else min(max_items, self._remaining)
-        self._request.finish = self._page_done
         scan_request = self._range.request(self._cursor, limit, self._at_revision)
-        self._context.service.scan(self._request.caller, scan_request, self._request.deliver)
+        self._context.service.kv.range(self._request.caller, scan_request, self._request.callback(self._page_done))
 
-    def _page_done(self, request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        if status != Status.OK:
-            error = read_error(status, revision, payload)
+    def _page_done(self, request: Request, page: Page | Failure) -> None:
+        if isinstance(page, Failure):
+            error = read_error(page)
             if self._started:
                 request.abort_stream(error)
             else:
                 request.fail(error)
             return
-        page = decode_scan_page(payload)
         if self._at_revision not in (None, page.revision):
             request.fail(_revision_mismatch(page.revision))
             return

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv._core.codes import Status
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
@@ -10,16 +10,18 @@ from fastkv.api.http.request import LARGE_TXN_BYTES, Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.txn_json import parse_body, results, written_twice
 from fastkv.service.chunked import run_in_chunks
-from fastkv.wire.transaction_json import Document, Incremental, complete
+from fastkv.service.results import Failure, TxnResult
+from fastkv.wire.requests import Incremental, complete
+from fastkv.wire.transaction_json import Document
 
 
 def transact(context: Context, request: Request) -> None:
     """Handle `POST /txn`: respond with whether the conditions held, and with the result of each step."""
-    Params(request.query, ())
+    db = Params(request.query, ("db",)).db(context.limits.databases)
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:
             invalid(f"{name.decode()} is not supported for transactions; put conditions in 'if'")
-    work = _guarded(request, _submit(context, request))
+    work = _guarded(request, _submit(context, request, db))
     if len(request.body) > LARGE_TXN_BYTES:
         run_in_chunks(work)
     else:
@@ -35,27 +37,23 @@ def _guarded(request: Request, work: Incremental[None]) -> Incremental[None]:
         request.fail_internal()
 
 
-def _submit(context: Context, request: Request) -> Incremental[None]:
+def _submit(context: Context, request: Request, db: int) -> Incremental[None]:
     document = yield from parse_body(parse_json(request.body), context.limits.value_bytes)
-    argument = yield from document.encode_incrementally()
 
-    def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-        run_in_chunks(_guarded(request, _respond(request, document, status, flags, revision, payload)))
+    def finish(request: Request, result: TxnResult | Failure) -> None:
+        run_in_chunks(_guarded(request, _respond(request, document, result)))
 
-    request.finish = done
-    once = idempotency_key(request.headers)
-    context.service.write(request.caller, Opcode.TXN, b"", argument, request.deliver, once=once)
+    done, once = request.callback(finish), idempotency_key(request.headers)
+    yield from context.service.kv.transact_incrementally(request.caller, document.request(db), done, once)
 
 
-def _respond(
-    request: Request, document: Document, status: int, flags: int, revision: int, payload: bytes
-) -> Incremental[None]:
-    if status == Status.WRITTEN_TWICE:
-        locations = yield from written_twice(document)
-        raise HttpError(400, "WRITTEN_TWICE", f"{locations} write the same key; nothing was changed")
-    if status != Status.OK:
-        raise write_error(request, status, revision, payload)
-    if flags & FrameFlag.RESULT_DROPPED:
+def _respond(request: Request, document: Document, result: TxnResult | Failure) -> Incremental[None]:
+    if isinstance(result, Failure):
+        if result.status == Status.WRITTEN_TWICE:
+            locations = yield from written_twice(document)
+            raise HttpError(400, "WRITTEN_TWICE", f"{locations} write the same key; nothing was changed")
+        raise write_error(request, result)
+    if result.dropped:
         message = "the transaction was already applied, and its result is no longer available"
-        raise HttpError(410, "ANSWER_LOST", message, fields={"revision": revision})
-    request.respond_json(200, (yield from results(document, payload, revision, request.connection.server)))
+        raise HttpError(410, "ANSWER_LOST", message, fields={"revision": result.revision})
+    request.respond_json(200, (yield from results(document, result, request.connection.server)))

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.records import record_json
 from fastkv.api.http.request import ServerContext
 from fastkv.api.http.responses import HttpError, set_bytes
-from fastkv.wire.client import decode_record, decode_scan_page
-from fastkv.wire.counter import decode_number
-from fastkv.wire.transaction_json import Document, DocumentError, Incremental, Operation, complete, parse_incrementally
-from fastkv.wire.transactions import StepResult, decode_results, has_succeeded
+from fastkv.service.results import GetResult, Page, TxnResult, WriteResult
+from fastkv.wire.requests import Incremental, complete
+from fastkv.wire.transaction_json import Document, DocumentError, Operation, parse_incrementally
 
 Path = tuple[tuple[int, str], ...]
 """The enclosing transactions of a step, outermost first: the `id` of each, and the branch that contains the step."""
@@ -41,47 +39,50 @@ def parse_body(document: object, value_limit_bytes: int) -> Incremental[Document
         raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
 
 
-def results(document: Document, outcome: bytes, revision: int, server: ServerContext) -> Incremental[dict[str, Any]]:
+def results(document: Document, outcome: TxnResult, server: ServerContext) -> Incremental[dict[str, Any]]:
     """Return the response to a transaction, yielding after each step and each scanned key."""
-    succeeded, each = has_succeeded(outcome), []
-    executed = document.then if succeeded else document.otherwise
-    for operation, result in zip(executed, decode_results(outcome), strict=True):
-        if operation.verb == "txn":
-            each.append((yield from results(operation.fields["within"], result.answer, revision, server)))
-        elif operation.verb == "scan":
+    each = []
+    for operation, result in zip(document.then if outcome.succeeded else document.otherwise, outcome, strict=True):
+        if isinstance(result, TxnResult):
+            each.append((yield from results(operation.fields["within"], result, server)))
+        elif isinstance(result, Page):
             items = []
-            for key, record in decode_scan_page(result.answer).items:
+            for key, record in result:
                 items.append(record_json(key, record, server, with_value=not operation.fields["keys_only"]))
                 yield
             each.append({"items": items})
+        elif isinstance(result, GetResult):
+            each.append(_get_json(operation.fields["key"], result, server))
         else:
-            each.append(_result(operation, result, revision, server))
+            each.append(_write_json(operation, result, server))
         yield
-    return {"succeeded": succeeded, "revision": revision, "results": each}
+    return {"succeeded": outcome.succeeded, "revision": outcome.revision, "results": each}
 
 
-def _result(operation: Operation, result: StepResult, revision: int, server: ServerContext) -> dict[str, Any]:
-    verb, fields = operation.verb, operation.fields
-    if verb == "get" and result.status == Status.OK:
-        return record_json(fields["key"], decode_record(result.answer), server)
+def _get_json(key: bytes, result: GetResult, server: ServerContext) -> dict[str, Any]:
+    if result.record is not None:
+        return record_json(key, result.record, server)
+    answer: dict[str, Any] = {}
+    set_bytes(answer, "key", key)
+    return {**answer, "value": None}
+
+
+def _write_json(operation: Operation, result: WriteResult, server: ServerContext) -> dict[str, Any]:
+    fields = operation.fields
     answer: dict[str, Any] = {}
     name = "prefix" if "prefix" in fields else "key"
     set_bytes(answer, name, fields[name])
-    match verb:
-        case "get":
-            answer["value"] = None
+    match operation.verb:
         case "put":
-            answer.update(created=result.created, revision=revision)
-        case "delete" if name == "prefix":
-            answer["deleted"] = int.from_bytes(result.answer, "little")
+            answer.update(created=result.created, revision=result.revision)
         case "delete":
-            answer["deleted"] = result.status == Status.OK
+            answer["deleted"] = result.number if name == "prefix" else bool(result.number)
         case "incr":
-            answer.update(value=str(decode_number(result.answer)), revision=revision)
+            answer.update(value=str(result.number), revision=result.revision)
         case _:
-            answer.update(value_bytes=decode_number(result.answer), revision=revision)
+            answer.update(value_bytes=result.number, revision=result.revision)
     if fields.get("prev"):
-        answer["prev"] = record_json(None, decode_record(result.answer), server) if result.answer else None
+        answer["prev"] = None if result.prev is None else record_json(None, result.prev, server)
     return answer
 
 

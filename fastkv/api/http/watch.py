@@ -29,14 +29,15 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.node.watches import NOTIFICATION_BYTES, WatchFilter
+from fastkv.node.watches import NOTIFICATION_BYTES
 from fastkv.service.chunked import run_in_chunks
-from fastkv.wire.transaction_json import Incremental, range_within
-from fastkv.wire.watches import Event, decode_events
+from fastkv.service.results import Event, Events, Failure
+from fastkv.wire.requests import Incremental, Watch
+from fastkv.wire.transaction_json import range_within
 
 log = logging.getLogger(__name__)
 
-WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "former", "keys_only")
+WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "former", "keys_only", "db")
 UNBUFFERED = b"X-Accel-Buffering: no\r\n"
 """Disables response buffering in proxies such as nginx."""
 LARGE_EVENTS_BYTES = 384 << 10
@@ -52,8 +53,8 @@ def watch(context: Context, request: Request) -> None:
     key = params.text("key")
     with_prev = params.boolean("prev") | params.boolean("former")     # aliases; `|` validates both
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
-    watch_filter = WatchFilter(key, None, with_prev) if key else WatchFilter(start, end, with_prev)
-    after = _start_revision(params, request)
+    after, db = _start_revision(params, request), params.db(context.limits.databases)
+    wanted = Watch(key or start, None if key else end, after, with_prev, db=db)
     formats: Sequence[EventFormat]
     if is_event_source(request.headers):
         formats = EVENT_SOURCE_FORMATS
@@ -64,7 +65,7 @@ def watch(context: Context, request: Request) -> None:
         request.respond(200, b"", content_type=event_format.content_type)
         return
     request.long_lived = stream = WatchStream(request, event_format, with_prev)
-    stream.end = context.service.watch(request.caller, watch_filter, after, stream.notify, stream.unread_bytes)
+    stream.end = context.service.kv.watch(request.caller, wanted, stream.notify, stream.unread_bytes)
 
 
 def _start_revision(params: Params, request: Request) -> int | None:
@@ -87,21 +88,21 @@ class WatchStream:
         self._format = event_format
         self._with_prev = with_prev
         self._sent_revision = 0
-        self._waiting: deque[tuple[int, int, bytes]] | None = None
+        self._waiting: deque[Events | Failure] | None = None
         """While large events are being encoded, the notifications that follow them."""
         self._waiting_bytes = 0
         self.end: Callable[[], None] = lambda: None
         """Cancels the watch on the node."""
 
-    def notify(self, status: int, revision: int, events: bytes) -> None:
+    def notify(self, events: Events | Failure) -> None:
         """Handle a notification from the node; this is the watch callback."""
         if self._waiting is not None:
-            self._waiting.append((status, revision, events))
-            self._waiting_bytes += len(events)
+            self._waiting.append(events)
+            self._waiting_bytes += events.nbytes if isinstance(events, Events) else 0
             return
         try:
             if not self._request.finished:
-                self._send(status, revision, events)
+                self._send(events)
         except Exception:
             self._request.fail_internal()
             self.end()
@@ -110,7 +111,7 @@ class WatchStream:
         """Return the size of the notifications that the client has not read yet."""
         return self._request.unsent_bytes + self._waiting_bytes
 
-    def _send_large(self, revision: int, events: bytes) -> None:
+    def _send_large(self, events: Events) -> None:
         waiting = self._waiting = deque()
 
         def done(text: bytes | None) -> None:
@@ -118,32 +119,32 @@ class WatchStream:
             if text is None:
                 self._request.connection.abort()
             elif not self._request.finished:
-                self._sent_revision = revision
+                self._sent_revision = events.revision
                 self._request.send(text)
                 for notification in waiting:
-                    self.notify(*notification)
+                    self.notify(notification)
 
         self._format.encode_in_chunks(events, self._with_prev, self._request.connection.server, done)
 
-    def _send(self, status: int, revision: int, events: bytes) -> None:
+    def _send(self, events: Events | Failure) -> None:
         request, event_format = self._request, self._format
-        if status != Status.OK:
-            self._end_with_error(status, revision, events)
+        if isinstance(events, Failure):
+            self._end_with_error(events)
             return
-        if len(events) > LARGE_EVENTS_BYTES:
-            self._send_large(revision, events)
+        if events.nbytes > LARGE_EVENTS_BYTES:
+            self._send_large(events)
             return
-        self._sent_revision = revision
+        self._sent_revision = revision = events.revision
         if not request.streaming:
             request.start_stream(event_format.content_type, UNBUFFERED)
             request.send(event_format.preamble + event_format.progress(revision))
-        elif events:
+        elif events.nbytes:
             request.send(event_format.changes(events, self._with_prev, request.connection.server))
         else:
             request.send(event_format.progress(revision))
 
-    def _end_with_error(self, status: int, revision: int, message: bytes = b"") -> None:
-        error = read_error(status, revision, message)
+    def _end_with_error(self, failure: Failure) -> None:
+        error, status, revision = read_error(failure), failure.status, failure.revision
         if status in (Status.WATCH_ENDED, Status.COMPACTED):
             error.fields["from"] = revision + 1
         if self._request.streaming:
@@ -158,9 +159,9 @@ class WatchStream:
         if self._request.finished:
             return
         if self._request.streaming:
-            self._end_with_error(Status.WATCH_ENDED, self._sent_revision)
+            self._end_with_error(Failure(Status.WATCH_ENDED, revision=self._sent_revision))
         else:
-            self._request.fail(read_error(Status.SHUTTING_DOWN, 0, b""))
+            self._request.fail(read_error(Failure(Status.SHUTTING_DOWN)))
 
     def cancel(self) -> None:
         """Cancel the watch because the client has disconnected."""
@@ -168,38 +169,42 @@ class WatchStream:
 
 
 class EventFormat:
-    """Encodes watch events. Watches with the same filter receive the same bytes, so the last result is cached."""
+    """Encodes watch events. Watches with the same filter receive the same events, so the last result is cached."""
 
     content_type = b""
     preamble = b""
 
     def __init__(self, *, keys_only: bool = False) -> None:
         self._keys_only = keys_only
-        self._latest: tuple[bytes, ServerContext | None, bytes] = b"", None, b""
+        self._latest: tuple[Events, ServerContext, bytes] | None = None
         self._encoding: dict[int, list[Callable[[bytes | None], None]]] = {}
-        """The callbacks that wait for each encoding in progress, by the `id` of its events."""
+        """The callbacks that wait for each encoding in progress, by the `identity` of its events."""
 
-    def changes(self, events: bytes, with_prev: bool, server: ServerContext) -> bytes:
+    def changes(self, events: Events, with_prev: bool, server: ServerContext) -> bytes:
         """Encode all changes of one or more revisions."""
-        latest, latest_server, text = self._latest
-        if latest is not events or latest_server is not server:
+        text = self._cached(events, server)
+        if text is None:
             text = b"".join(self._encode(events, with_prev, server))
             self._latest = events, server, text
         return text
 
+    def _cached(self, events: Events, server: ServerContext) -> bytes | None:
+        latest = self._latest
+        return latest[2] if latest and latest[0].identity == events.identity and latest[1] is server else None
+
     def encode_in_chunks(
-        self, events: bytes, with_prev: bool, server: ServerContext, done: Callable[[bytes | None], None]
+        self, events: Events, with_prev: bool, server: ServerContext, done: Callable[[bytes | None], None]
     ) -> None:
         """Encode as `changes` does, over several event-loop iterations. `done` receives the text, or None on error."""
-        if self._latest[0] is events and self._latest[1] is server:
-            done(self._latest[2])
-        elif id(events) in self._encoding:
-            self._encoding[id(events)].append(done)
+        if (text := self._cached(events, server)) is not None:
+            done(text)
+        elif events.identity in self._encoding:
+            self._encoding[events.identity].append(done)
         else:
-            self._encoding[id(events)] = [done]
+            self._encoding[events.identity] = [done]
             run_in_chunks(self._encode_and_report(events, with_prev, server))
 
-    def _encode_and_report(self, events: bytes, with_prev: bool, server: ServerContext) -> Incremental[None]:
+    def _encode_and_report(self, events: Events, with_prev: bool, server: ServerContext) -> Incremental[None]:
         parts, text = [], None
         try:
             for part in self._encode(events, with_prev, server):
@@ -209,12 +214,12 @@ class EventFormat:
             self._latest = events, server, text
         except Exception:
             log.exception("internal error while encoding watch events")
-        for done in self._encoding.pop(id(events)):
+        for done in self._encoding.pop(events.identity):
             done(text)
-            yield from repeat(None, len(events) // NOTIFICATION_BYTES)      # a large write counts as several steps
+            yield from repeat(None, events.nbytes // NOTIFICATION_BYTES)      # a large write counts as several steps
 
-    def _encode(self, events: bytes, with_prev: bool, server: ServerContext) -> Iterator[bytes]:
-        for event, following in pairwise(chain(decode_events(events), [None])):
+    def _encode(self, events: Events, with_prev: bool, server: ServerContext) -> Iterator[bytes]:
+        for event, following in pairwise(chain(events, [None])):
             assert event is not None, "only the last item is None"
             last = following is None or following.revision != event.revision
             yield self.change(self._fields(event, with_prev, last, server), event.revision if last else None)

@@ -11,14 +11,15 @@ import threading
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.http import HttpServer
 from fastkv.config import Limits, NodeConfig
-from fastkv.service.interface import Deliver
+from fastkv.service.encoded import Deliver, EncodedService
+from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from tests.reference.operations import DECIDE, completed
@@ -75,6 +76,10 @@ class FakeService:
     """With version 3 the server uses DELETE_RANGE, which this service always rejects with TOO_MANY_KEYS."""
 
     @property
+    def kv(self) -> KeyValueService:
+        return KeyValueService(cast(EncodedService, self))
+
+    @property
     def ready(self) -> bool:
         return all(self.checks.values())
 
@@ -98,8 +103,10 @@ class FakeService:
         compare: int | None = None,
         lease: int | None = None,
         once: tuple[int, int] | None = None,
+        db: int = 0,
     ) -> None:
         assert caller == UNRESTRICTED
+        assert db == 0, "databases are tested with a real node"
         assert lease is None, "what ends some time is tested over a node"
         self.once.append(once)
         self.requests.append((NAMES[operation], (key, argument, compare)))
@@ -123,7 +130,7 @@ class FakeService:
         created_now = changes and before is None
         self._answer(deliver, status, FrameFlag.CREATED if created_now else 0, self.revision, payload)
 
-    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
+    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         self.requests.append(("get", (key, consistency)))
         stored = self.data.get(key)
         prefix = struct.pack("<QII", APPLIED_INDEX, AGE_MS, 0) if consistency == 2 else b""
@@ -133,7 +140,7 @@ class FakeService:
         else:
             self._answer(deliver, Status.OK, flags, 0, prefix + stored.record())
 
-    def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
+    def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
         consistency, flags, start_len, end_len, cursor_len, limit, _ = struct.unpack_from("<BBHHHII", body)
         rest = body[16:]
         start, end, cursor = rest[:start_len], rest[start_len:][:end_len], rest[start_len + end_len :]

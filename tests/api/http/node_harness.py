@@ -7,7 +7,7 @@ from typing import Any
 
 import uvloop
 
-from fastkv.config import NodeConfig
+from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import NodeService
 from tests.api.http.harness import HttpApi
 from tests.node.conftest import Bench
@@ -48,9 +48,10 @@ class DrivenNode(Bench):
 class NodeApi(HttpApi):
     """A running `HttpServer` backed by a `DrivenNode` that supports versions up to `protocol_version`."""
 
-    def __init__(self, protocol_version: int = 3) -> None:
+    def __init__(self, protocol_version: int = 3, **options: Any) -> None:
         loop = uvloop.new_event_loop()
-        self.bench = DrivenNode(loop, protocol_version=protocol_version)
+        options = {"value_limit_bytes": Limits().value_bytes, "open_limit_bytes": 1 << 25, **options}
+        self.bench = DrivenNode(loop, protocol_version=protocol_version, **options)
         self.bench.begin()
         config = NodeConfig()
         service = NodeService(config, self.bench.node, lambda: b"", dict, dict)

@@ -66,7 +66,7 @@ SHARED_FIXTURE = [*settings().suppress_health_check, HealthCheck.function_scoped
 
 
 @settings(max_examples=150, suppress_health_check=SHARED_FIXTURE)
-@given(key=st.binary(min_size=1, max_size=511), every_byte=st.booleans(), lower=st.booleans())
+@given(key=st.binary(min_size=1, max_size=4096), every_byte=st.booleans(), lower=st.booleans())
 def test_any_key_survives_percent_encoding(api: HttpApi, key: bytes, every_byte: bool, lower: bool) -> None:
     encoded = "".join(f"%{byte:02X}" for byte in key) if every_byte else quote(key, safe="/:")
     path = f"/kv/{encoded.lower() if lower and every_byte else encoded}"
@@ -140,8 +140,8 @@ def test_the_key_is_the_rest_of_the_path(api: HttpApi, path: str, key: bytes) ->
         ("/kv/%zz", b"x", {}, 400, "INVALID_KEY"),
         ("/kv/%+1", b"x", {}, 400, "INVALID_KEY"),
         ("/kv/a%c3%", b"x", {}, 400, "INVALID_KEY"),
-        ("/kv/" + "k" * 512, b"x", {}, 413, "KEY_TOO_LARGE"),
-        ("/kv/" + "%6b" * 512, b"x", {}, 413, "KEY_TOO_LARGE"),
+        ("/kv/" + "k" * 4097, b"x", {}, 413, "KEY_TOO_LARGE"),
+        ("/kv/" + "%6b" * 4097, b"x", {}, 413, "KEY_TOO_LARGE"),
         ("/kv/a", b"x" * 101, {}, 413, "VALUE_TOO_LARGE"),
         ("/kv/a", json.dumps({"value": "€" * 34}).encode(), JSON, 413, "VALUE_TOO_LARGE"),
         ("/kv/a", json.dumps({"value_base64": "eHh4" * 34}).encode(), JSON, 413, "VALUE_TOO_LARGE"),

@@ -50,7 +50,10 @@ def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: st
 
 
 def test_the_largest_transaction_is_handled_in_chunks(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    stages = [(transaction_json, "write_step"), (transactions.Step, "encode"), (transactions, "StepResult")]
+    stages = [
+        (transaction_json, "Put"), (transactions, "write_step"), (transactions.Step, "encode"),
+        (transactions, "StepResult"),
+    ]  # fmt: skip
     counted = [calls_per_iteration(monkeypatch, *stage) for stage in stages]
     answer = node.request("POST", "/txn", puts(MAX_STEPS))
     assert [result["key"] for result in answer.json["results"]] == [f"big/{number}" for number in range(MAX_STEPS)]

@@ -19,7 +19,9 @@ class Read:
 
     def __init__(self, *parts: bytes) -> None:
         self.budget = BodyBudget(100_000)
-        self.reader = RequestParser(body_limit_bytes=BODY_LIMIT_BYTES, budget=self.budget)
+        self.reader = RequestParser(
+            body_limit_bytes=BODY_LIMIT_BYTES, value_limit_bytes=BODY_LIMIT_BYTES, budget=self.budget
+        )
         self.events: list[Event] = []
         for part in parts:
             self.feed(part)
@@ -165,12 +167,12 @@ HOST = b"Host: x"
         (head(HOST, b"Content-Length: 1", b"Expect: 200-ok"), 417, "EXPECTATION_FAILED"),
         (b"GET /" + b"a" * HEAD_LIMIT_BYTES, 431, "HEADERS_TOO_LARGE"),
         (head(HOST, b"X: " + b"a" * HEAD_LIMIT_BYTES), 431, "HEADERS_TOO_LARGE"),
-        (head(HOST, *[b"X: y"] * 3000), 431, "HEADERS_TOO_LARGE"),
-        (head(HOST)[:-2] + b"X: " + b"a" * 40_000, 431, "HEADERS_TOO_LARGE"),
-        (head(HOST)[:-2] + b"X" * 40_000, 431, "HEADERS_TOO_LARGE"),
-        (b"\r\n" * 20_000, 431, "HEADERS_TOO_LARGE"),
-        (head(HOST, b"Transfer-Encoding: chunked") + b"0\r\n" + b"X: y\r\n" * 3000, 431, "HEADERS_TOO_LARGE"),
-        (head(HOST, b"Transfer-Encoding: chunked") + b"1;" + b"x" * 40_000, 431, "HEADERS_TOO_LARGE"),
+        (head(HOST, *[b"X: y"] * 12_000), 431, "HEADERS_TOO_LARGE"),
+        (head(HOST)[:-2] + b"X: " + b"a" * 100_000, 431, "HEADERS_TOO_LARGE"),
+        (head(HOST)[:-2] + b"X" * 100_000, 431, "HEADERS_TOO_LARGE"),
+        (b"\r\n" * 50_000, 431, "HEADERS_TOO_LARGE"),
+        (head(HOST, b"Transfer-Encoding: chunked") + b"0\r\n" + b"X: y\r\n" * 12_000, 431, "HEADERS_TOO_LARGE"),
+        (head(HOST, b"Transfer-Encoding: chunked") + b"1;" + b"x" * 100_000, 431, "HEADERS_TOO_LARGE"),
     ],
 )
 @pytest.mark.parametrize("step", [1 << 20, 1000, 1])

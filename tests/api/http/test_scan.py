@@ -283,7 +283,7 @@ def test_a_stream_that_breaks_has_no_proper_end(make_api: Any) -> None:
     # After the first page, the view is gone.
     original = api.service.scan
 
-    def lose_the_view(caller: Caller, body: bytes, deliver: Any) -> None:
+    def lose_the_view(caller: Caller, body: bytes, deliver: Any, db: int) -> None:
         if len(api.service.requests) == 1:
             api.service.views.clear()
         original(caller, body, deliver)
