@@ -105,12 +105,14 @@ def test_redis_py_and_django_use_the_database_of_their_url(cluster: Cluster, nod
     with redis.Redis.from_url(second) as one:
         assert (one.dbsize(), nodes[2].dbsize()) == (1, 0)
         long_key, largest = "k" * 4096, bytes(4 << 20)
-        one.set(long_key, largest)
+        assert one.eval("return redis.call('set', KEYS[1], ARGV[1], 'ex', 1000)", 1, long_key, largest) == b"OK"
+        assert one.lcs(long_key, "missing") == b""
         with one.pipeline(transaction=False) as pipeline:
             for _ in range(12):
                 pipeline.get(long_key)
             assert all(each == largest for each in pipeline.execute())
         assert one.move(long_key, 0)
+        assert 0 < nodes[2].ttl(long_key) <= 1000
         cache.clear()
         assert (one.dbsize(), nodes[2].dbsize()) == (0, 1)
 

@@ -108,14 +108,6 @@ def test_a_flush_in_batches_deletes_the_longest_keys(conn: Client, monkeypatch: 
     assert (one("dbsize"), conn("dbsize")) == (0, 1)
 
 
-def test_the_longest_value_moves_under_the_longest_key(conn: Client) -> None:
-    key, value = b"k" * 4096, b"v" * (4 << 20)
-    assert conn("eval", "return redis.call('set', KEYS[1], ARGV[1], 'ex', 100)", 1, key, value) == OK
-    assert conn("move", key, 15) == 1
-    last = in_db(conn, 15)
-    assert (last("get", key) == value, last("ttl", key), last("lcs", key, "missing")) == (True, 100, b"")
-
-
 def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_WATCHED_BYTES", 5000)
     assert conn("watch", "a" * 4096) == OK
