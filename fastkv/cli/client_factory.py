@@ -83,13 +83,21 @@ def loadgen_options() -> dict[str, Any]:
     return {"tls": LoadTls(ca, cert, key) if tls else None, "credentials": credentials()}
 
 
+def selected_db() -> int | None:
+    """Return the value of --db or FASTKV_DB; None if neither is given or the command has no such option."""
+    context = click.get_current_context(silent=True)
+    db: int | None = context.meta.get("fastkv.db") if context else None
+    return db
+
+
 def connect(endpoints: str, **options: Any) -> Client:
     """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
-    return connect_client(endpoints, **{"tls": client_tls() or False, **options})
+    return connect_client(endpoints, **{"db": selected_db(), "tls": client_tls() or False, **options})
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:
     """Return an asyncio client."""
+    options.setdefault("db", selected_db())
     return AsyncClient(endpoints, tls=client_tls() or False, credentials=credentials(), **options)

@@ -38,11 +38,17 @@ class TtlLookup:
 def item_fields(item: Item, ttls: TtlLookup | None = None) -> dict[str, object]:
     """Return an item's JSON fields. With `ttls`, include the remaining TTL of an expiring key."""
     value = {} if item.value is None else as_fields("value", item.value)
+    kind = {} if item.type == "string" else {"type": item.type}
     numbers = {"revision": item.revision, "version": item.version, "create_revision": item.create_revision}
     lease = {"lease": item.lease} if item.lease else {}
     ttl = {"ttl": ttls.left_s(item)} if ttls and (item.lease or item.deadline_ms) else {}
     stale = {} if item.applied_index is None else {"applied_index": item.applied_index, "age_ms": item.age_ms}
-    return {**as_fields("key", item.key), **value, **numbers, **lease, **ttl, **stale}
+    return {**as_fields("key", item.key), **value, **kind, **numbers, **lease, **ttl, **stale}
+
+
+def not_a_string(item: Item) -> str:
+    """Return the message for a key whose value cannot be printed or exported."""
+    return f"the key {escape_bytes(item.key[:60])!r} is a {item.type}, not a string"
 
 
 def print_items(scan: SyncScan, ttls: TtlLookup | None, *, as_json: bool) -> None:
@@ -62,6 +68,8 @@ def print_items(scan: SyncScan, ttls: TtlLookup | None, *, as_json: bool) -> Non
 
 
 def _line(item: Item) -> str:
+    if item.type != "string":
+        return escape_bytes(item.key) + click.style(f"\t({item.type})", dim=True)
     return escape_bytes(item.key) if item.value is None else f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}"
 
 

@@ -7,9 +7,9 @@ from typing import BinaryIO
 
 import click
 
-from fastkv.cli.client_factory import connect
-from fastkv.cli.item_format import TtlLookup, item_fields, print_items
-from fastkv.cli.options import cluster_options, consistency_option, lease_option, revision_option, ttl_option
+from fastkv.cli.client_factory import connect, selected_db
+from fastkv.cli.item_format import TtlLookup, item_fields, not_a_string, print_items
+from fastkv.cli.options import consistency_option, data_options, lease_option, revision_option, ttl_option
 from fastkv.cli.output import (
     Exit,
     argument_bytes,
@@ -24,6 +24,7 @@ from fastkv.cli.output import (
 from fastkv.cli.raw_args import RawArgsCommand, read_all, value_bytes
 from fastkv.client import Item
 from fastkv.client.results import ConsistencyName
+from fastkv.errors import WrongType
 from fastkv.wire.counter import HIGH, LOW
 
 if_revision_option = click.option(
@@ -40,7 +41,7 @@ prev_option = click.option("--prev", is_flag=True, help="Print the previous valu
 @consistency_option
 @revision_option
 @click.option("--raw", is_flag=True, help="Print the value's exact bytes, even on a terminal.")
-@cluster_options
+@data_options
 def get(
     key: str,
     consistency: ConsistencyName,
@@ -65,6 +66,8 @@ def get(
         raise click.UsageError("--raw and --json are mutually exclusive")
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         item = kv.get(argument_bytes(key), consistency=consistency, revision=revision)
+        if item.type != "string":
+            raise WrongType(not_a_string(item))
         fields = item_fields(item, TtlLookup(kv) if revision is None else None) if as_json else {}
     if item.value is None:
         _not_found(key, as_json)
@@ -79,9 +82,9 @@ def get(
 @click.command(cls=RawArgsCommand)
 @click.argument("keys", nargs=-1, required=True, metavar="KEY...")
 @consistency_option
-@cluster_options
+@data_options
 def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Print the values of several keys. Exit status 3 if any key is not found.
+    """Print the values of several keys. Exit status 3 if any key is not found, 1 if any is not a string.
 
     Prints one line per key, in the order given: the key, a tab and the value, escaped as in `fastkv scan`. Missing keys
     are reported on standard error. With --json each line is an object, and a missing key has "value": null. Up to 1024
@@ -100,8 +103,12 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
             print_json(item_fields(item) if item.exists else {**as_fields("key", item.key), "value": None})
         elif item.value is not None:
             click.echo(f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}")
+        elif item.exists:
+            click.echo(not_a_string(item), err=True)
         else:
             click.echo(f"key not found: {escape_bytes(item.key)}", err=True)
+    if any(item.type != "string" for item in items):
+        sys.exit(Exit.FAILED)
     sys.exit(Exit.DONE if all(item.exists for item in items) else Exit.NOT_FOUND)
 
 
@@ -114,7 +121,7 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
 @lease_option
 @if_revision_option
 @prev_option
-@cluster_options
+@data_options
 def put(
     key: str,
     value: str | None,
@@ -169,11 +176,12 @@ def put(
 @click.command(name="del", cls=RawArgsCommand)
 @click.argument("key", required=False)
 @click.option("--prefix", metavar="PREFIX", help="Delete all keys with PREFIX instead of KEY. Prompts on a terminal.")
-@click.option("--all", "every_key", is_flag=True, help="Delete all keys. Requires --yes without a terminal.")
+@click.option("--all", "every_key", is_flag=True,
+              help="Delete all keys of the database. Requires --yes without a terminal.")  # fmt: skip
 @click.option("--yes", is_flag=True, help="With --prefix or --all, do not prompt for confirmation.")
 @if_revision_option
 @prev_option
-@cluster_options
+@data_options
 def delete(
     key: str | None,
     prefix: str | None,
@@ -228,7 +236,7 @@ def delete(
 @click.option("--keys-only", is_flag=True, help="Print the keys without their values.")
 @consistency_option
 @revision_option
-@cluster_options
+@data_options
 def scan(
     prefix: str | None,
     start: str | None,
@@ -246,6 +254,7 @@ def scan(
 
     Each line has the key, a tab and the value. Unprintable bytes are escaped, as in \\n or \\xff, and a backslash is
     doubled. With --json each line is an object. JSON and terminal output include the remaining TTL of expiring keys.
+    A Redis collection has no tab and no value; JSON and terminal output show its type.
 
     \b
     Example:
@@ -273,7 +282,7 @@ def scan(
 @click.argument("key")
 @click.argument("revision", type=click.IntRange(min=0, max=(1 << 64) - 1))
 @click.argument("value")
-@cluster_options
+@data_options
 def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Compare and set: store VALUE only if KEY is at REVISION.
 
@@ -302,7 +311,7 @@ def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, a
 @click.option("--by", type=click.IntRange(LOW, HIGH), default=1, show_default=True, metavar="N",
               help="The amount to add; may be negative.")  # fmt: skip
 @ttl_option
-@cluster_options
+@data_options
 def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Increment the decimal integer stored at KEY. A missing key counts as 0.
 
@@ -329,7 +338,7 @@ def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: floa
 @click.argument("key")
 @click.argument("value")
 @ttl_option
-@cluster_options
+@data_options
 def append(key: str, value: str, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Append VALUE to the value of KEY, creating the key if it is missing.
 
@@ -375,7 +384,10 @@ def _delete_prefix(prefix: bytes, *, confirmed: bool, endpoints: str, timeout_s:
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         if prompt:
             count = sum(1 for _ in kv.scan(prefix, keys_only=True))
-            which = f"with prefix {escape_bytes(prefix)!r}" if prefix else "in the cluster"
+            db = selected_db() or 0
+            which = f"with prefix {escape_bytes(prefix)!r}" if prefix else ""
+            if db or not prefix:
+                which = f"{which} in database {db}".lstrip()
             if count and not click.confirm(f"Delete the {count:,} keys {which}?", err=True):
                 raise click.Abort
         deleted = kv.delete_prefix(prefix) if prefix else kv.delete_all()

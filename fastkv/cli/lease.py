@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.options import LEASE_ID, Duration, cluster_options
+from fastkv.cli.options import LEASE_ID, Duration, cluster_options, data_options
 from fastkv.cli.output import as_fields, escape_bytes, exit_on_error, print_json, print_table
 from fastkv.cli.subprocesses import until_stopped
 from fastkv.client import Client
@@ -107,9 +107,11 @@ def revoke(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> No
 
 @lease.command()
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
-@cluster_options
+@data_options
 def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the remaining TTL and the keys of lease ID. Exit status 1 if the lease is not found.
+
+    A lease may have keys in several databases. Only those in the selected database are listed.
 
     \b
     Example:

@@ -10,7 +10,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.lock_runner import Held, WatchedKey, run_while_held, wait_while_held
-from fastkv.cli.options import Duration, cluster_options
+from fastkv.cli.options import Duration, data_options
 from fastkv.cli.output import (
     Exit,
     argument_bytes,
@@ -63,7 +63,7 @@ class Holder(Held, Protocol):
 @ttl_option
 @wait_option
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
-@cluster_options
+@data_options
 def lock(
     name: str,
     ttl_s: float,
@@ -103,7 +103,7 @@ def lock(
 @ttl_option
 @wait_option
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
-@cluster_options
+@data_options
 def elect(
     name: str,
     candidate: str | None,

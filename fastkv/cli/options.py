@@ -12,6 +12,7 @@ import click
 
 DEFAULT_ENDPOINTS = "localhost:9001,localhost:9002,localhost:9003"
 LONGEST_TTL_S = 36_600 * 86_400
+DATABASE = click.IntRange(min=0, max=254)
 LEASE_ID = click.IntRange(min=1, max=(1 << 63) - 1)
 
 
@@ -89,7 +90,7 @@ _endpoints = click.option(
 )
 
 
-def _store_in_context(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+def _store_in_context(context: click.Context, parameter: click.Parameter, value: str | int | None) -> None:
     """Store an option in the context for `client_factory`, so that commands need not pass it along."""
     assert parameter.name is not None
     context.meta[f"fastkv.{parameter.name}"] = value
@@ -117,6 +118,14 @@ def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in reversed((_endpoints, *_tls_options)):
         command = option(command)
     return command
+
+
+def db_option(text: str = "The number of the database. [default: 0]") -> Callable[..., Any]:
+    """Return the option --db, which `client_factory` reads."""
+    return click.option(
+        "--db", type=DATABASE, metavar="N", envvar="FASTKV_DB", show_envvar=True, expose_value=False,
+        callback=_store_in_context, help=text,
+    )  # fmt: skip
 
 
 timeout_option = click.option(
@@ -172,6 +181,12 @@ log_format_option = click.option("--log-format", help="console or json. Also KV_
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of every command that connects to a cluster: --endpoints, --timeout and --json."""
     return endpoints_option(timeout_option(json_option(command)))
+
+
+def data_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of a command that names keys: --db and those of `cluster_options`."""
+    decorated: Callable[..., Any] = db_option()(cluster_options(command))
+    return decorated
 
 
 def node_options(command: Callable[..., Any]) -> Callable[..., Any]:

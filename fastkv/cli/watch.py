@@ -15,7 +15,7 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.error_handling import discard_output
 from fastkv.cli.item_format import item_fields
 from fastkv.cli.json_codec import dumps
-from fastkv.cli.options import cluster_options
+from fastkv.cli.options import data_options
 from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_error
 from fastkv.cli.raw_args import ExecCommand
 from fastkv.cli.subprocesses import encode_variable, run, until_stopped
@@ -29,7 +29,7 @@ from fastkv.client import Change, ClientClosed
               help="Start at this revision, which must still be in the history. [default: now]")  # fmt: skip
 @click.option("--prev", "--former", "prev", is_flag=True, help="Also print the previous value of each changed key.")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
-@cluster_options
+@data_options
 def watch(
     key: str | None,
     prefix: str | None,

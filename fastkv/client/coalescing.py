@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from itertools import islice
 from typing import Any
 
 from fastkv.client.batch_sender import DEFAULT_BATCH_SIZE, BatchReader, BatchWriter
@@ -30,6 +31,8 @@ WORKERS = 4
 SMALL_VALUE_WORKERS = 16
 """The same for puts of small values: it keeps the nodes busy while this process wakes the tasks that have responses."""
 SMALL_BYTES = 1024
+MAX_BATCH_BYTES = 16 << 20
+"""The approximate limit on the values of a batch, which is encoded into one buffer and has one deadline."""
 
 
 class _Group:
@@ -53,6 +56,16 @@ class _Group:
                 requests.append(one)
                 futures.append(future)
         return requests, futures
+
+    def count_that_fits(self, max_count: int) -> int:
+        """Return how many of the next requests fit in a batch: at least one, and at most `max_count`."""
+        if self.workers == WORKERS and self.requests and isinstance(self.requests[0], tuple):
+            nbytes = 0
+            for count, (_, value) in enumerate(islice(self.requests, max_count), 1):
+                nbytes += len(value)
+                if nbytes >= MAX_BATCH_BYTES:
+                    return count
+        return max_count
 
 
 def unwrap_revision(outcome: int | Reply | FastKVError) -> int:
@@ -118,7 +131,7 @@ class RequestCoalescer:
             failure: FastKVError = Timeout("timed out waiting for other in-flight requests to finish")
             try:
                 async with self._sender.permit(None) as permit:
-                    requests, futures = group.take(permit.max_count)
+                    requests, futures = group.take(group.count_that_fits(permit.max_count))
                     if not requests:
                         return
                     await self._sender.send(permit, requests, on_outcome, futures)

@@ -36,5 +36,6 @@ def format_page(page: bytes, count: int, keys_only: bool) -> bytes:
             raise ValueError(f"scan page is truncated in item {number}")
         key_at, value_at, start = offsets
         key = escape_bytes(page[key_at:value_at])
-        found.append(f"{key}\n" if keys_only else f"{key}\t{escape_bytes(page[value_at:start])}\n")
+        no_value = keys_only or page[key_at - 9]        # the record's type, which precedes the lease field
+        found.append(f"{key}\n" if no_value else f"{key}\t{escape_bytes(page[value_at:start])}\n")
     return "".join(found).encode()

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Iterator
 
 import pytest
 
 from fastkv.client import Client
-from fastkv.errors import LeaseNotFound
+from fastkv.errors import InvalidDatabase, LeaseNotFound
 from fastkv.testing import TemporaryCluster
 
 
@@ -39,7 +40,10 @@ def fastkv_client(_fastkv_shared_server: TemporaryCluster) -> Iterator[Client]:
         for lease in kv.leases().leases:
             with contextlib.suppress(LeaseNotFound):    # expired in the meantime
                 kv.revoke(lease.lease_id)
-        for db in kv.status()["health"]["databases"]:
-            with _fastkv_shared_server.connect(db=int(db)) as used:
-                used.delete_all()
+        kv.delete_all()
+        with contextlib.suppress(InvalidDatabase):      # raised after the last database
+            for db in itertools.count(1):
+                if kv.scan(limit=1, keys_only=True, db=db).next_page():
+                    with _fastkv_shared_server.connect(db=db) as other:
+                        other.delete_all()
         yield kv

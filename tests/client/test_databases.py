@@ -12,6 +12,7 @@ import pytest
 
 import fastkv
 from fastkv.client.marshalling import ITEMS, item_of
+from fastkv.codec import escaping, format_page
 from fastkv.codec import items as pure_items
 from fastkv.codec.record import RECORD_HEADER, decode_record
 from fastkv.testing import TemporaryCluster
@@ -96,3 +97,5 @@ def test_the_type_is_separated_from_the_version(code: int, name: str, value: byt
     assert (item.type, item.version, item.value, item.exists) == (name, 3, value, True)
     assert item == pure_items.ItemFactory(fastkv.Item).from_record(b"k", record) == item_of(b"k", decode_record(record))
     assert (item == fastkv.Item(b"k", value, 9, 3, 8)) == (code == 0)
+    page = pure_items.PAGE.pack(9, 1, 0) + pure_items.ROW.pack(1, 0) + record + b"k"
+    assert format_page(page, 1, False) == escaping.format_page(page, 1, False) == (b"k\n" if code else b"k\t\n")

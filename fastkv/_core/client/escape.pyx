@@ -6,6 +6,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u16, read_u32, read_u64
+from fastkv._core.record cimport record_type
 
 cdef extern from "Python.h":
     bint Py_UNICODE_ISPRINTABLE(Py_UCS4 character)
@@ -97,6 +98,7 @@ def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
     cdef uint64_t revision = 0
     cdef uint32_t items = 0, value_len = 0
     cdef uint16_t cursor_len = 0, key_len = 0, reserved = 0
+    cdef const uint8_t* record = NULL
     cdef Py_ssize_t number
     cursor_init(&cursor, page, len(page))
     if read_u64(&cursor, &revision) < 0 or read_u32(&cursor, &items) < 0 or read_u16(&cursor, &cursor_len) < 0 \
@@ -104,12 +106,12 @@ def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
         raise ValueError(f"scan page of {len(page)} bytes is truncated")
     for number in range(count):
         if read_u16(&cursor, &key_len) < 0 or read_u16(&cursor, &reserved) < 0 or read_u32(&cursor, &value_len) < 0 \
-                or read_span(&cursor, RECORD_HEADER_BYTES, &at) < 0 or read_span(&cursor, key_len, &at) < 0 \
+                or read_span(&cursor, RECORD_HEADER_BYTES, &record) < 0 or read_span(&cursor, key_len, &at) < 0 \
                 or cursor_left(&cursor) < value_len:
             raise ValueError(f"scan page is truncated in item {number + 1}")
         put_escaped(out, at, key_len)
         read_span(&cursor, value_len, &at)
-        if not keys_only:
+        if not keys_only and not record_type(record):
             out.put_u8(ord("\t"))
             put_escaped(out, at, value_len)
         out.put_u8(ord("\n"))

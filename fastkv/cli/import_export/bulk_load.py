@@ -6,14 +6,16 @@ import asyncio
 import re
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from functools import cache
 from typing import Literal
 
 from fastkv.cli.import_export.conditional_puts import ConditionalPuts
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
 from fastkv.cli.output import ProgressCallback
 from fastkv.client import AsyncClient, Item
+from fastkv.codec import PRIVATE_DB
 from fastkv.errors import PreconditionFailed, RequestError
 from fastkv.wire.transactions import LONGEST_TTL_MS
 
@@ -36,6 +38,7 @@ LEASE_UNKNOWN = (
     "pass --lease-ttl TIME, --leased skip or --leased permanent"
 )
 LEASE_IN_STORE = "the stored key is attached to a lease and has another value; delete the key first to replace it"
+DB_TOO_HIGH = f"fastkv has no database above {PRIVATE_DB - 1}; import this one with --source-db and --db"
 CONTENDED = f"another client changed the key during each of {MAX_ATTEMPTS} attempts; stop it and import again"
 
 Leased = Literal["expire", "skip", "permanent"]
@@ -80,21 +83,21 @@ class ImportSummary:
 
 
 async def store(
-    kv: AsyncClient,
+    client_of: Callable[[int], AsyncClient],
     entries: Iterable[Entry | Refused],
     outcome: ImportSummary,
     report: ProgressCallback,
     total: int,
     policy: Policy,
 ) -> None:
-    """Store the entries in order, in batches, and count them in `outcome`.
+    """Store the entries in order, in batches, and count them in `outcome`. `client_of` is called once per database.
 
     If the cluster refuses one entry, such as a value that is too large, it is counted and the import continues. Any
     other error is raised; earlier batches are then stored, and the current batch may be partly stored.
     """
-    writer = _Writer(kv, policy, outcome)
+    writer_of = cache(lambda db: _Writer(client_of(db), policy, outcome))
     for batch in _batches(entries, outcome):
-        for result in await asyncio.gather(*map(writer.store, batch.values())):
+        for result in await asyncio.gather(*(writer_of(entry.db).store(entry) for entry in batch.values())):
             if isinstance(result, Refused):
                 outcome.refuse(result)
             else:
@@ -102,19 +105,22 @@ async def store(
         report(outcome.total, total)
 
 
-def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iterator[dict[bytes, Entry]]:
+def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iterator[dict[tuple[int, bytes], Entry]]:
     """Yield batches of distinct keys that can be written concurrently. A repeated key starts a new batch."""
-    batch: dict[bytes, Entry] = {}
+    batch: dict[tuple[int, bytes], Entry] = {}
     size = 0
     for entry in entries:
         if isinstance(entry, Refused):
             outcome.refuse(entry)
             continue
-        if entry.key in batch or len(batch) == BATCH_ENTRIES or size > BATCH_BYTES:
+        if entry.db >= PRIVATE_DB:
+            outcome.refuse(refused_key(entry.line, entry.key, DB_TOO_HIGH, entry.db))
+            continue
+        if (entry.db, entry.key) in batch or len(batch) == BATCH_ENTRIES or size > BATCH_BYTES:
             yield batch
             batch, size = {}, 0
-        batch[entry.key] = entry
-        size += len(entry.value)
+        batch[entry.db, entry.key] = entry
+        size += len(entry.key) + len(entry.value)
     if batch:
         yield batch
 
@@ -146,8 +152,8 @@ class _Writer:
             except PreconditionFailed:
                 continue        # the key changed after it was read, and may have a lease now
             except RequestError as error:
-                return refused_key(entry.line, entry.key, error)
-        return refused_key(entry.line, entry.key, CONTENDED)
+                return refused_key(entry.line, entry.key, error, entry.db)
+        return refused_key(entry.line, entry.key, CONTENDED, entry.db)
 
     def _without_lease(self, entry: Entry) -> Entry | Refused:
         """Replace the entry's lease by a TTL, because no client would keep the lease alive in this cluster."""
@@ -161,7 +167,7 @@ class _Writer:
         if RECIPE_HOLDER.match(entry.key):
             self._outcome.warn(f"a lock or similar key has no TTL in the file, and expires in {RECIPE_TTL_S:g} s")
             return replace(entry, ttl_s=RECIPE_TTL_S)
-        return refused_key(entry.line, entry.key, LEASE_UNKNOWN)
+        return refused_key(entry.line, entry.key, LEASE_UNKNOWN, entry.db)
 
     async def _write(self, entry: Entry, current: Item) -> str | Refused:
         left_s = _left_s(entry)
@@ -170,13 +176,15 @@ class _Writer:
             return "skipped"
         if current.lease:     # a put would detach the key from its lease, and take a lock from its holder
             if current.value != entry.value:
-                return refused_key(entry.line, entry.key, LEASE_IN_STORE)
+                return refused_key(entry.line, entry.key, LEASE_IN_STORE, entry.db)
             self._outcome.warn("the stored key has the same value, and stays attached to its lease")
             return "unchanged"
         if current.value == entry.value and await self._same_expiry(left_s, current):
             return "unchanged"
         if not self._policy.dry_run:
             await self._puts.put(entry.key, entry.value, current.revision, left_s)
+        if current.type != "string":
+            self._outcome.warn(f"the stored key was a {current.type}, and becomes a string")
         if current.deadline_ms and left_s is None:
             self._outcome.warn("the stored key had a TTL and the source has none, so the key becomes permanent")
         return "replaced" if current.exists else "new"

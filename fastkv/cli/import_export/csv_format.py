@@ -1,8 +1,9 @@
 """Reads and writes keys and values as CSV.
 
-An export has the header `key,value`, followed by the expiry columns if any key expires, and one row per key. If a key
-or value is not UTF-8, both are written in base64 and the row gets an extra cell, `base64`. The reader also accepts
-other delimiters, additional columns and a title above the header, as other programs and spreadsheets write them.
+An export has the header `key,value`, followed by the expiry and database columns if any key needs them, and one row per
+key. If a key or value is not UTF-8, both are written in base64 and the row gets an extra cell, `base64`. The reader
+also accepts other delimiters, additional columns and a title above the header, as other programs and spreadsheets write
+them.
 """
 
 from __future__ import annotations

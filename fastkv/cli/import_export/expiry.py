@@ -1,4 +1,4 @@
-"""The fields of a file that specify when a key expires: `ttl`, `expires_at` and `lease`."""
+"""The fields of a file that specify when a key expires (`ttl`, `expires_at` and `lease`), and its `db`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from functools import lru_cache
 from fastkv.cli.import_export.records import Entry, UnreadableError
 from fastkv.config.parsers import parse_quantity
 
-EXPORT_FIELDS = ("ttl", "expires_at", "lease")
+EXPORT_FIELDS = ("ttl", "expires_at", "lease", "db")
 """The fields of an export, in the order of its columns."""
 TTL_UNITS = {"ttl": "s", "ttl_s": "s", "ttl_seconds": "s", "expires_in": "s", "ttl_ms": "ms", "pttl": "ms"}
 METADATA = frozenset({"revision", "version", "create_revision", "applied_index", "age_ms"})
@@ -36,9 +36,9 @@ def fields(deadline_s: float) -> dict[str, object]:
 
 
 def apply(entry: Entry, others: Mapping[str, object]) -> Entry:
-    """Return the entry with the expiry that its other fields specify, and a warning if any field is ignored.
+    """Return the entry with the expiry and database in its other fields, and a warning for each ignored field.
 
-    Raises UnreadableError for an invalid expiry.
+    Raises UnreadableError for an invalid expiry or database.
     """
     given = {name: text for name, value in others.items() if value is not None and (text := str(value).strip())}
     ttls = [_seconds(name, given[name]) for name in TTL_UNITS if given.get(name, NO_TTL) != NO_TTL]
@@ -48,8 +48,13 @@ def apply(entry: Entry, others: Mapping[str, object]) -> Entry:
     if ttl_s == 0 and expires_at is None and not leased:
         raise UnreadableError("a ttl of 0 can mean expired or permanent: remove the entry, or leave its ttl empty")
     ignored = [name for name in given if name not in TTL_UNITS and name not in EXPORT_FIELDS and name not in METADATA]
+    db = given.get("db", "0")
+    if not re.fullmatch(r"[-+]?[\d.]+", db):        # another program's field, such as the name of an SQL database
+        db, ignored = "0", [*ignored, "db"]
+    elif not re.fullmatch(r"[0-9]{1,9}", db):
+        raise UnreadableError(f"invalid db {db[:40]!r}: expected the number of a database, such as 0 or 1")
     warnings = tuple(f"the field {name[:40]!r} is not imported" for name in ignored)
-    return replace(entry, ttl_s=ttl_s, expires_at=expires_at, leased=leased, warnings=warnings)
+    return replace(entry, ttl_s=ttl_s, expires_at=expires_at, leased=leased, warnings=warnings, db=int(db))
 
 
 def _seconds(name: str, text: str) -> float:

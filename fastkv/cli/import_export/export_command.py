@@ -13,18 +13,21 @@ from typing import Any, BinaryIO
 
 import click
 
-from fastkv.cli.client_factory import connect
+from fastkv.cli.client_factory import connect, selected_db
 from fastkv.cli.import_export import csv_format, expiry
+from fastkv.cli.import_export.database_scan import DatabaseScan
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES
 from fastkv.cli.import_export.records import from_base64
+from fastkv.cli.item_format import not_a_string
 from fastkv.cli.json_codec import dumps, loads
-from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option
-from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
+from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
+from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
 
 REPORT_EVERY = 1000
+MAX_REPORTED_KEYS = 10
 FILE_SUFFIXES = (".csv", ".jsonl")
 """A single argument with one of these may be FILE. `.json` is missing because many keys end in it."""
 
@@ -38,6 +41,7 @@ FILE_SUFFIXES = (".csv", ".jsonl")
 @click.option("--raw", is_flag=True,
               help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
 @consistency_option
+@db_option("Export only this database. [default: all]")
 @cluster_options
 def export(
     prefix: str,
@@ -54,6 +58,9 @@ def export(
     A PREFIX of "" selects all keys. All keys are read from one consistent view. Keys and values that are not UTF-8 are
     written as base64, so that `fastkv import` restores the same bytes. FILE is created or replaced only when the export
     is complete. An export has no revisions, so it is not a cluster backup; use `fastkv snapshot save` for that.
+
+    Without --db, all databases are exported at one revision. A key outside database 0 has the field `db`. Redis
+    collections cannot be exported: they are reported, the other keys are written, and the exit status is 1.
 
     A single argument that ends in .csv or .jsonl is a new FILE for all keys, unless a key starts with it. To replace
     an existing file, pass both PREFIX and FILE.
@@ -75,35 +82,67 @@ def export(
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
-    count = 0
+    count = left_out = 0
     with (
         exit_on_error(as_json=as_json),
         connect(endpoints, timeout=timeout_s) as kv,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
+        scan = DatabaseScan(kv, argument_bytes(prefix), consistency, selected_db())
 
         def records() -> Iterator[dict[str, Any]]:
-            nonlocal count
+            nonlocal count, left_out
             expiries = _Expiries(kv)
-            for item in kv.scan(prefix=argument_bytes(prefix), consistency=consistency):
-                assert item.value is not None
-                yield {**as_fields("key", item.key), **as_fields("value", item.value), **expiries.fields(item)}
+            for db, item in scan:
+                if item.value is None:
+                    left_out += 1
+                    if left_out <= MAX_REPORTED_KEYS:
+                        click.echo(f"not exported from database {db}: {not_a_string(item)}", err=True)
+                    continue
+                record = {**as_fields("key", item.key), **as_fields("value", item.value), **expiries.fields(item)}
+                yield {**record, "db": db} if db else record
                 count += 1
                 if count % REPORT_EVERY == 0:
                     report(count, None)
 
         if kind == "csv":
-            _write_table(records(), out, escaped=not raw)
+            _write_table(_by_database(records()), out, escaped=not raw)
         else:
-            out.writelines(dumps(record) + b"\n" for record in records())
+            out.writelines(dumps(record) + b"\n" for record in _by_database(records()))
+    for warning in scan.warnings:
+        click.echo(f"warning: {warning}", err=True)
     if as_json:
-        print_json({"keys": count, "file": str(file)})
+        gaps = {"left_out": left_out, "warnings": scan.warnings} if left_out or scan.warnings else {}
+        print_json({"keys": count, "file": str(file), **gaps})
+    elif left_out:
+        click.echo(f"{count:,} keys exported; {left_out:,} left out because they are not strings", err=True)
     elif count == 0:
         hint = '; FILE comes after PREFIX, and the prefix "" selects all keys' if prefix and str(file) == "-" else ""
         click.echo(f"no keys found with prefix {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
     elif str(file) != "-":
         click.echo(f"{count:,} keys")
+    if left_out:
+        sys.exit(Exit.FAILED)
+
+
+def _by_database(records: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Group interleaved records by database. Those of the first are streamed, and the others spooled."""
+    first: int | None = None
+    spools: dict[int, BinaryIO] = {}
+    with contextlib.ExitStack() as stack:
+        for record in records:
+            db = record.get("db", 0)
+            first = db if first is None else first
+            if db == first:
+                yield record
+                continue
+            if db not in spools:
+                spools[db] = stack.enter_context(tempfile.TemporaryFile())
+            spools[db].write(dumps(record) + b"\n")
+        for db in sorted(spools):
+            spools[db].seek(0)
+            yield from (loads(line.decode()) for line in spools[db])
 
 
 def _resolve_single_argument(
@@ -113,7 +152,7 @@ def _resolve_single_argument(
     file = Path(argument)
     if argument.lower().endswith(FILE_SUFFIXES) and not os.path.lexists(file) and os.path.isdir(file.parent):
         with connect(endpoints, timeout=timeout_s) as kv:
-            found = list(kv.scan(prefix=argument_bytes(argument), limit=1, keys_only=True, consistency=consistency))
+            found = list(DatabaseScan(kv, argument_bytes(argument), consistency, selected_db(), limit=1))
         if not found:
             click.echo(f"exporting all keys to the file {argument!r}", err=True)
             return "", file

@@ -11,21 +11,24 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from fastkv.cli.client_factory import async_client
+from fastkv.cli.client_factory import async_client, selected_db
 from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.cli.import_export.charset import open_text
+from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
-from fastkv.cli.options import Duration, NonEmptyPath, cluster_options
+from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, exit_on_error, print_json, progress_bar
+from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
 REDIS = ("redis://", "rediss://", "unix://")
@@ -52,6 +55,8 @@ class Source(NonEmptyPath):
 @click.option("--allow-partial", "partial", is_flag=True,
               help="Accept an incomplete source: one shard of a Redis Cluster, or one page from etcd.")  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
+@click.option("--source-db", type=click.IntRange(min=0), metavar="N", help="Read only this database of the source.")
+@db_option("Write the keys to this database. [default: the database that each key has in the source]")
 @cluster_options
 def import_(
     file: Path | str,
@@ -62,6 +67,7 @@ def import_(
     lease_ttl_s: float | None,
     partial: bool,
     dry_run: bool,
+    source_db: int | None,
     endpoints: str,
     timeout_s: float,
     as_json: bool,
@@ -77,8 +83,12 @@ def import_(
     imported: a leased key gets a TTL, or is refused if the remaining time is unknown.
 
     To import from Redis, pass an RDB file from `redis-cli --rdb`, or the URL of a running server:
-    redis://HOST:PORT/DATABASE, or rediss:// for TLS. Strings are imported with their remaining TTLs. The password is
-    read from REDISCLI_AUTH.
+    redis://HOST:PORT, or rediss:// for TLS. Strings are imported with their remaining TTLs. The password is read from
+    REDISCLI_AUTH.
+
+    Each key goes to the database that it has in the source, or to database 0 if it has none. With --db, all keys go to
+    that database; a source with several databases then requires --source-db. A URL that ends in /DATABASE reads only
+    that database, and writes to --db or database 0.
 
     Keys are written individually, so an import is not a transaction. Keys that already have the same value and expiry
     are not rewritten, so rerunning the command resumes an interrupted import.
@@ -90,19 +100,28 @@ def import_(
       fastkv import settings.csv --dry-run
       fastkv import consul.json
       fastkv import redis://localhost:6379
+      fastkv import dump.rdb --source-db 1 --db 5
     """
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
-    outcome = ImportSummary()
+    outcome, choice = ImportSummary(), DatabaseChoice(source_db, selected_db())
     with (
         exit_on_error(as_json=as_json),
-        _read(file, kind, encoding, timeout_s, header=header, partial=partial) as (total, entries),
+        _read(file, kind, encoding, timeout_s, choice, header=header, partial=partial) as (total, entries),
         progress_bar("import", quiet=as_json) as report,
     ):
 
         async def run() -> None:
-            async with async_client(endpoints, timeout=timeout_s) as kv:
-                await store(kv, entries, outcome, report, total, Policy(dry_run, leased, lease_ttl_s))
+            async with async_client(endpoints, timeout=timeout_s) as kv, AsyncExitStack() as others:
+
+                def client_of(db: int) -> AsyncClient:
+                    if db == (choice.target or 0):
+                        return kv
+                    other = async_client(endpoints, timeout=timeout_s, db=db)
+                    others.push_async_callback(other.close)
+                    return other
+
+                await store(client_of, entries, outcome, report, total, Policy(dry_run, leased, lease_ttl_s))
 
         try:
             asyncio.run(run())
@@ -117,32 +136,58 @@ def import_(
 
 @contextmanager
 def _read(
-    file: Path | str, kind: Format, encoding: str | None, timeout_s: float, *, header: bool | None, partial: bool
+    file: Path | str,
+    kind: Format,
+    encoding: str | None,
+    timeout_s: float,
+    choice: DatabaseChoice,
+    *,
+    header: bool | None,
+    partial: bool,
 ) -> Iterator[tuple[int, Iterable[Entry | Refused]]]:
-    """Yield the number of entries in the source and an iterable of them."""
+    """Yield the number of selected entries in the source and an iterable of them."""
     if isinstance(file, str):
         redis = RedisSource(file, timeout_s)
         if not partial:
             redis.check_complete()
-            if others := ", ".join(redis.other_databases()):
-                click.echo(f"warning: only database 0 is read; these databases have keys too: {others}", err=True)
-        yield redis.count(), redis.entries()
+        databases = _redis_databases(redis, choice)
+        if redis.url_db is not None:
+            choice = replace(choice, target=choice.target or 0)
+        yield redis.count(databases), choice.apply(redis.entries(databases))
         return
     with _open_seekable(file) as source:
         if kind == "auto" and is_rdb(source):
-            total = sum(1 for _ in read_rdb(source, verify=True, partial=partial))
-            yield total, read_rdb(source, verify=False, partial=partial)
+            total = choice.count(read_rdb(source, verify=True, partial=partial))
+            yield total, choice.apply(read_rdb(source, verify=False, partial=partial))
             return
         with open_text(source, encoding) as text:
             try:
-                total = sum(1 for _ in read_entries(text, kind, header=header, partial=partial))
+                total = choice.count(read_entries(text, kind, header=header, partial=partial))
             except BadImportError as error:
                 if name := UNSUPPORTED_SUFFIXES.get(file.suffix.lower()):
                     message = f"import does not read {name}: convert {file} to JSON or CSV ({error})"
                     raise BadImportError(message) from None
                 raise
         with open_text(source, encoding) as text:
-            yield total, read_entries(text, kind, header=header, partial=partial)
+            yield total, choice.apply(read_entries(text, kind, header=header, partial=partial))
+
+
+def _redis_databases(redis: RedisSource, choice: DatabaseChoice) -> list[int]:
+    """Return the databases to read from a Redis server."""
+    if (named := redis.url_db) is not None:
+        if choice.source not in (None, named):
+            raise click.UsageError(f"--source-db {choice.source} conflicts with database {named} in the URL")
+        if named and choice.target is None:
+            click.echo(f"warning: database {named} is imported into database 0; pass --db to choose another", err=True)
+        return [named]
+    if choice.source is not None:
+        return [choice.source]
+    databases = redis.databases()
+    if databases is None:
+        click.echo("warning: only database 0 is read, because Redis does not let this user list the others", err=True)
+        return [0]
+    choice.check(databases)
+    return databases
 
 
 def _open_seekable(file: Path) -> BinaryIO:

@@ -177,8 +177,5 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
     if kind != STRING:
         name, skipper = VALUES[kind]
         skipper(cursor)
-        return refused_key(number, key, f"fastkv stores strings, and this is a {name}")
-    value = cursor.string()
-    if database:
-        return refused_key(number, key, f"it is in database {database}, and only database 0 is read")
-    return Entry(number, key, value, ttl_s)
+        return refused_key(number, key, f"fastkv stores strings, and this is a {name}", database)
+    return Entry(number, key, cursor.string(), ttl_s, db=database)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from fastkv.cli.output import escape_bytes
 from fastkv.errors import FastKVError
@@ -36,6 +36,8 @@ class Entry:
     """Whether the key was attached to a lease in the source."""
     warnings: tuple[str, ...] = ()
     """Warnings about this entry, such as ignored fields. Identical warnings are reported once, with a count."""
+    db: int = 0
+    """The key's database; 0 if the source has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +46,14 @@ class Refused:
 
     line: int
     cause: str
+    db: int | None = field(default=None, compare=False)
+    """The entry's database in the source, if known."""
 
 
-def refused_key(line: int, key: bytes, why: object) -> Refused:
-    """Return a `Refused` that names the first 60 bytes of the key."""
-    return Refused(line, f"{escape_bytes(key[:60])!r}: {why}")
+def refused_key(line: int, key: bytes, why: object, db: int = 0) -> Refused:
+    """Return a `Refused` that names the first 60 bytes of the key, and its database unless that is 0."""
+    where = f" in database {db}" if db else ""
+    return Refused(line, f"{escape_bytes(key[:60])!r}{where}: {why}", db)
 
 
 class UnreadableError(ValueError):

@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import os
+import re
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import count
 from typing import Any
 from urllib.parse import urlsplit
 
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
 
 SCAN_COUNT = 1000
+MAX_PROBED_DATABASES = 1024
 NO_DEADLINE, NO_KEY = -1, -2
 """PTTL's replies for a permanent key and for a missing key."""
 
 
 class RedisSource:
-    """One database of a Redis server, at a URL such as `redis://localhost:6379/0`."""
+    """A Redis server at a URL such as `redis://localhost:6379`. If the URL names a database, only it can be read."""
 
     def __init__(self, url: str, timeout_s: float) -> None:
         try:
@@ -28,7 +32,8 @@ class RedisSource:
         _check_address(url)
         with _redis_errors(url):
             password = os.environ.get("REDISCLI_AUTH")
-            self._redis: Any = Redis.from_url(url, password=password, socket_timeout=timeout_s)
+            self._open: Callable[..., Any] = partial(Redis.from_url, url, password=password, socket_timeout=timeout_s)
+            self._redis = self._open()
         self._url = url
 
     def check_complete(self) -> None:
@@ -43,12 +48,28 @@ class RedisSource:
         if info.get("master_link_status") == "down":
             raise incomplete(f"{_redacted(self._url)} is a replica that is not in sync; import from its primary")
 
-    def other_databases(self) -> list[str]:
-        """Return the databases that have keys but are not read, unless the address selects a database."""
-        if "db" in self._redis.get_connection_kwargs():
-            return []
+    @property
+    def url_db(self) -> int | None:
+        """The database that the address names, if any."""
+        db = self._redis.get_connection_kwargs().get("db")
+        return None if db is None else int(db)
+
+    def databases(self) -> list[int] | None:
+        """Return the databases that have keys, or None if the user may not find out."""
+        from redis import ResponseError
+
+        found = []
         with _redis_errors(self._url):
-            return [name[2:] for name in self._info() if name[:2] == "db" and name[2:].isdigit() and name != "db0"]
+            with suppress(ResponseError):       # an ACL can deny INFO
+                return sorted(int(name[2:]) for name in self._redis.info("keyspace") if re.fullmatch(r"db\d+", name))
+            for db in range(MAX_PROBED_DATABASES):
+                try:
+                    with self._open(db=db) as redis:
+                        if redis.dbsize():
+                            found.append(db)
+                except ResponseError as error:
+                    return found if "out of range" in str(error) or "cluster mode" in str(error) else None
+        return None
 
     def _info(self) -> dict[str, Any]:
         from redis import ResponseError
@@ -69,31 +90,42 @@ class RedisSource:
             return False
         return info["cluster_state"] == "ok" and int(info["cluster_size"]) == 1
 
-    def count(self) -> int:
-        """Return the number of keys."""
-        with _redis_errors(self._url):
-            return int(self._redis.dbsize())
+    def count(self, databases: Iterable[int]) -> int:
+        """Return the number of keys in the databases."""
+        total = 0
+        for db in databases:
+            with _redis_errors(self._url), self._open(db=db) as redis:
+                total += int(redis.dbsize())
+        return total
 
-    def entries(self) -> Iterator[Entry | Refused]:
-        """Yield every string key with its deadline. Keys of other types are refused."""
-        number, cursor = 0, 0
+    def entries(self, databases: Iterable[int]) -> Iterator[Entry | Refused]:
+        """Yield every string key of the databases with its deadline. Keys of other types are refused."""
+        numbers = count(1)
+        for db in databases:
+            with self._open(db=db) as redis:
+                yield from self._entries(redis, db, numbers)
+
+    def _entries(self, redis: Any, db: int, numbers: Iterator[int]) -> Iterator[Entry | Refused]:
+        cursor = 0
         while True:
             with _redis_errors(self._url):
-                cursor, keys = self._redis.scan(cursor, count=SCAN_COUNT)
-                pipeline = self._redis.pipeline(transaction=False)
+                cursor, keys = redis.scan(cursor, count=SCAN_COUNT)
+                pipeline = redis.pipeline(transaction=False)
                 for key in keys:
                     pipeline.get(key)
                     pipeline.pttl(key)
                 replies = pipeline.execute(raise_on_error=False)
             now = time.time()
             for key, value, left_ms in zip(keys, replies[::2], replies[1::2], strict=True):
-                number += 1
+                number = next(numbers)
                 if isinstance(value, Exception) and str(value).startswith("WRONGTYPE"):
-                    yield refused_key(number, key, "fastkv stores strings, and this key has another type")
+                    yield refused_key(number, key, "fastkv stores strings, and this key has another type", db)
                 elif errors := [reply for reply in (value, left_ms) if isinstance(reply, Exception)]:
-                    yield refused_key(number, key, f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}")
+                    cause = f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}"
+                    yield refused_key(number, key, cause, db)
                 elif value is not None and left_ms != NO_KEY:       # it may have expired since SCAN
-                    yield Entry(number, key, value, expires_at=None if left_ms == NO_DEADLINE else now + left_ms / 1000)
+                    expires_at = None if left_ms == NO_DEADLINE else now + left_ms / 1000
+                    yield Entry(number, key, value, expires_at=expires_at, db=db)
             if not cursor:
                 return
 

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, watch_option
-from fastkv.cli.options import endpoints_option, json_option, timeout_option
+from fastkv.cli.options import db_option, endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json, print_table
 from fastkv.errors import FastKVError
 
 if TYPE_CHECKING:
     from fastkv.cli.inspect.comparison import Pair
+    from fastkv.client import Item
 
 DIFFERENCES_SHOWN = 1000
 
@@ -24,6 +25,7 @@ DIFFERENCES_SHOWN = 1000
     "--limit", type=click.IntRange(min=0), default=100, show_default=True,
     help="The number of keys to show. All keys are compared, and differences are shown beyond this limit.",
 )  # fmt: skip
+@db_option()
 @endpoints_option
 @timeout_option
 @watch_option
@@ -31,8 +33,8 @@ DIFFERENCES_SHOWN = 1000
 def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
     """Show each node's data and check that the nodes agree.
 
-    Each node reads from its own store. Replication lag during writes does not count as a difference. If a node cannot
-    be read, the others are still compared.
+    One database is compared. Each node reads from its own store. Replication lag during writes does not count as a
+    difference. If a node cannot be read, the others are still compared.
 
     Exit status: 0 the nodes agree, 1 they differ, 4 a node cannot be read.
 
@@ -100,13 +102,13 @@ def _pair_fields(pair: Pair) -> dict[str, Any]:
     first = next(iter(having.values()))
     described: dict[str, Any] = {
         **as_fields("key", pair.key),
-        **as_fields("value", first.value or b""),
+        **_value_fields(first),
         "revision": first.revision,
         "version": first.version,
         "agreement": pair.agreement.value,
     }
     others = {
-        name: None if item is None else {"revision": item.revision, **as_fields("value", item.value or b"")}
+        name: None if item is None else {"revision": item.revision, **_value_fields(item)}
         for name, item in pair.items.items()
         if item != first
     }
@@ -115,14 +117,22 @@ def _pair_fields(pair: Pair) -> dict[str, Any]:
     return described
 
 
+def _value_fields(item: Item) -> dict[str, Any]:
+    return {**as_fields("value", item.value or b"")} if item.type == "string" else {"type": item.type}
+
+
+def _value_text(fields: dict[str, Any]) -> str:
+    return f"({fields['type']})" if "type" in fields else shortened(text_of(fields, "value"))
+
+
 def _show(view: dict[str, Any]) -> None:
     rows = []
     for pair in view["pairs"]:
         style = {"different": "red", "behind": "yellow"}.get(pair["agreement"])
-        rows.append(([text_of(pair, "key"), shortened(text_of(pair, "value")), f"{pair['revision']:,}",
+        rows.append(([text_of(pair, "key"), _value_text(pair), f"{pair['revision']:,}",
                       pair["agreement"]], style))
         for name, item in pair.get("elsewhere", {}).items():
-            value = "(missing)" if item is None else shortened(text_of(item, "value"))
+            value = "(missing)" if item is None else _value_text(item)
             rows.append((["", value, "" if item is None else f"{item['revision']:,}", f"on {name}"], style))
     print_table(("key", "value", "revision", "nodes"), rows)
     if view["keys"] > len(view["pairs"]):

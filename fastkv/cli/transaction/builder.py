@@ -162,7 +162,11 @@ def _as_lines(verb: str, fields: dict[str, Any], result: Any) -> Iterator[str]:
                 yield key if item.value is None else f"{key}\t{escape_bytes(item.value)}"
         case "get" | "put" | "delete" if isinstance(result, Item):
             missing = f"key not found: {escape_bytes(result.key)}"
-            yield missing if result.value is None else f"{escape_bytes(result.key)}\t{escape_bytes(result.value)}"
+            key = escape_bytes(result.key)
+            if result.value is None:
+                yield key if result.exists else missing
+            else:
+                yield f"{key}\t{escape_bytes(result.value)}"
         case "delete" if "prefix" in fields:
             yield f"{result:,} deleted"
         case "delete":

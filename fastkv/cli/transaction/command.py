@@ -8,7 +8,7 @@ import sys
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.options import cluster_options
+from fastkv.cli.options import data_options
 from fastkv.cli.output import Exit, exit_on_error, print_json
 from fastkv.cli.raw_args import read_all
 from fastkv.cli.transaction.json_format import read_document
@@ -17,7 +17,7 @@ from fastkv.errors import PreconditionFailed
 
 
 @click.command()
-@cluster_options
+@data_options
 def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Execute a transaction from standard input atomically, at one revision.
 

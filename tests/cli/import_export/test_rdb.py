@@ -63,7 +63,7 @@ def test_keys_keep_their_remaining_ttl(redis: RealRedis, monkeypatch: pytest.Mon
 def test_what_fastkv_cannot_store_is_named(redis: RealRedis) -> None:
     makers = {"list": "rpush {} {}", "set": "sadd {} {}", "sorted set": "zadd {} 1.5 {}", "hash": "hset {} f {}"}
     makers["stream"] = "xadd {} * f {}"
-    commands, expected = [], ["'other': it is in database 1, and only database 0 is read"]
+    commands, expected = [], []
     for name, maker in makers.items():
         for member in ("1", "ab", LONG):
             key = f"{maker[:4]}-{len(member)}"
@@ -72,7 +72,7 @@ def test_what_fastkv_cannot_store_is_named(redis: RealRedis) -> None:
     commands += ["xgroup create xadd-1 g 0", "xreadgroup group g c streams xadd-1 >"]
     redis(b"function", b"load", b"#!lua name=l\nredis.register_function('f', function() end)")
     entries, refused = read(saved(redis, *commands, "set k v", "select 1", "set other v"))
-    assert (list(entries), refused) == ([b"k"], sorted(expected))
+    assert ({key: entry.db for key, entry in entries.items()}, refused) == ({b"k": 0, b"other": 1}, sorted(expected))
 
 
 def test_any_corruption_is_detected(redis: RealRedis) -> None:

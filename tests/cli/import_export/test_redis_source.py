@@ -74,11 +74,8 @@ def test_a_repeated_import_takes_over_changed_ttls(tmp_path, one_node: str) -> N
         redis(b"expire", b"again/shorter", b"1000")
         redis(b"expire", b"again/expiring", b"3000")
         redis(b"persist", b"again/persisted")
-        redis(b"select", b"1")
-        redis(b"set", b"elsewhere", b"v")
         result = run(*command)
         assert result.stdout == "0 new, 4 replaced, 0 unchanged, 0 refused\n"
-        assert "these databases have keys too: 1" in result.stderr
         assert [item.ttl and round(item.ttl, -3) for item in kv.scan("again/")] == [3000, 9000, None, 1000]
 
 
