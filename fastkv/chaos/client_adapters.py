@@ -12,8 +12,10 @@ import uuid
 from collections.abc import Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple, Protocol
+from urllib.parse import urlencode
 
 from fastkv.chaos.http_client import HttpClient, HttpClientError, Response
+from fastkv.chaos.keys import DATABASES, locate
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
 from fastkv.client.transaction import Transaction
@@ -36,7 +38,7 @@ class Read(NamedTuple):
 
 
 class ClientAdapter(Protocol):
-    """A client of the cluster that runs one operation at a time."""
+    """A client of the cluster that runs one operation at a time. It takes keys by their names; see `keys`."""
 
     kind: str
     node: str | None
@@ -49,7 +51,10 @@ class ClientAdapter(Protocol):
         """Store a value and return the revision. Raises PreconditionFailed if the key is not at `expected`."""
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
-        """Atomically write the keys that have a value and read the others. Return the revision and the reads."""
+        """Atomically write the keys that have a value and read the others. Return the revision and the reads.
+
+        All keys must be in one database.
+        """
 
     async def delete(self, key: str) -> int | None:
         """Delete a key. Return the revision, -1 if the response omits it, or None if the key did not exist."""
@@ -64,45 +69,64 @@ class LibraryAdapter:
     def __init__(self, kind: str, endpoints: str, node: str | None) -> None:
         self.kind = kind
         self.node = node
-        self._client = AsyncClient(endpoints, timeout=TIMEOUT_S, follow_leader=node is None)
+        self._clients = {
+            db: AsyncClient(endpoints, db=db, timeout=TIMEOUT_S, follow_leader=node is None) for db in DATABASES
+        }
         self._with_lease = cycle((True, False))
 
     async def get(self, key: str, consistency: ConsistencyName) -> Read:
         """See `ClientAdapter`."""
-        item = await self._client.get(key, consistency=consistency)
+        db, key = locate(key)
+        item = await self._clients[db].get(key, consistency=consistency)
         return Read(item.text, item.revision)
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
         """See `ClientAdapter`. Expiring keys alternate between a lease and a per-key TTL."""
+        db, key = locate(key)
+        client = self._clients[db]
         ttl = None if ttl_ms is None else ttl_ms / 1000
         if ttl is None or not next(self._with_lease):
-            return await self._client.put(key, value, if_revision=expected, ttl=ttl)
+            return await client.put(key, value, if_revision=expected, ttl=ttl)
         try:
-            lease = await self._client.grant(ttl)
-            await self._client.keep_alive(lease)
-            return await self._client.put(key, value, if_revision=expected, lease=lease)
+            lease = await client.grant(ttl)
+            await client.keep_alive(lease)
+            return await client.put(key, value, if_revision=expected, lease=lease)
         except LeaseNotFound as ended:
             raise NotDone(str(ended)) from None
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
         """See `ClientAdapter`."""
         transaction = Transaction()
-        for key, value in keys.items():
+        for name, value in keys.items():
+            db, key = locate(name)
             if value is None:
                 transaction.get(key)
             else:
                 transaction.put(key, value)
-        await self._client.commit(transaction)
+        await self._clients[db].commit(transaction)
         read = {key: item for key, item in zip(keys, transaction.results, strict=True) if keys[key] is None}
         return transaction.revision, {key: Read(item.text, item.revision) for key, item in read.items()}
 
     async def delete(self, key: str) -> int | None:
         """See `ClientAdapter`."""
-        return -1 if await self._client.delete(key) else None
+        db, key = locate(key)
+        return -1 if await self._clients[db].delete(key) else None
 
     async def close(self) -> None:
         """See `ClientAdapter`."""
-        await self._client.close()
+        for client in self._clients.values():
+            await client.close()
+
+
+def _with_query(path: str, db: int, **parameters: object) -> str:
+    """Add the database, unless it is the default, and the parameters that are not None."""
+    query = urlencode({name: value for name, value in {"db": db or None, **parameters}.items() if value is not None})
+    return f"{path}?{query}" if query else path
+
+
+def _key_path(name: str, **parameters: object) -> str:
+    db, key = locate(name)
+    return _with_query(f"/kv/{key}", db, **parameters)
 
 
 class HttpAdapter:
@@ -117,7 +141,7 @@ class HttpAdapter:
 
     async def get(self, key: str, consistency: ConsistencyName) -> Read:
         """See `ClientAdapter`."""
-        response = await self._request("GET", f"/kv/{key}?consistency={consistency}")
+        response = await self._request("GET", _key_path(key, consistency=consistency))
         if response.status == 404:
             return Read(None, 0)
         document = response.json()
@@ -125,10 +149,8 @@ class HttpAdapter:
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
         """See `ClientAdapter`."""
-        query = "" if expected is None else f"?if_revision={expected}"
-        if ttl_ms is not None:
-            query = f"?ttl={ttl_ms / 1000}"
-        response = await self._request("PUT", f"/kv/{key}{query}", value.encode())
+        path = _key_path(key, if_revision=expected, ttl=None if ttl_ms is None else ttl_ms / 1000)
+        response = await self._request("PUT", path, value.encode())
         revision: int = response.json()["revision"]
         if response.status == 412:
             raise PreconditionFailed(revision=revision)
@@ -136,14 +158,17 @@ class HttpAdapter:
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
         """See `ClientAdapter`."""
-        steps = [{"put": {"key": key, "value": value}} if value else {"get": key} for key, value in keys.items()]
-        document = (await self._request("POST", "/txn", json.dumps({"then": steps}).encode())).json()
+        steps: list[dict[str, object]] = []
+        for name, value in keys.items():
+            db, key = locate(name)
+            steps.append({"put": {"key": key, "value": value}} if value else {"get": key})
+        document = (await self._request("POST", _with_query("/txn", db), json.dumps({"then": steps}).encode())).json()
         read = {key: result for key, result in zip(keys, document["results"], strict=True) if keys[key] is None}
         return document["revision"], {key: Read(one["value"], one.get("revision") or 0) for key, one in read.items()}
 
     async def delete(self, key: str) -> int | None:
         """See `ClientAdapter`."""
-        response = await self._request("DELETE", f"/kv/{key}")
+        response = await self._request("DELETE", _key_path(key))
         return None if response.status == 404 else int(response.json()["revision"])
 
     async def _request(self, method: str, path: str, body: bytes = b"") -> Response:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from fastkv.chaos.cluster import Cluster, ClusterError, eventually
+from fastkv.chaos.keys import DATABASES, name_of
 from fastkv.chaos.workload import token_of
 from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
@@ -90,12 +91,13 @@ async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:
 
 
 async def _content(endpoint: str) -> Content:
-    """Return all keys and values in one node's local store."""
+    """Return all keys, by their names, and values in one node's local store."""
+    content: Content = {}
     async with AsyncClient(endpoint, timeout=SCAN_TIMEOUT_S, follow_leader=False) as client:
-        return {
-            item.key.decode(): (token_of(item.text), item.revision)
-            async for item in client.scan(consistency="stale")
-        }
+        for db in DATABASES:
+            async for item in client.scan(consistency="stale", db=db):
+                content[name_of(db, item.key.decode())] = token_of(item.text), item.revision
+    return content
 
 
 def compare_states(states: Mapping[str, Mapping[str, Any]]) -> list[str]:

@@ -11,6 +11,7 @@ import json
 import shutil
 import time
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from fastkv.chaos.cluster import Cluster, ClusterError
 from fastkv.chaos.convergence import check_convergence
 from fastkv.chaos.faults import FAULTS, FaultContext, FaultStep
 from fastkv.chaos.history import Recorder, read_history
+from fastkv.chaos.keys import name_of
 from fastkv.chaos.linearizability import Verdict
 from fastkv.chaos.monitor import ClusterMonitor
 from fastkv.chaos.namespaces import NamespaceNetwork
@@ -32,7 +34,7 @@ from fastkv.chaos.scenarios import MODES, schedule
 from fastkv.chaos.timeline import timeline
 from fastkv.chaos.watch_checker import WatchLog
 from fastkv.chaos.watchers import Watchers
-from fastkv.chaos.workload import HOT_PREFIX, Workload
+from fastkv.chaos.workload import HOT_DATABASES, HOT_PREFIX, Workload
 
 HISTORY = "history.jsonl"
 WARM_UP_S = 0.5
@@ -64,20 +66,21 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     network: Network = NamespaceNetwork(names) if plan.network == "namespaces" else ProxyNetwork(names, seed=plan.seed)
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
     cluster = Cluster(plan.directory, network, log_bytes=MODES[plan.mode].log_bytes)
-    watch_log = WatchLog(HOT_PREFIX)
+    watch_logs = [WatchLog(name_of(db, HOT_PREFIX)) for db in HOT_DATABASES]
     try:
         await network.start()
         progress.log(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
         await cluster.start()
         with Recorder(plan.directory / HISTORY) as recorder:
-            watchers = Watchers(cluster.endpoints, watch_log, plan.seed)
-            watchers.start()
-            try:
+            async with AsyncExitStack() as stack:
+                watchers = [Watchers(cluster.endpoints, watch_log, plan.seed) for watch_log in watch_logs]
+                for pair in watchers:
+                    pair.start()
+                    stack.push_async_callback(pair.stop)
                 await _Run(plan, record, cluster, recorder, progress).execute()
                 if not record.convergence.divergence:
-                    await watchers.catch_up()
-            finally:
-                await watchers.stop()
+                    for pair in watchers:
+                        await pair.catch_up()
         await _stop_all(cluster, record)
     finally:
         cluster.kill_all()
@@ -85,8 +88,9 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     progress.update("checking the history for linearizability")
     history = read_history(plan.directory / HISTORY)
     record.linearizable, record.explanation = check_linearizability(history)
-    record.changes_told, record.past_reads = len(watch_log.changes), watch_log.past_reads
-    record.watch_violations = watch_log.violations(history)
+    record.changes_told = sum(len(watch_log.changes) for watch_log in watch_logs)
+    record.past_reads = sum(watch_log.past_reads for watch_log in watch_logs)
+    record.watch_violations = [text for watch_log in watch_logs for text in watch_log.violations(history)]
     result = check_run(record)
     _write_results(plan, record, result, progress)
     return result

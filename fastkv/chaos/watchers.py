@@ -7,6 +7,7 @@ import random
 from collections import deque
 
 from fastkv.chaos.client_adapters import TIMEOUT_S
+from fastkv.chaos.keys import locate, name_of
 from fastkv.chaos.watch_checker import RevisionRange, WatchLog
 from fastkv.chaos.workload import HOT_PREFIX, token_of
 from fastkv.client import AsyncClient
@@ -22,15 +23,19 @@ RECENT = 500
 
 
 class Watchers:
-    """Two watchers: one follows the leader, and the other stays on any node for as long as that node serves it."""
+    """Two watchers: one follows the leader, and the other stays on any node for as long as that node serves it.
+
+    They watch the database of `watch_log.prefix`.
+    """
 
     def __init__(self, endpoints: str, watch_log: WatchLog, seed: int) -> None:
         self._endpoints = endpoints
         self._watch_log = watch_log
+        self._db, _ = locate(watch_log.prefix)
         self._rng = random.Random(f"watchers {seed}")
         self._clients = {
-            "the watcher at the leader": AsyncClient(endpoints, timeout=TIMEOUT_S),
-            "the watcher at any node": AsyncClient(endpoints, timeout=TIMEOUT_S, follow_leader=False),
+            "the watcher at the leader": AsyncClient(endpoints, db=self._db, timeout=TIMEOUT_S),
+            "the watcher at any node": AsyncClient(endpoints, db=self._db, timeout=TIMEOUT_S, follow_leader=False),
         }
         self._recent: deque[tuple[int, str]] = deque(maxlen=RECENT)
         self._following: dict[asyncio.Task[None], str] = {}
@@ -44,7 +49,7 @@ class Watchers:
 
     async def catch_up(self) -> None:
         """Wait until the watchers have received all events. The cluster must be healthy."""
-        async with AsyncClient(self._endpoints, timeout=CATCH_UP_S) as kv:
+        async with AsyncClient(self._endpoints, db=self._db, timeout=CATCH_UP_S) as kv:
             await kv.put(LAST_KEY, "")
         _, lagging = await asyncio.wait(self._following, timeout=CATCH_UP_S)
         self._watch_log.errors += [f"{self._following[task]} never received the last write" for task in lagging]
@@ -74,7 +79,8 @@ class Watchers:
                         async for change in watch:
                             if change.key.decode() == LAST_KEY:
                                 break
-                            self._record_event(span, change.revision, change.key.decode(), change.text)
+                            key = name_of(self._db, change.key.decode())
+                            self._record_event(span, change.revision, key, change.text)
                 return
             except (Compacted, NotDone):
                 await asyncio.sleep(PAUSE_S)
@@ -90,7 +96,7 @@ class Watchers:
             if self._recent:
                 revision, key = self._rng.choice(self._recent)
                 try:
-                    item = await kv.get(key, revision=revision)
+                    item = await kv.get(locate(key)[1], revision=revision)
                 except (Compacted, NotDone):
                     continue
                 self._watch_log.record_read(revision, key, token_of(item.text))

@@ -2,7 +2,7 @@
 
 There are two kinds of keys. All clients share a few *hot* keys, which are replaced every few seconds so that each key's
 history stays short enough to check. Each client also writes its own *write-once* keys, which must exist at the end if
-they were acknowledged.
+they were acknowledged. Keys of both kinds are in several databases, and some are long; see `keys`.
 """
 
 from __future__ import annotations
@@ -18,16 +18,20 @@ from typing import NamedTuple
 from fastkv.chaos.client_adapters import ClientAdapter, HttpAdapter, LibraryAdapter, Read
 from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.history import Output, Recorder
+from fastkv.chaos.keys import DATABASES, LONG, locate, name_of
 from fastkv.chaos.scenarios import WorkloadSpec
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import FastKVError, NotDone, PreconditionFailed
 
 HOT_PREFIX = "hot/"
-HOT_KEYS = 6
+HOT_DATABASES = DATABASES[:2]
+HOT_KEYS = ("0", "1", f"{LONG}0", f"{LONG}1")
+"""The ends of the hot keys, which are the same in each of HOT_DATABASES."""
 HOT_FOR_S = 4.0
 ONCE_KEYS = 20_000
 """The number of write-once keys, spread over the whole run, so that the data of a long run stays bounded."""
 ONCE_AT_FIRST = 500
+ONCE_LONG_SHARE = 0.1
 ONCE_BYTES = (16, 512)
 """Write-once keys accumulate and disk growth is checked, so their values are small in every mode."""
 MAX_OPERATIONS = 1_000_000
@@ -143,10 +147,12 @@ class Workload:
             token = f"{client}:{own}:{rng.randint(*(ONCE_BYTES if f == 'once' else self._spec.value_bytes))}"
             if f == "once":
                 self._once_begun += 1
-                client = await self._put(client, adapter, f"once/{client}/{own}", token, None)
+                padding = LONG if rng.random() < ONCE_LONG_SHARE else ""
+                key = name_of(rng.choice(DATABASES), f"once/{padding}{client}/{own}")
+                client = await self._put(client, adapter, key, token, None)
             else:
-                numbers = rng.sample(range(HOT_KEYS), 3 if f == "txn" else 1)
-                keys = [f"{HOT_PREFIX}{int(now / HOT_FOR_S)}/{number}" for number in numbers]
+                db, ends = rng.choice(HOT_DATABASES), rng.sample(HOT_KEYS, 3 if f == "txn" else 1)
+                keys = [name_of(db, f"{HOT_PREFIX}{int(now / HOT_FOR_S)}/{end}") for end in ends]
                 client = await self._hot(client, adapter, f, keys, token, rng)
             await asyncio.sleep(rng.uniform(0, 2 * self._pause_s))
 
@@ -200,7 +206,7 @@ class Workload:
                 revision, done = refused.revision, False
             self._seen[key] = revision
             self._recorder.ok(op, done, rev=revision, node=adapter.node)
-            if key.startswith("once/"):
+            if locate(key)[1].startswith("once/"):
                 self.once[key] = token
 
         return await self._recorded(client, adapter, f, op, call)
