@@ -304,3 +304,20 @@ def test_the_page_has_no_setting_that_the_code_lacks() -> None:
     named = set(re.findall(r"^\| `([a-z_.]+\.[a-z_]+)` \|", page, re.MULTILINE))
     assert named == {f"{section}.{key}" for section, key, _ in SETTINGS} | {"cluster.data_dir", "cluster.nodes"}
     assert all(f"`{variable}`" in page for variable in [*ENVIRONMENT.values(), *VARIABLES])
+
+
+@pytest.mark.parametrize(
+    ("text", "expected_kib"),
+    [
+        ("limits: {connections: 100}", (4096, 16_384, 16_384)),
+        ("limits: {client_frame_bytes: 2MiB}", (1984, 2048, 16_384)),
+        ("limits: {http_body_bytes: 1MiB}", (1024, 16_384, 1024)),
+        ("limits: {peer_frame_bytes: 18MiB}", (1984, 4096, 8192)),
+        ("raft: {max_uncommitted_bytes: 26MiB}", (4096, 10_240, 10_240)),
+        ("limits: {value_bytes: 2MiB, peer_frame_bytes: 20MiB}", (2048, 4096, 8192)),
+    ],
+)
+def test_default_size_limits_fit_the_other_settings(tmp_path: Path, text: str, expected_kib: tuple[int, ...]) -> None:
+    (path := tmp_path / "limits.yaml").write_text(text)
+    limits = load_config(path, {}, {}).limits
+    assert (limits.value_bytes >> 10, limits.client_frame_bytes >> 10, limits.http_body_bytes >> 10) == expected_kib

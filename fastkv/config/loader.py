@@ -27,7 +27,7 @@ from fastkv.config.settings import (
     ServerSettings,
     StorageSettings,
 )
-from fastkv.config.validation import Origins, fit_default_value_limit, is_localhost, validate_config
+from fastkv.config.validation import Origins, fit_default_limits, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
@@ -172,7 +172,7 @@ def load_file(path: Path | None) -> tuple[NodeConfig, Origins]:
     sections: dict[str, Any] = {}
     for name, element in root.known_children(name for name in SECTIONS if "." not in name):
         sections[name] = _cluster(element, origins) if name == "cluster" else _section(element, origins)
-    return fit_default_value_limit(NodeConfig(**sections), origins), origins
+    return fit_default_limits(NodeConfig(**sections), origins), origins
 
 
 def _section(element: Element, origins: Origins) -> Any:

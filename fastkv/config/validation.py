@@ -15,8 +15,8 @@ ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
-MIN_DEFAULT_VALUE_BYTES = 1 * MIB
-"""The default of `limits.value_bytes` in 0.2. Other limits never lower the default below it."""
+MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
+"""The defaults of 0.2. Other settings never lower a default below them."""
 
 
 class Origins:
@@ -39,19 +39,22 @@ class Origins:
         return path in self.locations
 
 
-def fit_default_value_limit(config: NodeConfig, origins: Origins) -> NodeConfig:
-    """Lower an unset `limits.value_bytes` to what the other limits allow, so that files written for 0.2 stay valid."""
-    if "limits.value_bytes" in origins:
-        return config
+def fit_default_limits(config: NodeConfig, origins: Origins) -> NodeConfig:
+    """Lower the size limits that are not set to what the other settings allow, so that files for 0.2 stay valid."""
     raft, limits = config.raft, config.limits
-    fitting_bytes = min(
-        limits.value_bytes,
-        limits.client_frame_bytes - FRAME_SLACK_BYTES,
-        limits.http_body_bytes,
-        min(limits.peer_frame_bytes, raft.max_uncommitted_bytes) - raft.open_limit_bytes - FRAME_SLACK_BYTES,
+
+    def fit(name: str, allowed_bytes: int) -> int:
+        size: int = getattr(limits, name)
+        return size if f"limits.{name}" in origins else max(min(size, allowed_bytes), MIN_DEFAULT_BYTES[name])
+
+    # A request can become one log entry, which must fit into a frame to another node.
+    entry_bytes = min(limits.peer_frame_bytes, raft.max_uncommitted_bytes) - raft.open_limit_bytes
+    frame_bytes, body_bytes = fit("client_frame_bytes", entry_bytes), fit("http_body_bytes", entry_bytes)
+    value_bytes = fit("value_bytes", min(body_bytes, min(frame_bytes, entry_bytes) - FRAME_SLACK_BYTES))
+    fitted = dataclasses.replace(
+        limits, value_bytes=value_bytes, client_frame_bytes=frame_bytes, http_body_bytes=body_bytes
     )
-    value_bytes = max(fitting_bytes, MIN_DEFAULT_VALUE_BYTES)
-    return dataclasses.replace(config, limits=dataclasses.replace(limits, value_bytes=value_bytes))
+    return dataclasses.replace(config, limits=fitted)
 
 
 def validate_config(config: NodeConfig, origins: Origins) -> None:

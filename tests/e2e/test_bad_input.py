@@ -241,13 +241,13 @@ def test_an_unknown_opcode_is_answered_and_the_connection_stays_open(single: Nod
 def test_too_large_and_malformed_requests(single: Node) -> None:
     with fastkv.connect(single.endpoint, timeout=60) as kv:
         with pytest.raises(fastkv.TooLarge):
-            kv.put("k" * 512, "v")
+            kv.put("k" * 4097, "v")
         with pytest.raises(fastkv.TooLarge):
-            kv.put("k", b"v" * ((1 << 20) + 1))
+            kv.put("k", b"v" * ((4 << 20) + 1))
         with pytest.raises(fastkv.InvalidKey):
             kv.put("", "v")
-        kv.put("k" * 511, b"v" * (1 << 20))
-        assert len(kv.get("k" * 511).value or b"") == 1 << 20
+        kv.put("k" * 4096, b"v" * (4 << 20))
+        assert len(kv.get("k" * 4096).value or b"") == 4 << 20
         revision = kv.put("c", "1", if_revision=0)
         with pytest.raises(fastkv.PreconditionFailed) as caught:
             kv.put("c", "2", if_revision=0)
@@ -256,8 +256,8 @@ def test_too_large_and_malformed_requests(single: Node) -> None:
         ("PUT", "/kv/a", b"{nonsense", {"Content-Type": "application/json"}, (400, "INVALID_JSON")),
         ("PUT", "/kv/a", b"", {"Content-Type": "application/json"}, (400, "EMPTY_BODY")),
         ("PUT", "/kv/a", b"{}", {"Content-Type": "application/json"}, (400, "VALUE_REQUIRED")),
-        ("PUT", "/kv/" + "k" * 512, b"v", {}, (413, "KEY_TOO_LARGE")),
-        ("PUT", "/kv/a", b"v" * ((1 << 20) + 1), {}, (413, "VALUE_TOO_LARGE")),
+        ("PUT", "/kv/" + "k" * 4097, b"v", {}, (413, "KEY_TOO_LARGE")),
+        ("PUT", "/kv/a", b"v" * ((4 << 20) + 1), {}, (413, "VALUE_TOO_LARGE")),
         ("GET", "/nowhere", None, {}, (404, "NOT_FOUND")),
         ("GET", "/kv/a?consistency=maybe", None, {}, (400, "INVALID_PARAMETER")),
     ]:
