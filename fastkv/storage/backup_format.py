@@ -15,10 +15,12 @@ from xxhash import xxh3_64_intdigest
 from fastkv.errors import BackupExists, BadBackup
 from fastkv.file_kinds import HEAD_BYTES, STORE, identify
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.lmdb.format import KIND
+from fastkv.storage.lmdb.format import KIND, OLD_FORMAT, format_for
 
 MAGIC = b"fkvback1"
-VERSION = 1
+VERSION = 2
+"""The same layout as OLD_VERSION. It marks a store of format 4, which 0.2.0 would otherwise report as corrupt."""
+OLD_VERSION = 1
 TRAILER_BYTES = 4096
 _EXPORT_STARTS = (b'{"key', b"key,value", b'\xef\xbb\xbf"=""key')
 _HEAD = struct.Struct("<8sII")
@@ -60,6 +62,8 @@ class Backup:
     """In UTC, by the clock of the client that requested the backup."""
     time_lag_ms: int = 0
     """The most that the cluster's time lagged the wall clock; 0 if unknown."""
+    version: int = OLD_VERSION
+    """The format of the file."""
 
     @property
     def file_bytes(self) -> int:
@@ -71,8 +75,9 @@ def encode_trailer(backup: Backup) -> bytes:
     """Encode the trailer that follows the snapshot."""
     fields = asdict(backup)
     lag = _LAG.pack(fields.pop("time_lag_ms"))
+    version = fields.pop("version")
     encoded = json.dumps(fields, sort_keys=True).encode()
-    body = _HEAD.pack(MAGIC, VERSION, len(encoded)) + encoded + lag
+    body = _HEAD.pack(MAGIC, version, len(encoded)) + encoded + lag
     body += bytes(TRAILER_BYTES - _CHECKSUM_BYTES - len(body))
     return body + xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
 
@@ -93,11 +98,12 @@ def read_backup(path: Path) -> Backup:
     if xxh3_64_intdigest(page[:-_CHECKSUM_BYTES]).to_bytes(_CHECKSUM_BYTES, "little") != page[-_CHECKSUM_BYTES:]:
         raise BadBackup(f"{path} is corrupt: trailer checksum mismatch")
     _, version, length = _HEAD.unpack_from(page)
-    if version != VERSION:
-        raise BadBackup(f"{path} has unsupported format {version}; this release reads format {VERSION}")
+    if version not in (OLD_VERSION, VERSION):
+        raise BadBackup(f"{path} has unsupported format {version}; this release reads formats up to {VERSION}")
     try:
         end = _HEAD.size + length
-        backup = Backup(**json.loads(page[_HEAD.size : end]), time_lag_ms=_LAG.unpack_from(page, end)[0])
+        (lag_ms,) = _LAG.unpack_from(page, end)
+        backup = Backup(**json.loads(page[_HEAD.size : end]), time_lag_ms=lag_ms, version=version)
     except (TypeError, ValueError, struct.error) as error:
         raise BadBackup(f"{path} has an invalid trailer: {error}") from None
     if nbytes != backup.file_bytes:
@@ -136,6 +142,7 @@ def describe_state(
     return Backup(
         cluster, node, meta.applied_index, meta.applied_term, meta.revision, keys,
         f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at, info.time_lag_ms,
+        OLD_VERSION if format_for(meta, is_extended=False) == OLD_FORMAT else VERSION,
     )  # fmt: skip
 
 

@@ -133,10 +133,10 @@ def test_another_format_is_named(tmp_path: Path, made: bytes) -> None:
     path = tmp_path / "later"
     path.write_bytes(made)
     page = bytearray(encode_trailer(read_backup(path)))
-    page[8:12] = (2).to_bytes(4, "little")
+    page[8:12] = (3).to_bytes(4, "little")
     page[-8:] = xxh3_64_intdigest(bytes(page[:-8])).to_bytes(8, "little")
     path.write_bytes(made[:-TRAILER_BYTES] + page)
-    with pytest.raises(BadBackup, match="format 2"):
+    with pytest.raises(BadBackup, match="format 3"):
         read_backup(path)
 
 
