@@ -127,9 +127,9 @@ KINDS: dict[str, tuple[Callable[[Path], Path], str]] = {
     "identity": (newer_identity, "format 2, but this release (fastkv {}) supports formats up to 1"),
     "segment": (newer_segment, "format 2, but this release (fastkv {}) supports formats up to 1"),
     "seal": (newer_seal, "format 2, but this release (fastkv {}) supports formats up to 1"),
-    "store": (newer_store, "format 4, but this release (fastkv {}) supports formats up to 3"),
-    "fetched snapshot": (newer_fetched_snapshot, "format 4, but this release (fastkv {}) supports formats up to 3"),
-    "snapshot": (newer_snapshot, "format 4, but this release (fastkv {}) supports formats up to 3"),
+    "store": (newer_store, "format 5, but this release (fastkv {}) supports formats up to 4"),
+    "fetched snapshot": (newer_fetched_snapshot, "format 5, but this release (fastkv {}) supports formats up to 4"),
+    "snapshot": (newer_snapshot, "format 5, but this release (fastkv {}) supports formats up to 4"),
     "LMDB": (newer_lmdb, "LMDB format 2, but this release (fastkv {}) supports formats up to 1"),
 }
 kinds = pytest.mark.parametrize(("make", "says"), KINDS.values(), ids=KINDS.keys())
@@ -211,7 +211,7 @@ def test_a_version_with_a_bad_checksum_is_corruption(data: Path) -> None:
 def test_a_meta_record_with_a_bad_checksum_is_corruption(data: Path) -> None:
     put_meta(data / "store" / lmdb_format.DATA_FILE, whole=False)
     check_format_versions(data)
-    with pytest.raises(DamagedStore, match=r"a record cannot be read: .* has format 4"):
+    with pytest.raises(DamagedStore, match=r"a record cannot be read: .* has format 5"):
         lmdb_verify.verify(data / "store" / lmdb_format.DATA_FILE, content_limit_bytes=0)
 
 
@@ -234,5 +234,5 @@ def test_a_fetched_snapshot_of_a_newer_release_is_refused(data: Path, tmp_path: 
     incoming.finish(results.put)
     refused = results.get(timeout=60)
     assert isinstance(refused, SnapshotRefused)
-    assert "has format 4" in str(refused)
+    assert "has format 5" in str(refused)
     assert not (store.parent / "store.ready").exists()

@@ -109,7 +109,7 @@ def test_another_nodes_store_is_refused(tmp_path: Path, cluster: str, node_id: s
 def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
     OpenStore(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.put(META_KEY, struct.pack("<IIQQQQ", 1, 0, 1, 1, 1, 1)))
-    with pytest.raises(StorageError, match=r"has format 1; this release reads format 3"):
+    with pytest.raises(StorageError, match=r"has format 1; this release reads formats 2 to 4"):
         OpenStore(tmp_path)
 
 

@@ -1,0 +1,222 @@
+"""Nodes and clients of earlier releases, built from the Git history, together with this release."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import fastkv
+from fastkv._core.codes import Status
+from fastkv.version import PROTOCOL_VERSION
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.e2e.leadership import transfer_leadership
+from tests.e2e.load import Writers
+from tests.e2e.test_rolling_upgrade import cluster_versions, until_agreed
+from tests.fixtures import checkouts, features
+from tests.fixtures.release import SMALL, digest, unpack
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
+
+PREVIOUS, PREVIOUS_VERSION = "d3a7bfe", 5
+PINNED = {"KV_PROTOCOL_VERSION": str(PREVIOUS_VERSION)}
+WITHIN_S = 120.0
+
+
+@pytest.fixture
+def previous() -> Path:
+    return checkouts.build(PREVIOUS)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, previous: Path) -> Iterator[Cluster]:
+    """Three nodes of the previous release."""
+    cluster = Cluster(tmp_path, 3, extra=SMALL)
+    try:
+        for node in cluster:
+            checkouts.start(node, previous)
+        for node in cluster:
+            features.wait_for_version(node, PREVIOUS_VERSION)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def metric(node: Node, name: str) -> float:
+    lines = node.request("GET", "/metrics")[1].decode().splitlines()
+    return next(float(line.split()[-1]) for line in lines if line.startswith(f"fastkv_{name} "))
+
+
+def wait_until_caught_up(cluster: Cluster, node: Node) -> None:
+    applied = cluster.leader(within_s=WITHIN_S).request("GET", "/health")[1]["applied_index"]
+    eventually(lambda: node.request("GET", "/health")[1]["applied_index"] >= applied, within_s=WITHIN_S, what="the log")
+
+
+def replace(cluster: Cluster, node: Node, writers: Writers, checkout: Path | None, *, pinned: bool = False) -> None:
+    """Restart a node with another checkout, or with this one."""
+    assert node.stop() == 0
+    writers.until(20)
+    if checkout:
+        checkouts.start(node, checkout)
+    else:
+        node.start(environment=PINNED if pinned else None)
+    wait_until_caught_up(cluster, node)
+    writers.until(20)
+
+
+def drop_log(cluster: Cluster, node: Node) -> None:
+    """Stop a node, and write until the others have deleted the log that it needs."""
+    assert node.stop() == 0
+    with fastkv.connect(cluster.endpoints, timeout=60) as kv:
+        last_index = kv.log()["last_index"]
+
+        def dropped() -> bool:
+            kv.put("writer-ballast", bytes(60_000))
+            running = [other for other in cluster if other.running]
+            return all(other.request("GET", "/cluster/log")[1]["first_index"] > last_index + 1 for other in running)
+
+        eventually(dropped, within_s=WITHIN_S, what="the log to be compacted")
+
+
+def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(cluster: Cluster, previous: Path) -> None:
+    first, second, third = cluster
+    deletions = features.write_short_keys(first, PREVIOUS_VERSION)
+    state = features.describe(first, PREVIOUS_VERSION)
+
+    def check_state() -> None:
+        until_agreed(cluster)
+        for node in cluster:
+            assert features.describe(node, PREVIOUS_VERSION) == state
+            features.check_deletions(node, deletions)
+
+    with Writers(cluster.endpoints, count=2) as writers:
+        replace(cluster, first, writers, None, pinned=True)
+        replace(cluster, second, writers, None)
+        replace(cluster, third, writers, None)
+        assert cluster_versions(cluster) == {PREVIOUS_VERSION}
+        assert features.write_extended_keys(first) == {Status.UNSUPPORTED}
+        with fastkv.connect(second.endpoint, follow_leader=False, timeout=60) as kv, pytest.raises(fastkv.Unsupported):
+            kv.put(features.LONG_KEYS[0], b"")
+        backup = str(cluster.directory / features.BACKUP)
+        save = ("snapshot", "save", backup, "--endpoints", first.endpoint)
+        checkouts.run_python(checkouts.REPOSITORY, "-m", "fastkv", *save)
+        checkouts.run_python(previous, "-m", "fastkv", "snapshot", "status", backup)
+        for node in (third, second, first):
+            replace(cluster, node, writers, previous)
+    assert (writers.failures, writers.lost()) == ([], [])
+    check_state()
+
+    with Writers(cluster.endpoints, count=2) as writers:
+        for node in cluster:
+            replace(cluster, node, writers, None)
+        for node in cluster:
+            features.wait_for_version(node, PROTOCOL_VERSION)
+        writers.until(20)
+    assert (writers.failures, writers.lost()) == ([], [])
+    check_state()
+    assert {status for status, _ in features.read_records(first, features.EXTENDED_KEYS)} == {Status.KEY_NOT_FOUND}
+    assert features.write_extended_keys(first) == {Status.OK}
+    until_agreed(cluster)
+    for node in cluster:
+        assert {status for status, _ in features.read_records(node, features.EXTENDED_KEYS)} == {Status.OK}
+
+
+def test_snapshots_and_large_values_pass_between_the_releases(cluster: Cluster, previous: Path) -> None:
+    first, second, old = cluster
+    deletions = features.write_short_keys(old, PREVIOUS_VERSION)
+
+    drop_log(cluster, first)
+    first.start()                   # both possible sources run the previous release
+    wait_until_caught_up(cluster, first)
+    assert metric(first, "snapshots_installed_total") >= 1
+
+    assert second.stop() == 0
+    second.start()
+    transfer_leadership(cluster, old)
+    value = os.urandom(4 << 20)
+    with (
+        Writers(first.endpoint, count=2, exactly_once=False, follow_leader=False) as writers,
+        fastkv.connect(first.endpoint, follow_leader=False, timeout=60) as kv,
+    ):
+        kv.put("large", value)
+        assert kv.get_and_set("large", value[::-1]).value == value
+        writers.until(20)
+    assert (writers.failures, writers.lost()) == ([], [])
+    state = features.describe(old, PREVIOUS_VERSION)
+
+    drop_log(cluster, old)
+    checkouts.start(old, previous)  # both possible sources run this release
+    wait_until_caught_up(cluster, old)
+    assert metric(old, "snapshots_installed_total") >= 1
+    until_agreed(cluster)
+    for node in cluster:
+        assert features.describe(node, PREVIOUS_VERSION) == state
+        features.check_deletions(node, deletions)
+
+
+def test_the_previous_release_reports_format_4_as_newer(tmp_path: Path, previous: Path) -> None:
+    (directory := tmp_path / "single").mkdir()
+    config = ("--config", str(Cluster(directory, 1, extra=SMALL).config))
+    unpack("features", directory / "data", "protocol-7")
+    store = directory / "data" / "node-1" / "store" / "data.mdb"
+    before = digest(store.read_bytes())
+    backup = str(directory / "data" / features.BACKUP)
+    restore = ("snapshot", "restore", backup, *config, "--keep-name", "--data-dir", str(tmp_path / "restored"))
+    for command, newer in ((("serve", *config), 4), (("check", str(store.parents[1])), 4), (restore, 2)):
+        output = checkouts.run_python(previous, "-m", "fastkv", *command, status=1)
+        assert f"has format {newer}" in output
+        assert "damaged" not in output.lower(), output
+    assert digest(store.read_bytes()) == before
+
+
+def test_the_previous_release_reports_a_finalized_log_as_newer(tmp_path: Path, previous: Path) -> None:
+    """Until the next checkpoint, only the log shows the new version."""
+    with running_cluster(tmp_path, 1, extra="storage: {checkpoint_age_s: 3600}") as cluster:
+        (node,) = cluster
+        features.wait_for_version(node, PROTOCOL_VERSION)
+        assert features.write_extended_keys(node) == {Status.OK}
+        records = features.read_records(node, features.EXTENDED_KEYS)
+        node.kill()
+        output = checkouts.run_python(previous, "-m", "fastkv", "serve", "--config", str(cluster.config), status=1)
+        assert "NEWER_VERSION" in output
+        cluster.start()
+        assert features.read_records(node, features.EXTENDED_KEYS) == records
+
+
+CLIENT = """
+import sys, fastkv
+with fastkv.connect(sys.argv[1], timeout=60) as kv:
+    revision = kv.put("old", "1")
+    assert kv.get("old").revision == revision
+    assert len(kv.get("large").value) == 4 << 20
+    keys = [item.key for item in kv.scan(prefix=b"")]
+    assert [item.key for item in kv.scan(prefix=b"", reverse=True)] == keys[::-1]
+    assert [item.key for item in kv.scan(prefix=b"k", limit=2)] == [key for key in keys if key[:1] == b"k"][:2]
+    print([(key[-1], len(key)) for key in keys])
+    if hasattr(kv, "watch"):
+        lease = kv.grant(3600)
+        kv.put("leased", "1", lease=lease)
+        assert kv.keep_alive(lease) > 0 and kv.leases(lease).keys == [b"leased"]
+        assert len(kv.leases(int(sys.argv[2])).keys) == 1
+        kv.revoke(lease)
+        with kv.watch(prefix=b"", after=0) as watch:
+            seen = {next(watch).key for _ in range(len(keys) + 2)}
+        assert seen == {*keys, b"leased"}
+"""
+
+
+@pytest.mark.parametrize("release", ["9a73eff", PREVIOUS])
+def test_earlier_clients_work_with_long_keys_and_databases(tmp_path: Path, release: str) -> None:
+    checkout = checkouts.build(release)
+    with running_cluster(tmp_path, 1) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
+        (node,) = cluster
+        features.wait_for_version(node, PROTOCOL_VERSION)
+        assert features.write_extended_keys(node) == {Status.OK}
+        lease = kv.grant(3600)
+        kv.put(b"l" * 1000, b"", lease=lease)
+        kv.put("large", bytes(4 << 20))
+        output = checkouts.run_python(checkout, "-c", CLIENT, node.endpoint, str(lease))
+    keys = sorted([*features.LONG_KEYS, b"l" * 1000, b"large", b"old"])
+    assert output == f"{[(key[-1], len(key)) for key in keys]}\n"
