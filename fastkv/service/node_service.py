@@ -48,6 +48,7 @@ ROLE_NAMES = {
     LEARNER: "Learner",
 }
 """The display names of the Raft roles."""
+READ_EVERYTHING = "read permission on '*' in every database"
 
 
 class NodeService:
@@ -230,13 +231,13 @@ class NodeService:
                 readable = [key for key in in_db if _may_read(caller, key, key + b"\0", db)]
                 deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
             else:
-                text = action_denied(caller, f"inspect lease {lease_id}", "owning it, or read permission on '*'")
+                text = action_denied(caller, f"inspect lease {lease_id}", f"owning it, or {READ_EVERYTHING}")
                 deliver(Status.PERMISSION_DENIED, 0, 0, text)
 
         if lease_id or _may_read_everything(caller):
             self._after_read_index(serve, deliver)
         else:
-            deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", "read permission on '*'"))
+            deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", READ_EVERYTHING))
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once all acknowledged writes are applied on this node; see `Service.confirm`."""

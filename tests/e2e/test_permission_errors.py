@@ -29,7 +29,8 @@ READ_AND_WRITE_KEY = "lacks read and write permission on key 'b/k'"
 READ_PREFIX = "lacks read permission on key prefix 'b/'"
 WRITE_PREFIX = "lacks write permission on key prefix 'b/'"
 READ_ALL = "lacks read permission on the range of all keys"
-LIST_LEASES = "may not list leases: that requires read permission on '*'"
+READ_EVERYTHING = "read permission on '*' in every database"
+LIST_LEASES = f"may not list leases: that requires {READ_EVERYTHING}"
 
 
 @pytest.fixture(scope="module")
@@ -212,7 +213,7 @@ def check_lease_errors(node: Node) -> None:
             f"may not attach key 'a/0' to lease {own} or attach key 'a/1' to lease {lease} or "
             f"attach key 'a/2' to lease {lease} or attach one of 47 more: {LEASE_RULE}"
         )
-        inspect = denied(f"may not inspect lease {lease}: that requires owning it, or read permission on '*'")
+        inspect = denied(f"may not inspect lease {lease}: that requires owning it, or {READ_EVERYTHING}")
         assert error_of(a.leases, lease) == http_error(node, "GET", f"/lease/{lease}") == inspect
 
 
