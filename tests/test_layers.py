@@ -155,6 +155,14 @@ def test_a_node_is_observed_only_through_its_status(path: Path) -> None:
     assert not list(inside_a_node(path.read_text()))
 
 
+TYPED_APIS = sorted(path for path in (PACKAGE / "api").rglob("*.py") if "binary" not in path.relative_to(PACKAGE).parts)
+ENCODINGS = {"fastkv.service.encoded", "fastkv.wire.transactions", "fastkv.wire.watches", "fastkv.codec.record"}
+
+
+def test_only_the_binary_api_knows_the_binary_encoding() -> None:
+    assert not [short(path) for path in TYPED_APIS for _, module in imported(path) if module in ENCODINGS]
+
+
 def test_the_check_sees_what_is_read_through_a_node() -> None:
     source = """
 def f(self, node, config):

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 
 from fastkv._core.codes import Status
-from fastkv.service.interface import Deliver
+from fastkv.service.encoded import Deliver
 
 log = logging.getLogger(__name__)
 

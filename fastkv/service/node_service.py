@@ -1,17 +1,17 @@
-"""The implementation of `Service` for a node in this process."""
+"""The implementation of `Service` and `EncodedService` for a node in this process."""
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
 from fastkv._core.frontend.denials import action_denied, admin_denied, key_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
-from fastkv._core.internal_key import split_key
+from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
@@ -52,7 +52,7 @@ READ_EVERYTHING = "read permission on '*' in every database"
 
 
 class NodeService:
-    """Implements `interface.Service`, which documents the methods. Runs on the node's event loop."""
+    """Implements `Service` and `EncodedService`, which document the methods. Runs on the node's event loop."""
 
     def __init__(
         self,
@@ -145,7 +145,7 @@ class NodeService:
         once: tuple[int, int] | None = None,
         db: int = 0,
     ) -> None:
-        """Submit a write operation; see `Service.write`."""
+        """Submit a write operation; see `EncodedService.write`."""
         sink = self._sink_of(caller)
         self._node.ingress.submit(
             sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once, db=db
@@ -177,7 +177,7 @@ class NodeService:
         unread: Callable[[], int],
         db: int = 0,
     ) -> Callable[[], None]:
-        """Watch for changes; see `Service.watch`."""
+        """Watch for changes; see `EncodedService.watch`."""
         watch: Watch | None = None
         ended = False
         keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
@@ -208,7 +208,7 @@ class NodeService:
         return end
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0) -> None:
-        """Read all leases, or one with its keys; see `Service.leases`."""
+        """Read all leases, or one with its keys; see `EncodedService.leases`."""
 
         def serve() -> None:
             leases, now_ms = self._node.leases, self._node.time.now_ms
@@ -240,11 +240,11 @@ class NodeService:
             deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", READ_EVERYTHING))
 
     def confirm(self, deliver: Deliver) -> None:
-        """Deliver OK once all acknowledged writes are applied on this node; see `Service.confirm`."""
+        """Deliver OK once all acknowledged writes are applied on this node; see `EncodedService.confirm`."""
         self._after_read_index(lambda: deliver(Status.OK, 0, 0, b""), deliver)
 
     def confirm_permissions(self, deliver: Deliver) -> None:
-        """Deliver OK once this node has the current permissions; see `Service.confirm_permissions`."""
+        """Deliver OK once this node has the current permissions; see `EncodedService.confirm_permissions`."""
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status == Status.OVERLOADED and not self._node.ingress.refuse_reads:
@@ -266,12 +266,12 @@ class NodeService:
             ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
-        """Read one key at a revision; see `Service.read_as_of`."""
+        """Read one key at a revision; see `EncodedService.read_as_of`."""
         sink = self._sink_of(caller)
         self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision, db)
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver, db: int = 0) -> None:
-        """Read keys from this node's local state; see `Service.read_stale`."""
+        """Read keys from this node's local state; see `EncodedService.read_stale`."""
         for key in keys:
             if not _may_read(caller, key, key + b"\0", db):
                 deliver(Status.PERMISSION_DENIED, 0, 0, key_denied(caller, KeyAccess.READS, key, db=db))
@@ -283,17 +283,17 @@ class NodeService:
         else:
             deliver(status, 0, 0, b"")
 
-    def unchanged_until(self, since: dict[bytes, int]) -> int | None:
+    def unchanged_until(self, since: Mapping[tuple[int, bytes], int]) -> int | None:
         """Check the history for changes to these keys; see `Service.unchanged_until`."""
-        return self._node.machine.revision_if_unchanged(since)
+        return self._node.machine.revision_if_unchanged({internal_key(*name): after for name, after in since.items()})
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
-        """Read one key; see `Service.read`."""
+        """Read one key; see `EncodedService.read`."""
         sink = self._sink_of(caller)
         self._node.ingress.get(sink, sink.expect(deliver), key, consistency, db)
 
     def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
-        """Read one page of a range; see `Service.scan`."""
+        """Read one page of a range; see `EncodedService.scan`."""
         try:
             request = decode_scan_request(body)
         except ValueError as error:

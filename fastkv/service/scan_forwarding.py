@@ -20,7 +20,7 @@ from fastkv.net.certificates import PEER_SERVER_NAME
 from fastkv.net.happy_eyeballs import AllFailed, race
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
-from fastkv.service.interface import Deliver
+from fastkv.service.encoded import Deliver
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, ScanRequest, decode_hello_reply, encode_hello_body
 
 TIMEOUT_S = 5.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Status
+from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import MAX_HELD_BYTES, MAX_HELD_MESSAGES, HeldMessages
-from fastkv.service.interface import Deliver
 
 
 def test_messages_keep_their_order_and_outlast_an_election() -> None:

@@ -8,7 +8,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.frontend.replies import status_message
 from fastkv.node.watches import WatchFilter
-from fastkv.service.interface import Service
+from fastkv.service.encoded import EncodedService
 from fastkv.wire.watches import MORE_PARTS, PART_BYTES, accepts_parts, decode_watch
 
 _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})
@@ -17,7 +17,7 @@ _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION
 class BinaryWatches:
     """The watches of all connections. `flush` makes the node send the queued responses."""
 
-    def __init__(self, service: Service, flush: Callable[[], None]) -> None:
+    def __init__(self, service: EncodedService, flush: Callable[[], None]) -> None:
         self._service = service
         self._flush = flush
         self._ends: dict[BinaryConnection, dict[int, Callable[[], None]]] = {}

@@ -18,7 +18,6 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from fastkv._core.codes import COMPARE_DELETION_MIN_VERSION, MAX_KEY_BYTES, Status
-from fastkv._core.internal_key import internal_key
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import ALL_KEYS, Command
 from fastkv.api.redis.databases import parse_db
@@ -165,7 +164,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
         nonlocal spent
         spent = ReplyBudget()
         keys.require(watched)
-        revision = session.service.unchanged_until({internal_key(*name): since for name, since in absent.items()})
+        revision = session.service.unchanged_until(absent)
         if revision is None:
             raise WatchedKeyChanged
         if session.service.protocol_version >= COMPARE_DELETION_MIN_VERSION:
