@@ -35,8 +35,8 @@ def test_the_selected_database_is_listed_watched_and_edited(cluster: Cluster, pa
     assert page.js("location.search") == "?db=3"
     choose(page, "db/same")
     page.until_text("#value", "in three")
-    store(node, b"db/zero", b"")
-    node.request("PUT", "/kv/db/three?db=3", b"")
+    store(node, b"db/zero", b"v")
+    node.request("PUT", "/kv/db/three?db=3", b"v")
     page.until_text("#list", "db/three")
     assert page.texts("#list .key") == ["db/same", "db/three"]
 
@@ -45,6 +45,10 @@ def test_the_selected_database_is_listed_watched_and_edited(cluster: Cluster, pa
     page.click("#value [type=submit]")
     page.until_text("#value pre", "edited")
     assert node.get("db/same", "?db=3")[1]["value"] == "edited"
+    page.click("[data-role=edit]")
+    page.on("#edited", "e.value = ''")
+    page.click("#value [type=submit]")
+    page.until_text("#value", "The value is empty.")
 
     page.go(console_of(node) + "?db=3")
     listed(page, "db/", "2 keys")

@@ -102,9 +102,10 @@ export function get(db, key, signal) {
  * `idempotencyKey` are applied once. `expiryQuery` holds the `ttl` or `lease` parameter.
  */
 export function put(db, key, value, etag, idempotencyKey, expiryQuery) {
-  // Not JSON, whose escapes could make a valid value exceed the limit on a request's body.
-  const headers = { 'Content-Type': 'application/octet-stream', ...condition(etag), 'Idempotency-Key': idempotencyKey };
-  return request(keyPath(db, key, expiryQuery), { method: 'PUT', headers, body: value });
+  // JSON escapes could make a valid value exceed the limit on a request's body, but an empty value must be JSON.
+  const [type, body] = value.length ? ['application/octet-stream', value] : ['application/json', '{"value": ""}'];
+  const headers = { 'Content-Type': type, ...condition(etag), 'Idempotency-Key': idempotencyKey };
+  return request(keyPath(db, key, expiryQuery), { method: 'PUT', headers, body });
 }
 
 /** Delete a key if it still matches `etag`. */
