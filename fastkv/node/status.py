@@ -83,6 +83,7 @@ class NodeStatus:
     leases: int
     keys_expiring: int
     """Keys that have a TTL or a lease."""
+    keys_expiring_by_db: Mapping[int, int]
     keys_expired: int
     """Keys whose expiry this node has applied."""
     watchers: int
@@ -190,6 +191,7 @@ class StatusBuilder:
             time_known=self._time.known,
             leases=leases.count,
             keys_expiring=leases.expiring_key_count,
+            keys_expiring_by_db=leases.count_expiring_keys(),
             keys_expired=machine.table.expired_count,
             watchers=len(self._watches),
             watchers_dropped=self._watches.dropped_count,

@@ -78,6 +78,7 @@ cdef class Leases:
     cdef readonly uint64_t digest   # contribution of the leases and the time to the state hash
     cdef WriteBuffer dropped        # IDs of checkpointed leases that have since been removed
     cdef bint time_changed          # changed since the last checkpoint
+    cdef Py_ssize_t[256] db_counts  # `expiring_key_count` by database
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil
 

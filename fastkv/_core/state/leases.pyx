@@ -15,6 +15,7 @@ from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u64
+from fastkv._core.internal_key cimport db_of
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
 from fastkv._core.state.memtable cimport compare_keys, hash_key
 from fastkv._core.state.prefetch cimport prefetch
@@ -140,6 +141,7 @@ cdef class Leases:
         entry.chained = self.key_table[hash & (self.key_buckets - 1)]
         self.key_table[hash & (self.key_buckets - 1)] = entry
         self.expiring_key_count += 1
+        self.db_counts[db_of(key, key_len)] += 1
         return 0
 
     cdef ExpiringKey* find_key(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
@@ -178,6 +180,7 @@ cdef class Leases:
             link = &link[0].chained
         link[0] = entry.chained
         self.expiring_key_count -= 1
+        self.db_counts[db_of(key, key_len)] -= 1
         free(entry)
 
     cdef int grow_keys(self) except -1:
@@ -361,6 +364,11 @@ cdef class Leases:
     def earliest_ms(self):
         """The earliest deadline, or None."""
         return self.heap[1].deadline if self.heap_count else None
+
+    def count_expiring_keys(self):
+        """Return the number of expiring keys in each database that has any."""
+        cdef int db
+        return {db: self.db_counts[db] for db in range(256) if self.db_counts[db]}
 
     def list_leases(self):
         """Return (ID, TTL in ms, deadline, key count) for every lease, sorted by ID."""

@@ -102,7 +102,7 @@ def _cluster(session: Session) -> Fields:
 def _keyspace(session: Session) -> Fields:
     node = session.service.status()
     return {
-        f"db{db}": f"keys={keys},expires={min(keys, node.keys_expiring)},avg_ttl=0"
+        f"db{db}": f"keys={keys},expires={node.keys_expiring_by_db.get(db, 0)},avg_ttl=0"
         for db, keys in sorted(node.databases.items())
         if keys
     }

@@ -42,6 +42,14 @@ def test_commands_see_only_the_selected_database(conn: Client) -> None:
     assert "SWAPDB is not supported" in str(conn("swapdb 0 1"))
 
 
+def test_info_counts_each_database(conn: Client) -> None:
+    for command in ("set a 1 ex 100", "set b 1 ex 100", "set c 1", "set d 1", "move b 10", "move c 10", "move d 2"):
+        conn(command)
+    assert conn("info keyspace").split()[2:] == [
+        b"db0:keys=1,expires=1,avg_ttl=0", b"db2:keys=1,expires=0,avg_ttl=0", b"db10:keys=2,expires=1,avg_ttl=0"
+    ]  # fmt: skip
+
+
 def test_select_in_a_script_ends_with_the_script(conn: Client) -> None:
     conn("multi")
     conn("eval", "redis.call('select', 3) redis.call('set', 'k', 'three')", 0)
