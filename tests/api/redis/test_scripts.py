@@ -237,7 +237,7 @@ OVER_A_LIMIT = {
     "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "arguments of a command exceed"),
     "written key": ("redis.call('set', ('k'):rep(4097), 1)", "key length must be"),
     "read key": ("redis.call('get', ('k'):rep(4097))", "key length must be"),
-    "value": ("redis.call('set', 'k', ARGV[1] .. 'x')", "exceeds maximum allowed size"),
+    "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "exceeds maximum allowed size"),
 }
 
 
