@@ -36,7 +36,9 @@ class Changes:
         self.under_way: dict[int, WatchCallback] = {}
         self._begun = 0
 
-    def watch(self, caller: Any, wanted: Any, after: Any, tell: WatchCallback, unread: Any) -> Callable[[], None]:
+    def watch(
+        self, caller: Any, wanted: Any, after: Any, tell: WatchCallback, unread: Any, db: int
+    ) -> Callable[[], None]:
         self._begun += 1
         number = self._begun
         tell(self.status, 0, b"")
@@ -52,8 +54,8 @@ def begun() -> tuple[BinaryWatches, Changes, Client, BinaryConnection]:
 
 def test_reusing_an_id_cancels_the_earlier_watch() -> None:
     watches, changes, client, connection = begun()
-    watches.handle_request(connection, 7, EVERYTHING)
-    watches.handle_request(connection, 7, EVERYTHING)
+    watches.handle_request(connection, 7, EVERYTHING, 0)
+    watches.handle_request(connection, 7, EVERYTHING, 0)
     assert list(changes.under_way) == [2]
     watches.on_disconnect(connection)
     assert not changes.under_way, "or it would go on for as long as the node runs"
@@ -64,6 +66,6 @@ def test_a_refused_watch_leaves_no_state() -> None:
     watches, changes, client, connection = begun()
     changes.status = Status.NO_LEADER
     for number in range(3):
-        watches.handle_request(connection, number, EVERYTHING)
+        watches.handle_request(connection, number, EVERYTHING, 0)
     assert client.answers == [(number, Status.NO_LEADER) for number in range(3)]
     assert not watches._ends[connection]
