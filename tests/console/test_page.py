@@ -296,7 +296,7 @@ def test_everything_is_reachable_by_keyboard_with_visible_focus(cluster: Cluster
     assert order[:2] == ["skip", "pause"]
     assert order[2:4] == ["plot", "plot"]
     assert order[4:7] == ["5 min", "1 h", "24 h"]
-    assert order[7:9] == ["prefix", "new-key"]
+    assert order[7:10] == ["database", "prefix", "new-key"]
     assert all(seen for _, seen in reached), reached
     page.js("document.activeElement.blur()")
     page.press("/")
