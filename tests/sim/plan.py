@@ -11,7 +11,7 @@ Timeouts are therefore short too, in proportion to the election timeout.
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from tests.sim.events import MS
@@ -159,6 +159,12 @@ class Plan:
     def election_us(self) -> int:
         """The smallest election timeout, by an accurate clock."""
         return self.tick_us * self.election_ticks
+
+    def sized_for_keys(self) -> Plan:
+        """Scale the byte limits with the requests. Otherwise retries of long keys overload a cluster forever."""
+        limits = "max_append_bytes", "max_inflight_bytes", "max_uncommitted_bytes", "waiting_limit_bytes"
+        scaled: dict[str, Any] = {name: 20 * getattr(self, name) for name in limits}
+        return replace(self, **scaled) if self.extended_keys else self
 
     def ticks(self, elections: float) -> int:
         """Convert a duration from election timeouts to ticks."""

@@ -111,6 +111,7 @@ class World:
                 gc.enable()
 
     def _run(self, operations: int, faults: bool) -> None:
+        self.plan = self.plan.sized_for_keys()
         self.seen = Observations(operations, self.events.stop)
         self.clients = [
             Client(n, self.events, self.plan, self.endpoints, self.seen, extended_keys=self.plan.extended_keys)
