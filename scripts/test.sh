@@ -57,6 +57,9 @@ if selected integration; then
     need groff-base "groff (groff-base)" command -v groff
     need prometheus "Prometheus and promtool" command -v promtool
     need redis-server "Redis (redis-server)" command -v redis-server
+    need libnghttp2-14 libnghttp2 compgen -G "/usr/lib/*/libnghttp2.so.14"
+    need etcd-server etcd command -v etcd
+    need etcd-client etcdctl command -v etcdctl
     need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
     need pgbouncer PgBouncer test -x /usr/sbin/pgbouncer
     need "nodejs npm" "Node.js and npm" command -v npm

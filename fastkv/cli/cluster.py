@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -61,6 +62,7 @@ def cluster() -> None:
 @data_dir_option
 @click.option("--base-http-port", type=int, help="The HTTP port of node-1. Other nodes use the following ports.")
 @click.option("--base-raft-port", type=int, help="The binary protocol port of node-1. Others use the following ports.")
+@click.option("--base-etcd-port", type=int, help="Serve etcd clients: node-1 on this port, others on the following.")
 @click.option(
     "--postgres", metavar="DSN",
     help="Mirror each node's store to its own schema in this PostgreSQL database: postgresql://USER@HOST/DB. "
@@ -84,6 +86,7 @@ def up(
     nodes: int | None,
     data_dir: Path | None,
     base_http_port: int | None,
+    base_etcd_port: int | None,
     base_raft_port: int | None,
     postgres: str | None,
     secure: bool,
@@ -119,6 +122,7 @@ def up(
             nodes=nodes,
             data_dir=data_dir,
             base_http_port=base_http_port,
+            etcd_ports=() if base_etcd_port is None else count(base_etcd_port),
             base_raft_port=base_raft_port,
             postgres=postgres,
             secure=secure,

@@ -38,6 +38,7 @@ ENVIRONMENT = {
     "data_dir": "KV_DATA_DIR",
     "http_port": "KV_HTTP_PORT",
     "raft_port": "KV_RAFT_PORT",
+    "etcd_port": "KV_ETCD_PORT",
     "host": "KV_HOST",
     "join": "KV_JOIN",
     "protocol_version": "KV_PROTOCOL_VERSION",
@@ -76,6 +77,7 @@ FLAG_SETTINGS = {
     "data_dir": "cluster.data_dir",
     "http_port": "server.http_port",
     "raft_port": "server.raft_port",
+    "etcd_port": "server.etcd_port",
     "host": "server.host",
     "join": "cluster.join",
     "protocol_version": "cluster.protocol_version",
@@ -364,6 +366,8 @@ def _own_server(
     for key in ports:
         if f"server.{key}" in origins and key not in overrides:
             ports[key] = getattr(base, key)
+    if "etcd_port" in overrides:
+        base = dataclasses.replace(base, etcd_port=overrides["etcd_port"].checked(rules(type(base))["etcd_port"]))
     return dataclasses.replace(base, host=host, raft_port=ports["raft_port"], http_port=ports["http_port"])
 
 

@@ -116,6 +116,9 @@ class ServerSettings:
         "An additional port on which the node identifies itself as a Redis Sentinel, such as 26379. "
         "StackExchange.Redis [needs it](redis.md#failover). 0: none.",
     )
+    etcd_port: int = integer(
+        0, "port", 0, 65_535, "The port for [etcd clients](etcd.md), such as 2379: gRPC and the JSON gateway. 0: none."
+    )
     redis_reads: str = setting(
         "linearizable",
         Rule(

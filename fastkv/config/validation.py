@@ -120,12 +120,12 @@ def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
     server = config.server
     if server.raft_port == server.http_port:
         raise ConfigError(f"the binary and HTTP ports of {config.node_id} are both {server.raft_port}")
-    if server.redis_port in (server.raft_port, server.http_port):
-        location = origins.location("server.redis_port")
-        raise ConfigError(f"{location}: server.redis_port: {config.node_id} already uses port {server.redis_port}")
-    if (port := server.sentinel_port) and port in (server.raft_port, server.http_port, server.redis_port):
-        location = origins.location("server.sentinel_port")
-        raise ConfigError(f"{location}: server.sentinel_port: {config.node_id} already uses port {port}")
+    used = {server.raft_port, server.http_port}
+    for name in ("redis_port", "sentinel_port", "etcd_port"):
+        if (port := getattr(server, name)) and port in used:
+            location = origins.location(f"server.{name}")
+            raise ConfigError(f"{location}: server.{name}: {config.node_id} already uses port {port}")
+        used.add(port)
     if not is_loopback(host) and not config.security.insecure and not (
         config.tls.enforced and (config.tls.verify_clients or config.auth.enabled)
     ):

@@ -165,6 +165,7 @@ class Certificates:
         kind = ssl.SSLContext if self._nodes else PeerContext
         server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
         client.check_hostname = False       # peers are identified by the URI in their certificate
+        server.set_alpn_protocols(["http/1.1", "h2"])       # gRPC clients offer only h2
         for context in (server, client):
             context.minimum_version = ssl.TLSVersion.TLSv1_2
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN      # the CA may be an intermediate

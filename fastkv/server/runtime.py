@@ -52,6 +52,7 @@ from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
 
 if TYPE_CHECKING:
+    from fastkv.api.etcd.server import EtcdServer
     from fastkv.server.tracing import Tracing
 
 log = logging.getLogger(__name__)
@@ -198,6 +199,11 @@ class Runtime:
             encryption=encryption,
         )
         self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
+        self.etcd: EtcdServer | None = None
+        if config.server.etcd_port:
+            from fastkv.api.etcd import server as etcd     # only then, because importing protobuf slows the start
+
+            self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, encryption)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         self._disk = DiskSpace(config.data_dir)
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
@@ -217,6 +223,8 @@ class Runtime:
             await self._listen("Redis clients", self.redis.start, config.server.host, config.server.redis_port)
         if config.server.sentinel_port:
             await self._listen("Sentinel clients", self.redis.start, config.server.host, config.server.sentinel_port)
+        if self.etcd is not None:
+            await self._listen("etcd clients", self.etcd.start, config.server.host, config.server.etcd_port)
         self.links.start()
         self._bootstrap_if_linked()
         self._scheduler.start()
@@ -248,6 +256,8 @@ class Runtime:
         self.service.authenticator.close()
         await self.http.close()
         await self.redis.close()
+        if self.etcd is not None:
+            await self.etcd.close()
         await self.binary.close()
         await self.links.close()
         self._stall_monitor.stop()
@@ -312,6 +322,8 @@ class Runtime:
         self.binary.stop_reading()
         self.redis.stop_reading()
         self.node.watches.send_progress()
+        if self.etcd is not None:
+            self.etcd.stop_accepting()
         await self.http.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):
@@ -388,6 +400,8 @@ class Runtime:
         if node.leader and (node.term, node.leader) != self._leadership:
             self._leadership = (node.term, node.leader)
             self._leader_changes += 1
+        if self.etcd is not None:
+            self.etcd.on_leadership_change(node.term, has_leader=bool(node.leader))
         self.overview.record_leader(node.leader, node.term)
         if node.role == LEADER:
             self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)

@@ -47,6 +47,8 @@ class TemporaryNode:
     http_url: str
     redis_url: str
     log_path: Path
+    etcd_url: str = ""
+    """Empty unless the cluster was created with `etcd=True`."""
 
 
 class TemporaryCluster:
@@ -56,6 +58,7 @@ class TemporaryCluster:
         nodes: The number of nodes. Three tolerate the loss of one.
         settings: Configuration by section, as in a file: `{"limits": {"value_bytes": 1024}}`.
         timeout: The time limit for each wait for a leader, in seconds.
+        etcd: Whether the nodes also serve etcd clients.
 
     Raises:
         ValueError: `nodes` is less than 1, or `settings` sets addresses or the data directory.
@@ -63,7 +66,12 @@ class TemporaryCluster:
     """
 
     def __init__(
-        self, nodes: int = 1, *, settings: Mapping[str, Mapping[str, Any]] | None = None, timeout: float = 60.0
+        self,
+        nodes: int = 1,
+        *,
+        settings: Mapping[str, Mapping[str, Any]] | None = None,
+        timeout: float = 60.0,
+        etcd: bool = False,
     ) -> None:
         if nodes < 1:
             raise ValueError(f"a cluster needs at least 1 node, got {nodes}")
@@ -72,6 +80,7 @@ class TemporaryCluster:
             raise ValueError(f"cluster.{fixed[0]} cannot be set: a temporary cluster chooses its own")
         self._settings = {name: {**SETTINGS.get(name, {}), **given.get(name, {})} for name in (*SETTINGS, *given)}
         self._count = nodes
+        self._serves_etcd = etcd
         self._timeout_s = timeout
         self._plan: ClusterPlan | None = None
         self._processes: dict[str, ProcessRecord] = {}
@@ -153,7 +162,7 @@ class TemporaryCluster:
         return self._plan
 
     def _make_plan(self, directory: Path) -> ClusterPlan:
-        ports = iter(free_ports(2 * self._count))
+        ports = iter(free_ports((3 if self._serves_etcd else 2) * self._count))
         nodes = {
             f"node-{number + 1}": {"raft": f"{HOST}:{next(ports)}", "http": f"{HOST}:{next(ports)}"}
             for number in range(self._count)
@@ -163,7 +172,7 @@ class TemporaryCluster:
         content = {**self._settings, "cluster": {**cluster, "data_dir": str(directory), "nodes": nodes}}
         config = directory / "settings.yaml"
         config.write_text(yaml.safe_dump(content))
-        return make_plan(_environment(), config=config)
+        return make_plan(_environment(), config=config, etcd_ports=ports)
 
     def _start(self, names: list[str]) -> None:
         plan = self._require_plan()
@@ -215,4 +224,7 @@ def _environment() -> dict[str, str]:
 def _describe(plan: ClusterPlan, name: str) -> TemporaryNode:
     address = plan.nodes[name].cluster.nodes[name]
     log_path = detached.log_path(plan.data_dir, name)
-    return TemporaryNode(name, str(address.raft), f"http://{address.http}", f"redis://{address.raft}", log_path)
+    etcd_port = plan.nodes[name].server.etcd_port
+    etcd_url = f"http://{HOST}:{etcd_port}" if etcd_port else ""
+    raft = address.raft
+    return TemporaryNode(name, str(raft), f"http://{address.http}", f"redis://{raft}", log_path, etcd_url)

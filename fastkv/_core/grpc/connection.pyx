@@ -1,0 +1,617 @@
+"""A gRPC connection. libnghttp2 implements HTTP/2, including HPACK, flow control and the defences against floods.
+
+The library's callbacks only record what happened. Handlers run after it has returned, so they may do anything to their
+call. Responses are queued per call, and are framed and sent together when the node flushes its outbox.
+"""
+
+import logging
+from asyncio import get_running_loop
+from urllib.parse import quote
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy, memmove, strlen
+from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport Status
+from fastkv._core.frontend.base_connection cimport BaseConnection
+from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.grpc.call cimport Call, Code, Endpoint, Handler
+from fastkv._core.grpc.nghttp2 cimport (
+    DATA_EOF, DATA_NO_END_STREAM, ERROR_CALLBACK, ERROR_DEFERRED, FLAG_END_STREAM, FRAME_DATA, FRAME_HEADERS,
+    HEADER_NO_COPY, SETTING_MAX_HEADER_BYTES, SETTING_MAX_STREAMS, SETTING_WINDOW_BYTES, DataProvider, FrameHeader,
+    Header, Library, Setting, library,
+)
+
+log = logging.getLogger(__name__)
+
+cpdef enum:
+    MAX_STREAMS = 2048
+    MAX_METADATA_BYTES = 16 << 10       # of one call's request headers
+    MAX_BUFFERED_BYTES = 256 << 20      # of requests that are not dispatched yet, on all connections
+
+cdef enum:
+    PREFIX_BYTES = 5                    # before each message: `u8 compressed | big-endian u32 length`
+    STREAM_WINDOW_BYTES = 1 << 20
+    CONNECTION_WINDOW_BYTES = 8 << 20
+    RESETS_PER_S = 100_000              # clients cancel calls by resetting their streams
+    MESSAGES_PER_TURN = 512             # dispatched without returning to the event loop
+    BYTES_PER_TURN = 4 << 20            # dispatched, or framed, without returning to the event loop
+    SEND_BYTES = 256 << 10
+    MAX_CACHED_TOKENS = 16
+    PROTOCOL_ERROR = 1
+
+cdef const Library* h2 = NULL
+cdef void* callbacks = NULL
+cdef void* options = NULL
+cdef Handler NO_HANDLER = Handler()
+cdef str UNESCAPED = "".join([chr(code) for code in range(0x20, 0x7F) if code != ord("%")])
+
+
+cdef inline Header static_header(const char* name, const char* value) noexcept:
+    return Header(name, value, strlen(name), strlen(value), HEADER_NO_COPY)
+
+
+cdef Header[2] RESPONSE_HEADERS
+RESPONSE_HEADERS[0] = static_header(b":status", b"200")
+RESPONSE_HEADERS[1] = static_header(b"content-type", b"application/grpc")
+cdef Header OK_TRAILER = static_header(b"grpc-status", b"0")
+
+
+cdef class GrpcCall(Call):
+    """A call on one HTTP/2 stream."""
+
+    cdef GrpcConnection connection
+    cdef int32_t stream_id
+    cdef readonly bytes path
+    cdef readonly bytes token           # the `token` or `authorization` metadata
+    cdef Py_ssize_t metadata_bytes
+    cdef uint64_t deadline_ms           # on the monotonic clock; 0 if the client set no timeout
+    cdef bint is_grpc                   # the content type is gRPC's
+    cdef bint is_ready                  # it is in the connection's `ready` list
+    cdef bint is_authenticating
+    cdef bint is_half_closed
+    cdef bint is_stream_closed
+    cdef bint has_request
+    cdef bint is_over_budget
+    cdef WriteBuffer input
+    cdef Py_ssize_t input_at            # the start of the first message that is not dispatched yet
+    cdef list output                    # the queued messages, from `output_index`
+    cdef Py_ssize_t output_index
+    cdef Py_ssize_t output_at           # the bytes of that message, including its prefix, that were sent
+    cdef Py_ssize_t output_bytes
+    cdef int code
+    cdef str text
+
+    cpdef int write_message(self, bytes message) except -1:
+        cdef DataProvider provider = DataProvider(<void*>self, read_output)
+        if self.is_stream_closed:
+            return 0
+        if self.output is None:
+            self.output = []
+            check(h2.submit_response(self.connection.session, self.stream_id, RESPONSE_HEADERS, 2, &provider))
+        elif not self.output_bytes:
+            h2.session_resume_data(self.connection.session, self.stream_id)     # fails if it was not deferred yet
+        self.output.append(message)
+        self.count_output(PREFIX_BYTES + PyBytes_GET_SIZE(message))
+        return self.connection.mark_dirty()
+
+    cpdef int write_status(self, int code, str text) except -1:
+        self.code, self.text = code, text
+        self.drop_input()
+        if self.is_stream_closed:
+            return 0
+        if self.output is None:
+            self.submit_status(True)
+        elif not self.output_bytes:
+            h2.session_resume_data(self.connection.session, self.stream_id)
+        return self.connection.mark_dirty()
+
+    cpdef Py_ssize_t unsent_bytes(self) except -1:
+        return self.output_bytes
+
+    @property
+    def congested(self):
+        """Whether reads must be rejected because the client has too many unread responses."""
+        return self.connection.is_congested(self.connection.output_bytes)
+
+    cdef inline void count_output(self, Py_ssize_t nbytes) noexcept:
+        self.output_bytes += nbytes
+        self.connection.output_bytes += nbytes
+
+    cdef int submit_status(self, bint is_whole_response) except -1:
+        """Submit the trailers, or a response that consists only of them."""
+        cdef Header[4] headers
+        cdef bytes code, text
+        if self.code == Code.GRPC_OK and not is_whole_response:
+            return check(h2.submit_trailer(self.connection.session, self.stream_id, &OK_TRAILER, 1))
+        code, text = b"%d" % self.code, quote(self.text, safe=UNESCAPED, errors="replace").encode()
+        headers[0] = RESPONSE_HEADERS[0] if self.is_grpc else static_header(b":status", b"415")
+        headers[1] = RESPONSE_HEADERS[1]
+        headers[2] = Header(b"grpc-status", code, 11, len(code), 0)
+        headers[3] = Header(b"grpc-message", text, 12, len(text), 0)
+        if is_whole_response:
+            return check(h2.submit_response(self.connection.session, self.stream_id, headers, 4, NULL))
+        return check(h2.submit_trailer(self.connection.session, self.stream_id, &headers[2], 2))
+
+    cdef ssize_t read_output(self, uint8_t* out, Py_ssize_t capacity, uint32_t* flags) except -1:
+        """Copy queued messages into a DATA frame, and return their length."""
+        cdef Py_ssize_t length = 0, nbytes, part
+        cdef bytes message
+        while length < capacity and self.output_index < len(self.output):
+            message = self.output[self.output_index]
+            nbytes = PyBytes_GET_SIZE(message)
+            while self.output_at < PREFIX_BYTES and length < capacity:
+                out[length] = <uint8_t>(nbytes >> (32 - 8 * self.output_at))
+                self.output_at += 1
+                length += 1
+            part = min(capacity - length, PREFIX_BYTES + nbytes - self.output_at)
+            if part:
+                memcpy(out + length, PyBytes_AS_STRING(message) + self.output_at - PREFIX_BYTES, part)
+            self.output_at += part
+            length += part
+            if self.output_at == PREFIX_BYTES + nbytes:
+                self.output[self.output_index] = None
+                self.output_index, self.output_at = self.output_index + 1, 0
+        self.count_output(-length)
+        if 2 * self.output_index >= len(self.output):
+            del self.output[:self.output_index]
+            self.output_index = 0
+        if self.output_bytes:
+            return length
+        if self.is_finished:
+            flags[0] |= DATA_EOF | DATA_NO_END_STREAM
+            self.submit_status(False)
+            return length
+        if self.on_drained is not None:
+            self.connection.add_ready(self)
+        return length or ERROR_DEFERRED
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+
+    cdef int add_header(self, const char* name, size_t name_bytes, const char* value, size_t nbytes) except -1:
+        self.metadata_bytes += <Py_ssize_t>(name_bytes + nbytes)
+        if self.metadata_bytes > MAX_METADATA_BYTES:
+            return 0
+        if equals(name, name_bytes, b":path"):
+            self.path = value[:nbytes]
+            self.handler = self.endpoint.handlers.get(self.path, NO_HANDLER)
+        elif equals(name, name_bytes, b"content-type"):
+            self.is_grpc = nbytes >= 16 and not memcmp(value, b"application/grpc", 16)
+        elif equals(name, name_bytes, b"grpc-timeout"):
+            self.deadline_ms = deadline_of(value, nbytes)
+        elif equals(name, name_bytes, b"hasleader"):
+            self.requires_leader = equals(value, nbytes, b"true")
+        elif equals(name, name_bytes, b"token") or equals(name, name_bytes, b"authorization"):
+            self.token = value[:nbytes]
+        return 0
+
+    cdef int add_input(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
+        if self.is_finished or self.is_over_budget or self.has_request and not self.handler.streams_requests:
+            return 0
+        if self.endpoint.buffered_bytes + nbytes > MAX_BUFFERED_BYTES:
+            self.is_over_budget = True
+            return 0
+        if self.input is None:
+            self.input = WriteBuffer.__new__(WriteBuffer)
+        self.endpoint.buffered_bytes += nbytes
+        return self.input.put(data, nbytes)
+
+    cdef void drop_input(self) noexcept:
+        if self.input is not None:
+            self.endpoint.buffered_bytes -= self.input.length
+            self.input, self.input_at = None, 0
+
+    cdef int advance(self) except -1:
+        """Act on everything that has happened to the stream. Stop early if the connection's turn is over."""
+        if self.is_stream_closed:
+            self.drop_input()
+            return 0 if self.is_finished else self.release(Code.CANCELLED)
+        if self.is_finished or self.is_authenticating:
+            return 0
+        if self.is_over_budget:
+            self.fail(Status.OVERLOADED)
+        elif self.caller is not None or self.connection.open_call(self):
+            self.dispatch_input()
+        if self.on_drained is not None and not self.output_bytes:
+            callback, self.on_drained = self.on_drained, None
+            callback()
+        return 0
+
+    cdef int dispatch_input(self) except -1:
+        cdef WriteBuffer buffer = self.input        # a handler that finishes the call drops `input`
+        cdef const uint8_t* at
+        cdef Py_ssize_t nbytes
+        while self.input is not None and buffer.length - self.input_at >= PREFIX_BYTES:
+            at = buffer.data + self.input_at
+            nbytes = <Py_ssize_t>at[1] << 24 | at[2] << 16 | at[3] << 8 | at[4]
+            if at[0]:
+                return self.refuse(Code.UNIMPLEMENTED, "fastkv: compressed messages are not supported")
+            if nbytes > self.endpoint.message_limit_bytes:
+                self.fail(Status.FRAME_TOO_LARGE)
+                return 0
+            if buffer.length - self.input_at < PREFIX_BYTES + nbytes:
+                break
+            if not self.connection.take_turn(nbytes):
+                return self.connection.add_ready(self)
+            self.input_at += PREFIX_BYTES + nbytes
+            self.has_request = True
+            if not self.handler.streams_requests:
+                self.drop_input()
+            if self.connection.is_congested(self.connection.output_bytes):
+                self.fail(Status.OVERLOADED)
+            self.dispatch(at + PREFIX_BYTES, nbytes)
+        self.compact_input()
+        if not self.is_half_closed or self.is_finished:
+            return 0
+        if self.input is not None or not (self.has_request or self.handler.streams_requests):
+            return self.refuse(Code.INTERNAL, "fastkv: the request message is incomplete")
+        if self.on_half_close is not None:
+            callback, self.on_half_close = self.on_half_close, None
+            callback()
+        elif not self.has_request:
+            self.finish()
+        return 0
+
+    cdef void compact_input(self) noexcept:
+        if self.input is None or self.input_at == self.input.length:
+            self.drop_input()
+        elif self.input_at:
+            self.endpoint.buffered_bytes -= self.input_at
+            self.input.length -= self.input_at
+            memmove(self.input.data, self.input.data + self.input_at, self.input.length)
+            self.input_at = 0
+
+    cdef int refuse(self, int code, str text) except -1:
+        self.finish(code, text)
+        return 0
+
+
+cdef class GrpcConnection(BaseConnection):
+    """An asyncio protocol that serves the calls of one client. It passes everything off the hot path to `owner`:
+
+    * `connection_made(connection)`, `connection_lost(connection)`;
+    * `authenticate(connection, call)`: the owner calls `authenticated`, or finishes the call;
+    * `unknown_method(call)`: the owner finishes the call.
+
+    `default_caller` makes all calls, unless it is None. Raises OSError if libnghttp2 is not installed.
+    """
+
+    cdef void* session
+    cdef Endpoint endpoint
+    cdef object owner
+    cdef object default_caller
+    cdef dict callers                   # by token; None stands for the client certificate
+    cdef dict calls                     # by stream ID
+    cdef GrpcCall opening               # the call whose headers are being received
+    cdef list ready                     # the calls that must `advance`
+    cdef Py_ssize_t output_bytes        # of the messages that are queued in calls
+    cdef Py_ssize_t messages_left       # in this turn
+    cdef Py_ssize_t bytes_left
+    cdef bint is_scheduled
+    cdef public RateLimiter address
+    cdef readonly bint has_calls        # whether the client has ever started a call
+
+    def __init__(self, Endpoint endpoint not None, owner, default_caller, *, Py_ssize_t output_limit_bytes):
+        BaseConnection.__init__(self, endpoint.outbox, output_limit_bytes)
+        self.endpoint, self.owner, self.default_caller = endpoint, owner, default_caller
+        self.callers, self.calls, self.ready = {}, {}, []
+        set_up_library()
+
+    def __dealloc__(self):
+        if self.session != NULL:
+            h2.session_del(self.session)
+
+    # -- asyncio callbacks ---------------------------------------------------------------------------------------------
+
+    def connection_made(self, transport):
+        cdef Setting[3] settings
+        settings[0] = Setting(SETTING_MAX_STREAMS, MAX_STREAMS)
+        settings[1] = Setting(SETTING_WINDOW_BYTES, STREAM_WINDOW_BYTES)
+        settings[2] = Setting(SETTING_MAX_HEADER_BYTES, MAX_METADATA_BYTES)
+        self.open(transport)
+        check(h2.session_server_new2(&self.session, callbacks, <void*>self, options))
+        check(h2.submit_settings(self.session, 0, settings, 3))
+        check(h2.session_set_local_window_size(self.session, 0, 0, CONNECTION_WINDOW_BYTES))
+        self.owner.connection_made(self)
+
+    def connection_lost(self, exc):
+        self.forget_transport()
+        for stream_id in list(self.calls):
+            self.close_stream(stream_id)
+        h2.session_del(self.session)
+        self.session = NULL
+        self.opening = None
+        self.owner.connection_lost(self)
+        self.run_ready()
+
+    def data_received(self, bytes data not None):
+        cdef ssize_t result
+        if self.transport is None or self.transport.is_closing():
+            return
+        result = h2.session_mem_recv(self.session, <const uint8_t*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
+        if result < 0:
+            log.warning(
+                "closing the gRPC connection of %s: %s", self.get_extra_info("peername"),
+                h2.strerror(<int>result).decode())
+            h2.session_terminate_session(self.session, PROTOCOL_ERROR)
+            self.close()
+            return
+        self.run_ready()
+        if not self.marked:     # acknowledge PING and SETTINGS without waking the node
+            self.flush()
+
+    def eof_received(self):
+        return False
+
+    def pause_writing(self):
+        """Stop reading requests, because the client is not reading its responses."""
+        self.output_full = True
+        self.set_reading(False)
+
+    def resume_writing(self):
+        self.output_full = False
+        self.schedule()
+
+    # -- calls ---------------------------------------------------------------------------------------------------------
+
+    cdef int begin_call(self, int32_t stream_id) except -1:
+        cdef GrpcCall call = GrpcCall.__new__(GrpcCall)
+        call.start(self.endpoint, NO_HANDLER)
+        call.connection, call.stream_id = self, stream_id
+        self.calls[stream_id] = self.opening = call
+        self.has_calls = True
+        return 0
+
+    cdef GrpcCall call_of(self, int32_t stream_id):
+        if self.opening is not None and self.opening.stream_id == stream_id:
+            return self.opening
+        return self.calls.get(stream_id)
+
+    cdef int close_stream(self, int32_t stream_id) except -1:
+        cdef GrpcCall call = self.calls.pop(stream_id, None)
+        if call is None:
+            return 0
+        call.is_stream_closed = True
+        call.count_output(-call.output_bytes)
+        call.output = None
+        return 0 if call.is_finished else self.add_ready(call)
+
+    cdef int add_ready(self, GrpcCall call) except -1:
+        if not call.is_ready:
+            call.is_ready = True
+            self.ready.append(call)
+        return 0
+
+    cdef bint take_turn(self, Py_ssize_t nbytes) noexcept:
+        """Count a message against this turn. Return False if it must wait for the next one."""
+        if self.messages_left <= 0 or self.bytes_left <= 0:
+            return False
+        self.messages_left -= 1
+        self.bytes_left -= nbytes
+        return True
+
+    cdef int run_ready(self) except -1:
+        cdef list calls = self.ready
+        cdef GrpcCall call
+        self.ready = []
+        self.messages_left, self.bytes_left = MESSAGES_PER_TURN, BYTES_PER_TURN
+        for call in calls:
+            call.is_ready = False
+            call.advance()
+        self.set_reading(not self.ready and not self.output_full)
+        return self.schedule() if self.ready else 0
+
+    cdef int schedule(self) except -1:
+        if not self.is_scheduled:
+            self.is_scheduled = True
+            get_running_loop().call_soon(self._resume)
+        return 0
+
+    def _resume(self):
+        self.is_scheduled = False
+        self.run_ready()
+        self.flush()
+
+    cdef bint open_call(self, GrpcCall call) except -1:
+        """Check a call's headers and identify its caller. Return whether its messages can be dispatched now."""
+        caller = self.default_caller
+        if not call.is_grpc:
+            call.refuse(Code.INVALID_ARGUMENT, "fastkv: HTTP/2 on this port serves only gRPC; use HTTP/1.1 for JSON")
+        elif call.metadata_bytes > MAX_METADATA_BYTES:
+            call.refuse(Code.RESOURCE_EXHAUSTED, f"fastkv: the request's metadata exceeds {MAX_METADATA_BYTES} bytes")
+        elif call.handler is NO_HANDLER:
+            self.owner.unknown_method(call)
+        elif caller is not None:
+            return call.admit(caller, self.address)
+        elif (caller := self.callers.get(call.token)) is not None and not caller.revoked:
+            return call.admit(caller, self.address)
+        else:
+            call.is_authenticating = True
+            self.owner.authenticate(self, call)
+        return False
+
+    def authenticated(self, GrpcCall call not None, caller):
+        """Continue a call as `caller`. Later calls with the same token are made by that user until it is revoked."""
+        if caller.name:
+            if len(self.callers) >= MAX_CACHED_TOKENS:
+                self.callers.clear()
+            self.callers[call.token] = caller
+        call.is_authenticating = False
+        if call.admit(caller, self.address):
+            self.add_ready(call)
+            self.schedule()
+
+    def open_calls(self):
+        """Return the calls that have not finished."""
+        return [call for call in self.calls.values() if not (<GrpcCall>call).is_finished]
+
+    def expire_calls(self):
+        """Fail the calls whose `grpc-timeout` has passed."""
+        cdef uint64_t now_ms = monotonic_ms()
+        cdef GrpcCall call
+        for call in list(self.calls.values()):
+            if call.deadline_ms and call.deadline_ms <= now_ms and not call.is_finished:
+                call.finish(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+
+    # -- output --------------------------------------------------------------------------------------------------------
+
+    cdef int flush(self) except -1:
+        cdef const uint8_t* data = NULL
+        cdef ssize_t nbytes = 1
+        cdef Py_ssize_t framed = 0
+        if self.transport is None:
+            return 0
+        while nbytes > 0 and self.transport is not None and not self.output_full and framed < BYTES_PER_TURN:
+            nbytes = check(h2.session_mem_send(self.session, &data))
+            if nbytes:
+                self.out.put(data, nbytes)
+                framed += nbytes
+            if self.out.length >= SEND_BYTES:
+                self.send()
+        self.send()
+        if self.ready or framed >= BYTES_PER_TURN:
+            self.schedule()
+        elif self.transport is not None and not (
+                h2.session_want_read(self.session) or h2.session_want_write(self.session)):
+            self.transport.close()      # after GOAWAY, once no stream is open
+        return 0
+
+    def send_goaway(self):
+        """Tell the client to start no more calls. Those that it has not sent yet are safe to send to another node."""
+        if self.transport is not None:
+            check(h2.submit_goaway(self.session, 0, h2.session_get_last_proc_stream_id(self.session), 0, NULL, 0))
+            self.flush()
+
+    def close(self):
+        """Send what can be sent now, then close."""
+        self.flush()
+        if self.transport is not None:
+            self.transport.close()
+
+
+# -- libnghttp2's callbacks --------------------------------------------------------------------------------------------
+
+
+cdef ssize_t check(ssize_t result) except -1:
+    if result < 0:
+        raise RuntimeError(f"libnghttp2 failed: {h2.strerror(<int>result).decode()}")
+    return result
+
+
+cdef int callback_failed() noexcept:
+    log.exception("closing a gRPC connection after an unexpected error")
+    return ERROR_CALLBACK
+
+
+cdef int on_begin_headers(void* session, const FrameHeader* frame, void* user) noexcept:
+    try:
+        if frame.stream_id not in (<GrpcConnection>user).calls:     # otherwise these are trailers
+            (<GrpcConnection>user).begin_call(frame.stream_id)
+        else:
+            (<GrpcConnection>user).opening = None
+    except Exception:
+        return callback_failed()
+    return 0
+
+
+cdef int on_header(
+    void* session, const FrameHeader* frame, const char* name, size_t name_bytes, const char* value, size_t value_bytes,
+    uint8_t flags, void* user,
+) noexcept:
+    cdef GrpcCall call = (<GrpcConnection>user).opening
+    try:
+        return 0 if call is None else call.add_header(name, name_bytes, value, value_bytes)
+    except Exception:
+        return callback_failed()
+
+
+cdef int on_frame(void* session, const FrameHeader* frame, void* user) noexcept:
+    cdef GrpcCall call
+    if frame.type != FRAME_DATA and frame.type != FRAME_HEADERS:
+        return 0
+    try:
+        call = (<GrpcConnection>user).call_of(frame.stream_id)
+        if call is not None:
+            call.is_half_closed = call.is_half_closed or frame.flags & FLAG_END_STREAM
+            call.connection.add_ready(call)
+    except Exception:
+        return callback_failed()
+    return 0
+
+
+cdef int on_data(
+    void* session, uint8_t flags, int32_t stream_id, const uint8_t* data, size_t nbytes, void* user,
+) noexcept:
+    cdef GrpcCall call
+    try:
+        call = (<GrpcConnection>user).call_of(stream_id)
+        return 0 if call is None else call.add_input(data, <Py_ssize_t>nbytes)
+    except Exception:
+        return callback_failed()
+
+
+cdef int on_stream_close(void* session, int32_t stream_id, uint32_t error_code, void* user) noexcept:
+    try:
+        return (<GrpcConnection>user).close_stream(stream_id)
+    except Exception:
+        return callback_failed()
+
+
+cdef ssize_t read_output(
+    void* session, int32_t stream_id, uint8_t* out, size_t nbytes, uint32_t* flags, void** source, void* user,
+) noexcept:
+    try:
+        return (<GrpcCall>source[0]).read_output(out, <Py_ssize_t>nbytes, flags)
+    except Exception:
+        return callback_failed()
+
+
+cdef int set_up_library() except -1:
+    """Create the callbacks and options that all sessions share."""
+    global h2
+    cdef const Library* loaded
+    if h2 != NULL:
+        return 0
+    loaded = library()
+    if loaded.session_callbacks_new(&callbacks) or loaded.option_new(&options):
+        raise MemoryError("out of memory setting up libnghttp2")
+    loaded.set_on_begin_headers(callbacks, on_begin_headers)
+    loaded.set_on_header(callbacks, on_header)
+    loaded.set_on_frame_recv(callbacks, on_frame)
+    loaded.set_on_data_chunk_recv(callbacks, on_data)
+    loaded.set_on_stream_close(callbacks, on_stream_close)
+    loaded.option_set_no_closed_streams(options, 1)
+    if loaded.option_set_stream_reset_rate_limit != NULL:
+        loaded.option_set_stream_reset_rate_limit(options, RESETS_PER_S, RESETS_PER_S)
+    h2 = loaded
+    return 0
+
+
+cdef inline bint equals(const char* text, size_t nbytes, const char* wanted) noexcept:
+    return nbytes == strlen(wanted) and not memcmp(text, wanted, nbytes)
+
+
+cdef uint64_t monotonic_ms() noexcept:
+    cdef timespec now
+    clock_gettime(CLOCK_MONOTONIC, &now)
+    return <uint64_t>now.tv_sec * 1000 + <uint64_t>now.tv_nsec // 1_000_000
+
+
+cdef uint64_t deadline_of(const char* text, size_t nbytes) noexcept:
+    """Return the deadline for a `grpc-timeout`, which is up to 8 digits and a unit; 0 if it is invalid."""
+    cdef uint64_t number = 0
+    cdef char unit
+    cdef size_t i
+    if not 2 <= nbytes <= 9:
+        return 0
+    for i in range(nbytes - 1):
+        if not b"0" <= text[i] <= b"9":
+            return 0
+        number = 10 * number + <uint64_t>(text[i] - 48)
+    unit = text[nbytes - 1]
+    if unit == b"n" or unit == b"u":
+        return monotonic_ms() + 1 + number // (1_000_000 if unit == b"n" else 1000)
+    number *= 1 if unit == b"m" else 1000 if unit == b"S" else 60_000 if unit == b"M" else 3_600_000 * (unit == b"H")
+    return monotonic_ms() + 1 + number if number else 0

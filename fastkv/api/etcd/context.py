@@ -1,0 +1,55 @@
+"""What the handlers of etcd's methods work with."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
+from fastkv.api.etcd.schema import METHODS, pb
+from fastkv.service.interface import Service
+
+
+def numeric_id(*names: str) -> int:
+    """Derive a stable, nonzero 64-bit ID from the name of a cluster, or from that name and a member's ID."""
+    return int.from_bytes(sha256("\0".join(names).encode()).digest()[:8]) or 1
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """One node, as etcd's services see it."""
+
+    service: Service
+    endpoint: Endpoint
+
+    def header(self, revision: int | None = None) -> Any:
+        """Return a response header, by default with this node's current revision."""
+        endpoint = self.endpoint
+        return pb.ResponseHeader(
+            cluster_id=endpoint.cluster_id,
+            member_id=endpoint.member_id,
+            revision=endpoint.ingress.table.revision if revision is None else revision,
+            raft_term=endpoint.term,
+        )
+
+
+class PythonHandler(Handler):
+    """Decodes each request message of a method, such as "Lease/LeaseGrant", and calls `handle(call, request)`."""
+
+    def __init__(self, method: str, handle: Callable[[Call, Any], object], *, is_public: bool = False) -> None:
+        self._request = METHODS[method].request
+        self._handle = handle
+        self.is_public = is_public
+
+    def on_message(self, call: Call, message: bytes) -> None:
+        """Handle one encoded request."""
+        try:
+            request = self._request.FromString(message)
+        except DecodeError as error:
+            call.finish(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
+        else:
+            self._handle(call, request)

@@ -1,0 +1,186 @@
+"""The etcd port: accepts connections, tells gRPC from HTTP/1.1, and authenticates and expires calls."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import cast
+
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox
+from fastkv._core.grpc import nghttp2
+from fastkv._core.grpc.call import Code, Endpoint
+from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
+from fastkv.api.etcd import errors, health
+from fastkv.api.etcd.context import Context, numeric_id
+from fastkv.api.etcd.schema import METHODS
+from fastkv.config import bind_addresses
+from fastkv.errors import ConfigError
+from fastkv.net.certificates import common_name
+from fastkv.net.listener import Listener, listen
+from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.tls import NodeTls
+from fastkv.service.authentication import RETRYABLE_FAILURES
+from fastkv.service.interface import Service
+from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
+
+SERVICES = (
+    health,
+)
+"""The modules that implement etcd's services."""
+
+PREFACE = b"PRI "
+"""The first bytes of an HTTP/2 connection."""
+FIRST_BYTES_TIMEOUT_S = 5.0
+TICK_S = 0.25
+
+
+class ProtocolDetector(asyncio.Protocol):
+    """Reads the first bytes of a connection, and passes it to the matching protocol."""
+
+    def __init__(self, server: EtcdServer) -> None:
+        self._server = server
+        self._received = b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._timer = asyncio.get_running_loop().call_later(FIRST_BYTES_TIMEOUT_S, self._transport.abort)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._timer.cancel()
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        if len(self._received) < len(PREFACE):
+            return
+        self._timer.cancel()
+        protocol = self._server.create_protocol(is_http2=self._received.startswith(PREFACE))
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        protocol.data_received(self._received)
+
+
+class EtcdServer:
+    """etcd's API on one node. The constructor raises ConfigError if libnghttp2 is not installed."""
+
+    def __init__(self, service: Service, ingress: Ingress, outbox: Outbox, encryption: NodeTls | None = None) -> None:
+        try:
+            nghttp2.load()
+        except OSError as error:
+            raise ConfigError(
+                f"server.etcd_port requires libnghttp2: install the package libnghttp2-14 or libnghttp2 ({error})"
+            ) from None
+        config = service.config
+        self._service = service
+        self._encryption = encryption
+        self._listener: Listener | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._empty = asyncio.Event()
+        self.connections: set[GrpcConnection] = set()
+        self.endpoint = Endpoint(ingress, outbox, errors.error_of, message_limit_bytes=config.limits.client_frame_bytes)
+        self.endpoint.cluster_id = numeric_id(config.cluster.name)
+        self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
+        self.context = Context(service, self.endpoint)
+        for module in SERVICES:
+            for name, handler in module.handlers(self.context).items():
+                method = METHODS[name]
+                handler.number = list(METHODS).index(name) + 1
+                handler.streams_requests, handler.streams_responses = method.streams_requests, method.streams_responses
+                self.endpoint.handlers[method.path.encode()] = handler
+
+    async def start(self, host: str, port: int) -> None:
+        """Start listening. Raise OSError if the port is in use."""
+        encryption = self._encryption
+
+        def detector() -> ProtocolDetector:
+            return ProtocolDetector(self)
+
+        self._listener = await listen(
+            detector, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
+            plaintext=detector if encryption is not None and encryption.allow_plaintext else None,
+        )  # fmt: skip
+
+    def on_leadership_change(self, term: int, *, has_leader: bool) -> None:
+        """Update what responses report about the leader."""
+        self.endpoint.term, self.endpoint.has_leader = term, has_leader
+
+    def stop_accepting(self) -> None:
+        """Stop listening, and send clients to another node. Streams end; other calls are still answered."""
+        if self._listener is not None:
+            self._listener.close()
+        for connection in list(self.connections):
+            connection.send_goaway()
+            for call in connection.open_calls():
+                if call.handler.streams_responses:
+                    call.finish(*errors.STOPPED)
+
+    async def close(self) -> None:
+        """Stop listening, and close every connection."""
+        self.stop_accepting()
+        for connection in list(self.connections):
+            connection.close()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(1):
+                while self.connections:
+                    self._empty.clear()
+                    await self._empty.wait()
+        for connection in list(self.connections):
+            connection.abort()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._listener is not None:
+            await self._listener.wait_closed()
+
+    def create_protocol(self, *, is_http2: bool) -> asyncio.Protocol:
+        """Return the protocol for a new connection."""
+        caller = None if self._service.auth_required else UNRESTRICTED
+        limit_bytes = self._service.config.limits.output_bytes
+        return cast(asyncio.Protocol, GrpcConnection(self.endpoint, self, caller, output_limit_bytes=limit_bytes))
+
+    def _tick(self) -> None:
+        for connection in list(self.connections):
+            connection.expire_calls()
+        self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick) if self.connections else None
+
+    # -- called by gRPC connections ------------------------------------------------------------------------------------
+
+    def connection_made(self, connection: GrpcConnection) -> None:
+        """Register a connection, or refuse it if there are too many."""
+        self.connections.add(connection)
+        connection.address = self._service.addresses.of(network_of(connection.get_extra_info))
+        if len(self.connections) > self._service.config.limits.connections:
+            connection.send_goaway()
+        elif self._timer is None:
+            self._tick()
+
+    def connection_lost(self, connection: GrpcConnection) -> None:
+        """Unregister a closed connection."""
+        self.connections.discard(connection)
+        if not self.connections:
+            self._empty.set()
+
+    def unknown_method(self, call: GrpcCall) -> None:
+        """Fail a call of a method that has no handler."""
+        call.finish(Code.UNIMPLEMENTED, f"fastkv does not implement {(call.path or b'')[:100].decode('latin-1')}")
+
+    def authenticate(self, connection: GrpcConnection, call: GrpcCall) -> None:
+        """Identify the caller by the call's token or the connection's certificate."""
+        certificate = connection.get_extra_info("peercert")
+        if self._service.config.tls.verify_clients and not certificate:
+            call.finish(Code.GRPC_UNAUTHENTICATED, "fastkv: client certificate required")
+            return
+        if call.handler.is_public:
+            connection.authenticated(call, ANONYMOUS)
+            return
+
+        def on_result(caller: Caller | None, reason: str) -> None:
+            if caller is not None:
+                connection.authenticated(call, caller)
+            elif reason in RETRYABLE_FAILURES:
+                call.fail(RETRYABLE_FAILURES[reason])
+            else:
+                call.finish(*(errors.INVALID_TOKEN if call.token else errors.USER_EMPTY))
+
+        credentials = f"Bearer {call.token.decode('latin-1')}" if call.token else ""
+        name = common_name(certificate) if certificate else ""
+        self._service.authenticate(credentials, name, on_result, is_local=is_local_client(connection.get_extra_info))
