@@ -33,7 +33,7 @@ class RedisSource:
         with _redis_errors(url):
             password = os.environ.get("REDISCLI_AUTH")
             self._open: Callable[..., Any] = partial(Redis.from_url, url, password=password, socket_timeout=timeout_s)
-            self._redis = self._open()
+            self._redis: Any = self._open()
         self._url = url
 
     def check_complete(self) -> None:
