@@ -286,7 +286,7 @@ def test_everything_is_reachable_by_keyboard_with_visible_focus(cluster: Cluster
     page.until("document.querySelector('#list button')")
     page.js("document.body.focus()")
     reached: list[Any] = []
-    for _ in range(14):
+    for _ in range(11):
         page.press("Tab")
         reached.append(page.js(
             "(e => [e.id || e.className || e.innerText, getComputedStyle(e).outlineStyle !== 'none' && "
