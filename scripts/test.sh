@@ -9,7 +9,8 @@
 #   --quick             the short tier without type checks, coverage and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
 #                       the executed documentation, and a sample of crash points on the debug build. Installs missing
-#                       programs as root on Debian or Ubuntu, and otherwise names them
+#                       programs as root on Debian or Ubuntu, and otherwise names them. Installs Kubernetes with
+#                       micromamba into ~/.cache/fastkv, unless FASTKV_KUBERNETES_BIN is a directory with its programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including packaging, Docker, the fault sweeps and the benchmarks' tests
 set -euo pipefail
@@ -74,6 +75,28 @@ if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; wit
     need iptables iptables command -v iptables
 fi
 provide
+
+kubernetes_version=1.34
+kubernetes_cache=${XDG_CACHE_HOME:-${HOME:-$ROOT/build}/.cache}/fastkv/kubernetes-$kubernetes_version
+
+has_kubernetes() { [[ -x $1/kube-apiserver && -x $1/kube-controller-manager && -x $1/kubectl ]]; }
+
+# Debian has no Kubernetes server, so it comes from conda-forge.
+provide_kubernetes() {
+    local names="kube-apiserver, kube-controller-manager and kubectl $kubernetes_version"
+    ! has_kubernetes "${FASTKV_KUBERNETES_BIN:-$kubernetes_cache/bin}" || return 0
+    [[ -z ${FASTKV_KUBERNETES_BIN:-} ]] || die "FASTKV_KUBERNETES_BIN ($FASTKV_KUBERNETES_BIN) must contain $names"
+    command -v micromamba >/dev/null ||
+        die "missing: $names. Install micromamba, or set FASTKV_KUBERNETES_BIN to a directory that has them"
+    say "installing $names into $kubernetes_cache"
+    rm -rf "$kubernetes_cache" # an interrupted installation
+    micromamba create --yes --quiet --prefix "$kubernetes_cache" --override-channels --channel conda-forge \
+        "kubernetes-server=$kubernetes_version" "kubernetes-client=$kubernetes_version" >&2 ||
+        die "cannot install $names; install them manually and set FASTKV_KUBERNETES_BIN"
+}
+
+! selected integration || provide_kubernetes
+! has_kubernetes "$kubernetes_cache/bin" || export FASTKV_KUBERNETES_BIN=${FASTKV_KUBERNETES_BIN:-$kubernetes_cache/bin}
 install_fastkv dev
 
 cd "$ROOT"

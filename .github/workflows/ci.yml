@@ -41,6 +41,9 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2 # the script installs Kubernetes with it
+        with:
+          init-shell: none
       - if: github.event_name == 'pull_request'
         run: ./scripts/test.sh --integration-only
       - if: github.event_name != 'pull_request'
