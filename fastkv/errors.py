@@ -241,6 +241,18 @@ class LeaseNotFound(FastKVError):
     code = "LEASE_NOT_FOUND"
 
 
+class LeaseExists(FastKVError):
+    """A lease with the chosen ID already exists; nothing was changed."""
+
+    code = "LEASE_EXISTS"
+
+
+class KeyRequired(FastKVError):
+    """The key does not exist, but the write was to keep its value or lease; nothing was changed."""
+
+    code = "KEY_REQUIRED"
+
+
 class LockLost(FastKVError):
     """The lock is no longer held; another client may have acquired it."""
 
@@ -404,6 +416,8 @@ _BY_STATUS: dict[int, type[FastKVError]] = {
     Status.WRONG_CLUSTER: WrongCluster,
     Status.NOT_A_NUMBER: NotANumber,
     Status.LEASE_NOT_FOUND: LeaseNotFound,
+    Status.LEASE_EXISTS: LeaseExists,
+    Status.KEY_REQUIRED: KeyRequired,
     Status.WRITTEN_TWICE: WrittenTwice,
     Status.TRANSACTION_TOO_LARGE: TransactionTooLarge,
     Status.TOO_MANY_KEYS: TooManyKeys,

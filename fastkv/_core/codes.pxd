@@ -25,6 +25,8 @@ cpdef enum Opcode:
     GET_AND_DELETE = 0x1F
     DELETE_RANGE = 0x20
     LEASES = 0x21          # list all leases, or one lease with its keys
+    COMPACT = 0x22         # raise the compaction revision of the etcd API
+    ADVANCE_REVISION = 0x23     # only a node itself submits this; it is not a frame
     # Peer messages.
     RAFT = 0x40
     APPEND = 0x41
@@ -83,6 +85,8 @@ cpdef enum Status:
     PERMISSION_DENIED = 55
     WRONG_TYPE = 56        # the key does not hold a string
     INVALID_DATABASE = 57
+    LEASE_EXISTS = 58      # the chosen lease ID is in use
+    KEY_REQUIRED = 59      # the key of a write with KEEP_VALUE or KEEP_LEASE does not exist
 
 cpdef enum Kind:
     NOOP = 0
@@ -100,6 +104,8 @@ cpdef enum Kind:
     ENTRY_TIME = 20        # advances the cluster time and expires keys and leases
     ENTRY_RULES = 21       # replaces the auth document (users, roles and tokens)
     ENTRY_AS_USER = 22     # wraps a command that grants or uses a lease, with its user
+    ENTRY_COMPACT = 23
+    ENTRY_ADVANCE_REVISION = 24
 
 cpdef enum FrameFlag:
     RESPONSE = 0x80
@@ -113,6 +119,8 @@ cpdef enum CommandFlag:
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08          # INCR only: parse integers by Redis's rules
+    KEEP_VALUE = 0x40      # PUT and GET_AND_SET: the key must exist, and keeps its value
+    KEEP_LEASE = 0x80      # PUT and GET_AND_SET: the key must exist, and keeps its lease or deadline
     # Only a node sets these, in the log.
     TYPED = 0x10           # PUT only: the argument starts with a KeyType
     LARGE_RESULTS = 0x20   # TXN only: the limit is MAX_TXN_RESULT_BYTES instead of OLD_TXN_RESULT_BYTES
@@ -129,6 +137,7 @@ cpdef enum LeaseOp:
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
+    GRANT_WITH_ID = 4
 
 cpdef enum CompareTarget:       # the property of a key that a transaction compares
     VALUE_OF = 1
@@ -170,6 +179,8 @@ cpdef enum:
     MAX_STEPS = 25_000              # per transaction, including comparisons and nested steps
     MAX_WRITES_WITH_RANGES = 1024   # per transaction with a range write; each range is compared with every write
     MAX_DEPTH = 4                   # nesting depth of transactions
+    TXN_ETCD_RULES = 1              # a flag in the header of the outermost transaction
+    MAX_KEYS_READ_PER_TXN = 100_000     # with TXN_ETCD_RULES: keys in the ranges of all scans and comparisons
     MAX_TXN_RESULT_BYTES = 20 << 20
     OLD_TXN_RESULT_BYTES = 4 << 20  # for a logged transaction without CommandFlag.LARGE_RESULTS
     MAX_KEYS_PER_ENTRY = 25_000     # keys per lease, deleted by one entry, or read by one comparison
@@ -197,3 +208,4 @@ cpdef enum:
     DATABASE_MIN_VERSION = 7              # databases other than 0, in requests, commands and permissions
     TYPED_MIN_VERSION = 7                 # CommandFlag.TYPED
     LARGE_RESULTS_MIN_VERSION = 7         # CommandFlag.LARGE_RESULTS
+    ETCD_MIN_VERSION = 7                  # COMPACT, ADVANCE_REVISION, GRANT_WITH_ID, TXN_ETCD_RULES and the KEEP flags

@@ -15,6 +15,8 @@ LEASE_REQUEST_BYTES: int
 MAX_STEPS: int
 MAX_WRITES_WITH_RANGES: int
 MAX_DEPTH: int
+TXN_ETCD_RULES: int
+MAX_KEYS_READ_PER_TXN: int
 MAX_TXN_RESULT_BYTES: int
 OLD_TXN_RESULT_BYTES: int
 MAX_KEYS_PER_ENTRY: int
@@ -41,6 +43,7 @@ LONG_KEY_MIN_VERSION: int
 DATABASE_MIN_VERSION: int
 TYPED_MIN_VERSION: int
 LARGE_RESULTS_MIN_VERSION: int
+ETCD_MIN_VERSION: int
 
 class Opcode(IntEnum):
     HELLO = 0x01
@@ -65,6 +68,8 @@ class Opcode(IntEnum):
     GET_AND_DELETE = 0x1f
     DELETE_RANGE = 0x20
     LEASES = 0x21
+    COMPACT = 0x22
+    ADVANCE_REVISION = 0x23
     RAFT = 0x40
     APPEND = 0x41
     FORWARD = 0x42
@@ -118,6 +123,8 @@ class Status(IntEnum):
     PERMISSION_DENIED = 55
     WRONG_TYPE = 56
     INVALID_DATABASE = 57
+    LEASE_EXISTS = 58
+    KEY_REQUIRED = 59
 
 class Kind(IntEnum):
     NOOP = 0
@@ -135,6 +142,8 @@ class Kind(IntEnum):
     ENTRY_TIME = 20
     ENTRY_RULES = 21
     ENTRY_AS_USER = 22
+    ENTRY_COMPACT = 23
+    ENTRY_ADVANCE_REVISION = 24
 
 class FrameFlag(IntEnum):
     RESPONSE = 0x80
@@ -148,6 +157,8 @@ class CommandFlag(IntEnum):
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08
+    KEEP_VALUE = 0x40
+    KEEP_LEASE = 0x80
     TYPED = 0x10
     LARGE_RESULTS = 0x20
 
@@ -163,6 +174,7 @@ class LeaseOp(IntEnum):
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
+    GRANT_WITH_ID = 4
 
 class CompareTarget(IntEnum):
     VALUE_OF = 1

@@ -55,8 +55,9 @@ cpdef enum Argument:
     NUMBER = 2                      # little-endian int64
     SUFFIX = 3                      # `u32 value limit | bytes`; the receiving node fills in the limit
     RANGE_END = 4                   # end of the range that starts at the key; empty means unbounded
-    STEPS = 5                       # a transaction (see txn_codec.pyx); this type and the next have no key
+    STEPS = 5                       # a transaction (see txn_codec.pyx); this type and those below have no key
     LEASE_REQUEST = 6               # `u8 LeaseOp | 7 × u8 0 | u64 lease | u64 ttl in ms`
+    REVISION = 7                    # little-endian u64
 
 
 cpdef enum KeyAccess:
@@ -81,7 +82,7 @@ cdef inline bint has_key(const Operation* operation) noexcept nogil:
 
 # Return the maximum argument length for a value size limit. A transaction is limited only by its frame.
 cdef inline size_t max_argument_bytes(const Operation* operation, size_t value_limit) noexcept nogil:
-    if operation.argument == STEPS:
+    if operation.argument == STEPS or operation.argument == REVISION:
         return <size_t>-1
     return value_limit + 4 if operation.argument == SUFFIX else value_limit
 

@@ -9,6 +9,7 @@ class Argument(IntEnum):
     RANGE_END = 4
     STEPS = 5
     LEASE_REQUEST = 6
+    REVISION = 7
 
 class KeyAccess(IntEnum):
     READS = 1

@@ -12,11 +12,12 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
 from fastkv._core.codes cimport (
-    CommandFlag, DELETE_RANGE_MIN_VERSION, Kind, LEASE_MIN_VERSION, Opcode, RECORD_HEADER_BYTES,
+    CommandFlag, DELETE_RANGE_MIN_VERSION, ETCD_MIN_VERSION, Kind, LEASE_MIN_VERSION, Opcode, RECORD_HEADER_BYTES,
     RESULT_VALUE_MIN_VERSION, Status, TXN_MIN_VERSION,
 )
 from fastkv._core.cursor cimport load_u32, load_u64, store_u64
 from fastkv._core.decimal cimport read_decimal, read_strict_decimal, write_decimal
+from fastkv._core.record cimport record_type
 
 from typing import NamedTuple
 
@@ -33,9 +34,18 @@ class NamedOperation(NamedTuple):
 
 
 cdef void put(const Command* command, const Found* found, Change* change) noexcept nogil:
-    change.mutation = STORE
-    change.value = command.value
-    change.value_len = command.value_len
+    if command.flags & (CommandFlag.KEEP_VALUE | CommandFlag.KEEP_LEASE) and found.record == NULL:
+        change.status = Status.KEY_REQUIRED
+    elif not command.flags & CommandFlag.KEEP_VALUE:
+        change.mutation = STORE
+        change.value = command.value
+        change.value_len = command.value_len
+    elif record_type(found.record):
+        change.status = Status.WRONG_TYPE
+    else:
+        change.mutation = STORE
+        change.value = found.record + RECORD_HEADER_BYTES
+        change.value_len = found.nbytes - RECORD_HEADER_BYTES
 
 
 cdef void delete(const Command* command, const Found* found, Change* change) noexcept nogil:
@@ -100,7 +110,7 @@ cdef void get_and_delete(const Command* command, const Found* found, Change* cha
 
 
 cdef enum:
-    ROWS = 9
+    ROWS = 11
 
 cdef Operation[ROWS] TABLE
 TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, 1, put)
@@ -120,6 +130,9 @@ TABLE[6] = Operation(
     b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, DELETE_RANGE_MIN_VERSION, NULL)
 TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, TXN_MIN_VERSION, NULL)
 TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, LEASE_MIN_VERSION, NULL)
+TABLE[9] = Operation(b"compact", Opcode.COMPACT, Kind.ENTRY_COMPACT, REVISION, WRITES, ETCD_MIN_VERSION, NULL)
+TABLE[10] = Operation(
+    b"advance_revision", Opcode.ADVANCE_REVISION, Kind.ENTRY_ADVANCE_REVISION, REVISION, WRITES, ETCD_MIN_VERSION, NULL)
 
 # Rows indexed by opcode and by entry kind; NULL for unused numbers.
 cdef Operation* BY_OPCODE[256]

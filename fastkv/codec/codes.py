@@ -12,6 +12,7 @@ LEASE_REQUEST_BYTES = 24
 MAX_KEYS_PER_ENTRY = 25_000
 MAX_STEPS = 25_000
 MAX_DEPTH = 4
+TXN_ETCD_RULES = 1
 OPEN_SESSION = 1
 SESSION_WINDOW = 1024
 HELLO_RESTORED_MIN_VERSION = 2
@@ -56,6 +57,8 @@ class Opcode(_Code):
     GET_AND_DELETE = 0x1F
     DELETE_RANGE = 0x20
     LEASES = 0x21
+    COMPACT = 0x22
+    ADVANCE_REVISION = 0x23
     RAFT = 0x40
     APPEND = 0x41
     FORWARD = 0x42
@@ -112,6 +115,8 @@ class Status(_Code):
     PERMISSION_DENIED = 55
     WRONG_TYPE = 56
     INVALID_DATABASE = 57
+    LEASE_EXISTS = 58
+    KEY_REQUIRED = 59
 
 
 class Kind(_Code):
@@ -132,6 +137,8 @@ class Kind(_Code):
     ENTRY_TIME = 20
     ENTRY_RULES = 21
     ENTRY_AS_USER = 22
+    ENTRY_COMPACT = 23
+    ENTRY_ADVANCE_REVISION = 24
 
 
 class FrameFlag(_Code):
@@ -151,6 +158,8 @@ class CommandFlag(_Code):
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
     STRICT = 0x08
+    KEEP_VALUE = 0x40
+    KEEP_LEASE = 0x80
     TYPED = 0x10
     LARGE_RESULTS = 0x20
 
@@ -161,6 +170,7 @@ class LeaseOp(_Code):
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
+    GRANT_WITH_ID = 4
 
 
 class CompareTarget(_Code):

@@ -36,6 +36,8 @@ OPERATIONS = (
     Operation(Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, True, 0, MAX_KEY_BYTES),
     Operation(Opcode.TXN, Kind.ENTRY_TXN, False, 0, _UNLIMITED),
     Operation(Opcode.LEASE, Kind.ENTRY_LEASE, False, LEASE_REQUEST_BYTES, LEASE_REQUEST_BYTES),
+    Operation(Opcode.COMPACT, Kind.ENTRY_COMPACT, False, 8, 8),
+    Operation(Opcode.ADVANCE_REVISION, Kind.ENTRY_ADVANCE_REVISION, False, 8, 8),
 )
 _BY_KIND = {operation.kind: operation for operation in OPERATIONS}
 
@@ -48,8 +50,9 @@ def encode_command(
     compare: int | None = None,
     lease: int | None = None,
     session: tuple[int, int] | None = None,
+    flags: int = 0,
 ) -> bytes:
-    """Encode the body of a write.
+    """Encode the body of a write. `flags` has the `CommandFlag` bits that add no field.
 
     Raises ValueError for an invalid kind, key, value or sequence, and OverflowError for a number outside 64 bits.
     """
@@ -58,7 +61,7 @@ def encode_command(
         raise ValueError(f"unknown operation, or invalid argument length for it: {len(value)} bytes")
     if operation.has_key != bool(key) or len(key) > MAX_KEY_BYTES:
         raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {len(key)}")
-    flags, numbers = 0, b""
+    numbers = b""
     if compare is not None:
         flags |= CommandFlag.COMPARE
         numbers += _u64(compare)

@@ -38,6 +38,7 @@ _FORMATTERS: dict[int, Callable[[bytes], bytes]] = {
     Argument.RANGE_END: bytes,
     Argument.STEPS: lambda steps: b"%d bytes of steps" % len(steps),
     Argument.LEASE_REQUEST: _format_lease_request,
+    Argument.REVISION: lambda encoded: b"%d" % int.from_bytes(encoded, "little"),
 }
 """Formatters for an operation's argument, by argument type."""
 

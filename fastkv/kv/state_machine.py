@@ -155,7 +155,7 @@ class StateMachine:
 
     @property
     def revision(self) -> int:
-        """The number of entries that have changed keys since the cluster was created."""
+        """The number of entries that have changed keys or only advanced the revision."""
         return self.table.revision
 
     @property

@@ -269,6 +269,8 @@ class WatchRegistry:
             watch_filter.start, watch_filter.end, with_prev=watch_filter.with_prev, causes=watch_filter.causes
         )
         revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
+        if revision == watch.delivered_revision:        # the remaining revisions have no events
+            revision = self._synced_revision
         if events := past.take():
             self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
         else:

@@ -17,7 +17,7 @@ from typing import Final
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.node.watches import WatchFilter
 from fastkv.service.encoded import Deliver, EncodedService
-from fastkv.service.principal import Caller
+from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import (
     Events,
     Failure,
@@ -46,6 +46,7 @@ from fastkv.wire.requests import (
     encode_txn,
     encode_write,
     scan_request,
+    write_flags,
 )
 from fastkv.wire.transactions import decode_results, encode_reads
 from fastkv.wire.watches import decode_leases
@@ -127,8 +128,10 @@ class KeyValueService:
         """
         opcode, key, argument, lease = encode_write(request)
         deliver = _write_deliver(request, done)
-        db = request.db or 0
-        self._node.write(caller, opcode, key, argument, deliver, compare=if_revision, lease=lease, once=once, db=db)
+        self._node.write(
+            caller, opcode, key, argument, deliver, compare=if_revision, lease=lease, once=once, db=request.db or 0,
+            flags=write_flags(request),
+        )  # fmt: skip
 
     def transact(
         self, caller: Caller, txn: Txn, done: Callable[[TxnResult | Failure], None], once: tuple[int, int] | None = None
@@ -160,6 +163,22 @@ class KeyValueService:
         """Grant, keep alive or revoke a lease."""
         deliver = _write_deliver(request, done)
         self._node.write(caller, Opcode.LEASE, b"", encode_lease_write(request), deliver, once=once)
+
+    def compact(self, caller: Caller, revision: int, done: Callable[[WriteResult | Failure], None]) -> None:
+        """Raise the compaction revision, which only the etcd API honours. The result has the current revision.
+
+        Fails with COMPACTED unless `revision` is above the compaction revision, and with FUTURE_REVISION if it is above
+        the current one. The caller needs write permission on all keys of database 0.
+        """
+        self._node.write(caller, Opcode.COMPACT, b"", max(0, revision).to_bytes(8, "little"), _revision_deliver(done))
+
+    def advance_revision(self, if_revision: int, done: Callable[[WriteResult | Failure], None]) -> None:
+        """Increment the revision without changing a key, if it is still `if_revision`. Otherwise do nothing.
+
+        The result has the revision afterwards, which this node may not have applied yet; see `confirm`.
+        """
+        argument = if_revision.to_bytes(8, "little")
+        self._node.write(UNRESTRICTED, Opcode.ADVANCE_REVISION, b"", argument, _revision_deliver(done))
 
     def lease(
         self, caller: Caller, lease_id: int, done: Callable[[LeaseWithKeys | Failure], None], db: int = 0
@@ -218,6 +237,13 @@ def _write_deliver(request: Write | LeaseWrite, done: Callable[[WriteResult | Fa
             done(result)
         else:
             done(Failure(status, payload, revision))
+
+    return deliver
+
+
+def _revision_deliver(done: Callable[[WriteResult | Failure], None]) -> Deliver:
+    def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
+        done(WriteResult(revision) if status == _OK else Failure(status, payload, revision))
 
     return deliver
 

@@ -144,12 +144,14 @@ class NodeService:
         lease: int | None = None,
         once: tuple[int, int] | None = None,
         db: int = 0,
+        flags: int = 0,
     ) -> None:
         """Submit a write operation; see `EncodedService.write`."""
         sink = self._sink_of(caller)
         self._node.ingress.submit(
-            sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once, db=db
-        )
+            sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once, db=db,
+            flags=flags,
+        )  # fmt: skip
 
     def publish(self, channel: bytes, message: bytes) -> None:
         """Send a pub/sub message to all other nodes; see `Service.publish`."""

@@ -28,6 +28,8 @@ _OK: Final = int(Status.OK)
 _HEADER_BYTES: Final = 32
 _VERSION_BITS: Final = 56
 _VERSION_MASK: Final = (1 << 56) - 1
+_STEP_PAGE: Final = struct.Struct("<QII")
+"""Revision, number of items, total. A step has no cursor."""
 _EVENT: Final = struct.Struct("<BBHIIIQ")
 """Cause, database, key length, record length, previous record length, 0, revision."""
 
@@ -75,6 +77,8 @@ class GetResult:
 
     record: Record | None
     staleness: Staleness | None = None
+    revision: int = 0
+    """The revision that a step of a transaction with `etcd_rules` has read; otherwise 0."""
 
 
 @dataclass(slots=True)
@@ -101,13 +105,21 @@ class WriteResult:
 
 
 class Page:
-    """The result of `Range`: iterates over (key, record). An empty `cursor` marks the last page."""
+    """The result of `Range`: iterates over (key, record). An empty `cursor` marks the last page.
 
-    __slots__ = ("_encoded", "count", "cursor", "revision")
+    In a transaction with `etcd_rules`, `total` is the number of keys in the whole range. Otherwise it is 0.
+    """
 
-    def __init__(self, encoded: bytes) -> None:
+    __slots__ = ("_encoded", "count", "cursor", "revision", "total")
+
+    def __init__(self, encoded: bytes, is_step: bool = False) -> None:
         self._encoded = encoded
-        self.revision, self.count, self.cursor = decode_scan_head(encoded)
+        if is_step:
+            self.revision, self.count, self.total = _STEP_PAGE.unpack_from(encoded)
+            self.cursor = b""
+        else:
+            self.revision, self.count, self.cursor = decode_scan_head(encoded)
+            self.total = 0
 
     def __iter__(self) -> Iterator[tuple[bytes, Record]]:
         encoded, at = self._encoded, PAGE.size + len(self.cursor)
@@ -121,12 +133,16 @@ class Page:
 
 
 class TxnResult:
-    """The result of `Txn`: iterates over the results of the executed steps, in order."""
+    """The result of `Txn`: iterates over the results of the executed steps, in order.
 
-    __slots__ = ("_encoded", "_txn", "dropped", "revision", "succeeded")
+    With `etcd_rules`, each result has the revision after its own step, which is lower until a step changes a key.
+    """
+
+    __slots__ = ("_encoded", "_etcd_rules", "_txn", "dropped", "revision", "succeeded")
 
     def __init__(self, txn: Txn, revision: int, encoded: bytes, dropped: bool = False) -> None:
         self._txn = txn
+        self._etcd_rules = txn.etcd_rules
         self._encoded = encoded
         self.revision = revision
         self.succeeded = has_succeeded(encoded)
@@ -136,14 +152,17 @@ class TxnResult:
     def __iter__(self) -> Iterator[StepResult]:
         steps = self._txn.then if self.succeeded else self._txn.otherwise
         for step, result in zip(steps, decode_results(self._encoded), strict=True):
+            revision = result.revision if self._etcd_rules else self.revision
             if isinstance(step, Get):
-                yield GetResult(decode_record(result.answer))
+                yield GetResult(decode_record(result.answer), None, revision if self._etcd_rules else 0)
             elif isinstance(step, Range):
-                yield Page(result.answer)
+                yield Page(result.answer, is_step=True)
             elif isinstance(step, Txn):
-                yield TxnResult(step, self.revision, result.answer)
+                nested = TxnResult(step, revision, result.answer)
+                nested._etcd_rules = self._etcd_rules
+                yield nested
             else:
-                yield decode_write(step, result.status, result.created, self.revision, result.answer)
+                yield decode_write(step, result.status, result.created, revision, result.answer)
 
 
 StepResult = GetResult | Page | WriteResult | TxnResult

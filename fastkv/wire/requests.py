@@ -10,7 +10,7 @@ from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from fastkv.codec import Consistency, LeaseOp, Opcode
+from fastkv.codec import TXN_ETCD_RULES, CommandFlag, Consistency, LeaseOp, Opcode
 from fastkv.wire import transactions
 from fastkv.wire.client import ScanRequest, encode_append_argument
 from fastkv.wire.counter import encode_number
@@ -30,6 +30,7 @@ MAX_LEASE_ID = TTL_FLAG - 1
 _PUT, _GET_AND_SET = int(Opcode.PUT), int(Opcode.GET_AND_SET)
 _DELETE, _GET_AND_DELETE = int(Opcode.DELETE), int(Opcode.GET_AND_DELETE)
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)
+_KEEP_VALUE, _KEEP_LEASE = int(CommandFlag.KEEP_VALUE), int(CommandFlag.KEEP_LEASE)
 
 
 @dataclass(slots=True)
@@ -80,6 +81,10 @@ class Put:
     expiry: Expiry | None = None
     with_prev: bool = False
     db: int | None = None
+    keep_value: bool = False
+    """Whether the key keeps its value; `value` must be empty. A missing key fails with KEY_REQUIRED."""
+    keep_lease: bool = False
+    """Whether the key keeps its lease or deadline; `expiry` must be None. A missing key fails with KEY_REQUIRED."""
 
 
 @dataclass(slots=True)
@@ -128,6 +133,8 @@ class Txn:
     then: Sequence[Step] = ()
     otherwise: Sequence[Step] = ()
     db: int | None = None
+    etcd_rules: bool = False
+    """Whether etcd's rules apply (docs/protocol.md). The outermost transaction decides for those nested in it."""
 
 
 @dataclass(slots=True)
@@ -135,6 +142,8 @@ class GrantLease:
     """Creates a lease. Leases belong to the cluster, not to a database."""
 
     ttl_ms: int
+    lease_id: int = 0
+    """The ID, up to MAX_LEASE_ID, or 0 to let the cluster choose. An ID that is in use fails with LEASE_EXISTS."""
 
 
 @dataclass(slots=True)
@@ -193,6 +202,13 @@ def encode_write(request: Write) -> tuple[int, bytes, bytes, int | None]:
     return Opcode.APPEND_VALUE, request.key, encode_append_argument(request.value), _lease_field(request.expiry)
 
 
+def write_flags(request: Write) -> int:
+    """Return the `CommandFlag` bits of a write that `encode_write` does not imply."""
+    if isinstance(request, Put):
+        return (_KEEP_VALUE if request.keep_value else 0) | (_KEEP_LEASE if request.keep_lease else 0)
+    return 0
+
+
 def _lease_field(expiry: Expiry | None) -> int | None:
     if expiry is None:
         return None
@@ -204,7 +220,8 @@ def _lease_field(expiry: Expiry | None) -> int | None:
 def encode_lease_write(request: LeaseWrite) -> bytes:
     """Return the argument of LEASE."""
     if isinstance(request, GrantLease):
-        return encode_lease_argument(LeaseOp.GRANT, ttl_ms=request.ttl_ms)
+        grant = LeaseOp.GRANT_WITH_ID if request.lease_id else LeaseOp.GRANT
+        return encode_lease_argument(grant, request.lease_id, request.ttl_ms)
     operation = LeaseOp.KEEP_ALIVE if isinstance(request, KeepLeaseAlive) else LeaseOp.REVOKE
     return encode_lease_argument(operation, request.lease_id)
 
@@ -217,7 +234,7 @@ def scan_request(request: Range) -> ScanRequest:
     )  # fmt: skip
 
 
-def encode_txn(txn: Txn, enclosing_db: int = 0) -> Incremental[bytes]:
+def encode_txn(txn: Txn, enclosing_db: int = 0, *, nested: bool = False) -> Incremental[bytes]:
     """Return the argument of TXN, yielding after each comparison and step.
 
     The transaction's own database is never named in a step, because naming one requires protocol version 7.
@@ -227,17 +244,18 @@ def encode_txn(txn: Txn, enclosing_db: int = 0) -> Incremental[bytes]:
     steps = []
     for step in (*txn.then, *txn.otherwise):
         if isinstance(step, Txn):
-            opcode, body, _ = transactions.write_step(Opcode.TXN, b"", (yield from encode_txn(step, db)))
+            opcode, body, _ = transactions.write_step(Opcode.TXN, b"", (yield from encode_txn(step, db, nested=True)))
         elif isinstance(step, Get):
             opcode, body, _ = transactions.get_step(step.key)
         elif isinstance(step, Range):
             opcode, body, _ = transactions.scan_step(scan_request(step))
         else:
-            opcode, body, _ = transactions.write_step(*encode_write(step))
+            opcode, body, _ = transactions.write_step(*encode_write(step), write_flags(step))
         steps.append(transactions.Step(opcode, body, None if step.db == db else step.db))
         yield
     parts = []
-    for part in transactions.encode_parts(compares, steps[: len(txn.then)], steps[len(txn.then) :]):
+    flags = TXN_ETCD_RULES if txn.etcd_rules and not nested else 0
+    for part in transactions.encode_parts(compares, steps[: len(txn.then)], steps[len(txn.then) :], flags):
         parts.append(part)
         yield
     return b"".join(parts)

@@ -74,9 +74,9 @@ def scan_step(request: ScanRequest) -> Step:
     return Step(Opcode.SCAN, encode_scan_request(request))
 
 
-def write_step(opcode: int, key: bytes, argument: bytes = b"", lease: int | None = None) -> Step:
+def write_step(opcode: int, key: bytes, argument: bytes = b"", lease: int | None = None, flags: int = 0) -> Step:
     """Return a step that applies a write operation to a key."""
-    return Step(opcode, encode_command(_KINDS[opcode], key, argument, lease=lease))
+    return Step(opcode, encode_command(_KINDS[opcode], key, argument, lease=lease, flags=flags))
 
 
 def transaction_step(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step] = ()) -> Step:
@@ -89,9 +89,11 @@ def encode_transaction(compares: Sequence[Compare], then: Sequence[Step], otherw
     return b"".join(encode_parts(compares, then, otherwise))
 
 
-def encode_parts(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step]) -> Iterator[bytes]:
+def encode_parts(
+    compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step], flags: int = 0
+) -> Iterator[bytes]:
     """Yield the argument of TXN, one comparison or step at a time."""
-    yield _OUTLINE.pack(len(compares), len(then), len(otherwise), 0)
+    yield _OUTLINE.pack(len(compares), len(then), len(otherwise), flags)
     yield from map(Compare.encode, compares)
     yield from map(Step.encode, (*then, *otherwise))
 
@@ -108,6 +110,8 @@ class StepResult(NamedTuple):
     status: Status
     created: bool
     answer: bytes
+    revision: int = 0
+    """With TXN_ETCD_RULES, the revision of the state after the step."""
 
 
 class Outcome(NamedTuple):
@@ -133,11 +137,11 @@ def decode_results(answer: bytes) -> Iterator[StepResult]:
     while at < len(answer):
         if at + RESULT_BYTES > len(answer):
             raise ValueError(f"truncated step result in {len(answer)} bytes of results")
-        status, flags, _, nbytes, _ = _RESULT.unpack_from(answer, at)
+        status, flags, _, nbytes, revision = _RESULT.unpack_from(answer, at)
         at += RESULT_BYTES
         if at + nbytes > len(answer):
             raise ValueError(f"truncated step result in {len(answer)} bytes of results")
-        yield StepResult(Status(status), bool(flags & 1), answer[at : at + nbytes])
+        yield StepResult(Status(status), bool(flags & 1), answer[at : at + nbytes], revision)
         at += nbytes
 
 

@@ -29,6 +29,7 @@ NOT_MEASURED = {
     "generator": "the load generator: `python -m bench` runs it, and it reports its own CPU time",
     "internal_key": "runs inside every lookup and write, covered by bench_apply",
     "key_counts": "no Python entry point for a write, covered by bench_apply",
+    "compaction": "one number, changed every few minutes",
     "keyspace": "covered by bench_apply",
     "lease_access": "only checks commands that name a lease, which are rare",
     "openssl": "calls the system's OpenSSL, covered by bench.cluster.encryption",

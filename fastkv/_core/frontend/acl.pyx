@@ -157,6 +157,8 @@ cdef class Grants:
                 denial)
         if operation.argument == Argument.LEASE_REQUEST:
             return self.write_count > 0
+        if operation.argument == Argument.REVISION:         # all keys of database 0; no key is empty
+            return self.allow_range(operation.access, 0, KeyRange(<const uint8_t*>b"\0", NULL, 1, 0), denial)
         return self.allow_key(operation.access, command.db, command.key, command.key_len, denial)
 
     cdef bint allow_steps(self, const Command* txn, Denial* denial) noexcept nogil:

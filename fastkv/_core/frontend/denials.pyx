@@ -122,7 +122,7 @@ cdef bytes entry_denied(caller, bytes body):
 
 
 cdef str describe_lease_request(const Command* command):
-    if command.value[0] == LeaseOp.GRANT:
+    if command.value[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
         return "grant a lease"
     lease = load_u64(command.value + 8)
     return f"revoke lease {lease}" if command.value[0] == LeaseOp.REVOKE else f"keep lease {lease} alive"

@@ -21,7 +21,7 @@ from fastkv._core.codes cimport (
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
-from fastkv._core.log.command cimport command_bytes, init_command, write_command
+from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, required_version
 from fastkv._core.operations cimport Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
@@ -159,7 +159,7 @@ cdef class Ingress:
 
     def submit(
         self, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes key not None, bytes value not None=b"", *,
-        compare=None, lease=None, session=None, uint8_t db=0,
+        compare=None, lease=None, session=None, uint8_t db=0, uint8_t flags=0,
     ):
         """Submit a command from inside the process, as the HTTP API does.
 
@@ -170,6 +170,7 @@ cdef class Ingress:
         cdef Command command
         init_command(&command, operation, key, value, compare, lease, session)
         command.db = db
+        command.flags |= flags
         self.write_parsed(sink, request_id, operation, &command)
 
     cdef int write_parsed(
@@ -180,7 +181,8 @@ cdef class Ingress:
         cdef WriteBatch batch
         cdef WriteBuffer body
         cdef uint8_t* entry
-        if command.flags & CommandFlag.WITH_LEASE or operation.decide == NULL or sink.grants is not None:
+        if command.flags & (<int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS) or operation.decide == NULL or (
+                sink.grants is not None):
             body = WriteBuffer()        # needs full validation, so encode it and use the connections' path
             write_command(command, body.extend(nbytes))
             body.data[3] = 0
@@ -350,7 +352,7 @@ cdef class Ingress:
             self.read(sink, request_id, <uint8_t>db, body, nbytes)
             return True
         operation = operation_by_opcode(opcode)
-        if operation != NULL:
+        if operation != NULL and opcode != Opcode.ADVANCE_REVISION:     # only the node itself may submit that
             self.write(sink, request_id, operation, <uint8_t>db, body, nbytes)
         elif opcode == Opcode.SESSION:
             self.open_session(sink, request_id, body, nbytes)

@@ -271,6 +271,8 @@ cdef dict MESSAGES = {
     Status.WRONG_ADDRESS: b"this node's address differs from the one in the cluster membership",
     Status.NOT_A_NUMBER: b"the value is not a 64-bit integer, or the sum would overflow; nothing was changed",
     Status.LEASE_NOT_FOUND: b"lease not found or expired; nothing was changed",
+    Status.LEASE_EXISTS: b"a lease with this ID already exists; nothing was changed, choose another ID",
+    Status.KEY_REQUIRED: b"key not found: a write that keeps the value or the lease needs it; nothing was changed",
     Status.WRITTEN_TWICE: b"the transaction would write the same key twice; nothing was changed",
     Status.CHANGE_REFUSED: b"the change is not possible in the cluster's current state; nothing was changed",
     Status.NO_LEADER: b"no leader available before the timeout; nothing was done, safe to retry",

@@ -32,6 +32,7 @@ cdef class Endpoint:
     cdef readonly RequestStats stats    # by handler number and gRPC code
     cdef public dict handlers           # by path, such as b"/etcdserverpb.KV/Range"
     cdef public object error_of         # error_of(status, message) returns the (code, text) for a fastkv status
+    cdef public object hold             # unless None, hold(call, message) returns True if it has taken the message
     cdef public uint64_t cluster_id     # the fields of every response header
     cdef public uint64_t member_id
     cdef public uint64_t term

@@ -86,6 +86,8 @@ cdef class Call(Sink):
             self.fail(Status.NO_LEADER)
         if self.is_finished:
             return 0
+        if self.endpoint.hold is not None and self.endpoint.hold(self, (<const char*>message)[:nbytes]):
+            return 0
         try:
             self.handler.receive(self, message, nbytes)
         except Exception:

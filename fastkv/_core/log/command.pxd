@@ -5,6 +5,10 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.operations cimport Command, Operation
 
 
+cdef enum:
+    KEEP_FLAGS = 0xC0                   # CommandFlag.KEEP_VALUE and KEEP_LEASE
+
+
 # Parse a command body. Returns a Status: OK, INVALID_KEY, KEY_TOO_LARGE, VALUE_TOO_LARGE or INVALID_REQUEST. Needs no
 # GIL and reads nothing outside [body, body + nbytes).
 cdef int parse_command(

@@ -59,7 +59,7 @@ cdef inline bint is_valid_argument_length(const Operation* operation, size_t nby
     """Return whether the operation accepts an argument of `nbytes` bytes."""
     if operation.argument == Argument.NOTHING:
         return nbytes == 0
-    if operation.argument == Argument.NUMBER:
+    if operation.argument == Argument.NUMBER or operation.argument == Argument.REVISION:
         return nbytes == 8
     if operation.argument == Argument.SUFFIX:
         return nbytes >= 4
@@ -70,7 +70,9 @@ cdef inline bint is_valid_argument_length(const Operation* operation, size_t nby
 
 cdef inline uint8_t allowed_flags(const Operation* operation) noexcept nogil:
     if operation.kind == Kind.ENTRY_PUT:
-        return COMMON_FLAGS | <int>CommandFlag.TYPED
+        return COMMON_FLAGS | <int>CommandFlag.TYPED | <int>KEEP_FLAGS
+    if operation.kind == Kind.ENTRY_GET_AND_SET:
+        return COMMON_FLAGS | <int>KEEP_FLAGS
     if operation.argument == Argument.STEPS:
         return COMMON_FLAGS | <int>CommandFlag.LARGE_RESULTS
     return COMMON_FLAGS | (<int>CommandFlag.STRICT if operation.argument == Argument.NUMBER else 0)
@@ -107,6 +109,10 @@ cdef int parse_command(
     if cursor_left(&cursor) > max_argument_bytes(operation, value_limit):
         return Status.VALUE_TOO_LARGE
     if not is_valid_argument_length(operation, cursor_left(&cursor)):
+        return Status.INVALID_REQUEST
+    if out.flags & KEEP_FLAGS and (
+            out.flags & CommandFlag.TYPED or out.flags & CommandFlag.KEEP_VALUE and cursor_left(&cursor)
+            or out.flags & CommandFlag.KEEP_LEASE and out.flags & CommandFlag.WITH_LEASE):
         return Status.INVALID_REQUEST
     out.value = cursor.at
     out.value_len = <uint32_t>cursor_left(&cursor)
@@ -213,13 +219,13 @@ cdef void write_command(const Command* command, uint8_t* at) noexcept nogil:
 
 def encode_command(
     int kind, bytes key not None, bytes value not None=b"", *, compare=None, lease=None, session=None, uint8_t db=0,
-    uint8_t key_type=0,
+    uint8_t key_type=0, uint8_t flags=0,
 ):
     """Encode a command body, as a client sends it and the log stores it.
 
     `kind` is the entry kind, such as `Kind.ENTRY_PUT`. `value` is the operation's argument. `compare` is the revision
     that the key must have (0: it must not exist). `session` is a pair (client id, sequence). `db` and
-    `key_type` are valid only in the log.
+    `key_type` are valid only in the log. `flags` has the `CommandFlag` bits that add no field.
 
     Raises ValueError for an empty or oversized key, an argument that the operation does not accept, a kind that is not
     a command, or an invalid sequence number. Raises OverflowError for a number outside 64 bits.
@@ -229,6 +235,7 @@ def encode_command(
     cdef const Operation* operation = operation_by_kind(<uint8_t>kind) if 0 <= kind < 256 else NULL
     init_command(&command, operation, key, value, compare, lease, session)
     command.db, command.key_type = db, key_type
+    command.flags |= flags
     if key_type:
         command.flags |= <uint8_t>CommandFlag.TYPED
     body = PyBytes_FromStringAndSize(NULL, command_bytes(&command))

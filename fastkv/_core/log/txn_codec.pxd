@@ -11,6 +11,7 @@ cdef struct TxnHeader:
     uint16_t compares
     uint16_t then
     uint16_t otherwise
+    uint16_t flags                  # TXN_ETCD_RULES or 0
 
 
 # A condition on one key, or on every key in [key, end); an empty `end` is unbounded.

@@ -1,6 +1,6 @@
 """Parsing and validation of an encoded transaction: its comparisons, and the steps of its two branches.
 
-    u16 comparisons | u16 steps if all hold | u16 steps otherwise | u16 0 | comparisons | steps | steps
+    u16 comparisons | u16 steps if all hold | u16 steps otherwise | u16 flags | comparisons | steps | steps
 
 A comparison is `u8 CompareTarget | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u16
 0 | u16 database | key | end | operand`. It applies to one key or, if `range` is 1, to all keys from `key` to the
@@ -9,20 +9,22 @@ SCAN, TXN or an operation on keys. `database` is 0 for that of the enclosing tra
 
 A transaction that can never succeed is rejected here, before it reaches the log: one with too many steps, an invalid
 step, or two writes to one key that could both execute. Writes in opposite branches are mutually exclusive.
+
+Only the outermost transaction has flags. With TXN_ETCD_RULES, deletes may overlap each other.
 """
 
 from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
 from libc.string cimport memcmp, memset
 
 from fastkv._core.codes cimport (
-    COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, LEASE_MIN_VERSION,
+    COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ETCD_MIN_VERSION, LEASE_MIN_VERSION,
     LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WRITES_WITH_RANGES,
-    Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION, ScanFlag, Status,
+    Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION, ScanFlag, Status, TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u16, store_u32,
 )
-from fastkv._core.log.command cimport parse_command
+from fastkv._core.log.command cimport KEEP_FLAGS, parse_command
 from fastkv._core.operations cimport Argument, Command, Operation, operation_by_opcode
 from fastkv._core.state.leases cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
 from fastkv._core.state.memtable cimport compare_keys, hash_key
@@ -38,6 +40,7 @@ cdef struct Write:
     uint16_t key_len
     uint16_t end_len
     bint is_range
+    bint may_repeat                 # a delete under etcd's rules
     uint8_t db
     uint16_t next_in_bucket         # index + 1 of the next single-key write in the bucket
     uint16_t depth
@@ -50,6 +53,7 @@ cdef struct CheckState:
     uint16_t count
     uint16_t steps
     uint16_t transactions
+    bint etcd_rules
     bint has_ranges
     bint writes_any
     bint needs_time
@@ -64,10 +68,9 @@ cdef CheckState STATE
 
 
 cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil:
-    cdef uint16_t reserved = 0
     if read_u16(cursor, &out.compares) < 0 or read_u16(cursor, &out.then) < 0:
         return -1
-    if read_u16(cursor, &out.otherwise) < 0 or read_u16(cursor, &reserved) < 0 or reserved:
+    if read_u16(cursor, &out.otherwise) < 0 or read_u16(cursor, &out.flags) < 0 or out.flags & ~TXN_ETCD_RULES:
         return -1
     return 0
 
@@ -160,7 +163,8 @@ cdef int add_write(const Write* write) noexcept:
             return Status.TRANSACTION_TOO_LARGE
         for i in range(STATE.count):
             other = &STATE.writes[i]
-            if (write.is_range or other.is_range) and overlap(write, other) and not are_exclusive(write, other):
+            if (write.is_range or other.is_range) and not (write.may_repeat and other.may_repeat) and (
+                    overlap(write, other) and not are_exclusive(write, other)):
                 return Status.WRITTEN_TWICE
     if not write.is_range:
         place = bucket[0]
@@ -168,7 +172,10 @@ cdef int add_write(const Write* write) noexcept:
             other = &STATE.writes[place - 1]
             if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and (
                     other.db == write.db and not are_exclusive(write, other)):
-                return Status.WRITTEN_TWICE
+                if not (write.may_repeat and other.may_repeat):
+                    return Status.WRITTEN_TWICE
+                if STATE.count >= MAX_WRITES_WITH_RANGES:       # each repetition is compared with all earlier ones
+                    return Status.TRANSACTION_TOO_LARGE
             place = other.next_in_bucket
     STATE.writes[STATE.count] = write[0]
     STATE.count += 1
@@ -185,6 +192,9 @@ cdef inline bint names_lease(const Command* command) noexcept nogil:
 
 
 cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
+    if command.flags & KEEP_FLAGS or (
+            operation.argument == Argument.LEASE_REQUEST and command.value[0] == LeaseOp.GRANT_WITH_ID):
+        return ETCD_MIN_VERSION
     if command.db:
         return DATABASE_MIN_VERSION
     if command.key_len > MAX_SHORT_KEY_BYTES or (
@@ -241,7 +251,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
         return Status.OK
     if step.opcode == Opcode.SCAN:
         return Status.OK if read_scan_step(step, &scan) == 0 else Status.INVALID_REQUEST
-    if operation == NULL or operation.argument == Argument.LEASE_REQUEST:
+    if operation == NULL or operation.argument > Argument.STEPS:
         return Status.INVALID_REQUEST
     if operation.argument == Argument.STEPS:
         status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
@@ -249,7 +259,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
             status = Status.INVALID_REQUEST
         return check_steps(command.value, command.value_len, place) if status == Status.OK else status
     status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
-    if status == Status.OK and (command.flags & ~CommandFlag.WITH_LEASE or command.db):
+    if status == Status.OK and (command.flags & ~(<int>CommandFlag.WITH_LEASE | <int>KEEP_FLAGS) or command.db):
         status = Status.INVALID_REQUEST     # conditions and sessions belong to the transaction, not to a step
     if status == Status.OK:
         status = check_lease(operation, &command)
@@ -261,6 +271,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
     STATE.names_lease = STATE.names_lease or names_lease(&command)
     place.key, place.key_len = command.key, command.key_len
     place.is_range = operation.argument == Argument.RANGE_END
+    place.may_repeat = STATE.etcd_rules and (place.is_range or operation.argument == Argument.NOTHING)
     place.end, place.end_len = command.value, <uint16_t>command.value_len if place.is_range else 0
     return add_write(place)
 
@@ -275,8 +286,11 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
     cdef const uint8_t* header
     cdef int i, _, status = Status.OK
     cursor_init(&cursor, at, nbytes)
-    if read_txn_header(&cursor, &txn_header) < 0:
+    if read_txn_header(&cursor, &txn_header) < 0 or txn_header.flags and place.depth:
         return Status.INVALID_REQUEST
+    if txn_header.flags & TXN_ETCD_RULES:
+        STATE.etcd_rules = True
+        require(ETCD_MIN_VERSION)
     if place.depth == MAX_DEPTH or (
             STATE.steps + <int>txn_header.compares + txn_header.then + txn_header.otherwise > MAX_STEPS):
         return Status.TRANSACTION_TOO_LARGE
@@ -313,11 +327,15 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
     cdef uint8_t lease_op
     if operation.argument == Argument.LEASE_REQUEST:
         lease_op = command.value[0]
-        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseOp.GRANT <= lease_op <= LeaseOp.REVOKE:
+        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseOp.GRANT <= lease_op <= LeaseOp.GRANT_WITH_ID:
             return Status.INVALID_REQUEST
-        if lease_op == LeaseOp.GRANT and not is_valid_ttl(load_u64(command.value + 16)):
+        if lease_op == LeaseOp.GRANT_WITH_ID and not 0 < load_u64(command.value + 8) < TTL_FLAG:
+            return Status.INVALID_REQUEST
+        if lease_op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID) and not is_valid_ttl(load_u64(command.value + 16)):
             return Status.INVALID_TTL
     elif command.flags & CommandFlag.WITH_LEASE:
+        if operation.argument == Argument.REVISION:
+            return Status.INVALID_REQUEST
         if operation.argument == Argument.NOTHING or operation.argument == Argument.RANGE_END or not command.lease:
             return Status.INVALID_REQUEST       # a delete cannot have a lease
         if command.lease & TTL_FLAG and not is_valid_expiry(command.lease):
@@ -334,7 +352,7 @@ cdef int check_request(
         return status
     if out.db or out.flags & CommandFlag.LARGE_RESULTS:
         return Status.INVALID_REQUEST
-    out.db = 0 if operation.argument == Argument.LEASE_REQUEST else db      # leases belong to no database
+    out.db = 0 if operation.argument > Argument.STEPS else db       # leases and revisions belong to no database
     return check_command(operation, out, value_limit, needs)
 
 
@@ -358,6 +376,7 @@ cdef int check_command(
     memset(STATE.buckets, 0, sizeof(STATE.buckets))
     STATE.count = STATE.steps = STATE.transactions = 0
     STATE.has_ranges = STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
+    STATE.etcd_rules = False
     STATE.value_limit = value_limit
     STATE.version, STATE.last_db = needs.version, command.db
     outermost.depth, outermost.db = 0, command.db

@@ -7,6 +7,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
+from fastkv._core.state.compaction cimport Compaction
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.idempotency cimport IdempotencyKeys
 from fastkv._core.state.keyspace cimport Keyspace
@@ -29,6 +30,7 @@ cdef class Table(Keyspace):
     cdef Sessions sessions
     cdef IdempotencyKeys idempotency_keys
     cdef readonly AuthState auth          # users, roles and tokens
+    cdef Compaction compaction
     cdef object system_state              # everything stored besides keys; see system_records.pyx
     cdef LeaseAccess lease_access
     cdef object store_leased
@@ -57,6 +59,7 @@ cdef class Table(Keyspace):
     ) except -1
     cdef int apply_range(self, const Command* command, Result* result) except -1
     cdef int apply_lease(self, const uint8_t* request, uint64_t owner, uint64_t index, Result* result) except -1
+    cdef int apply_revision(self, uint8_t kind, uint64_t revision, Result* result) except -1
     cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1
     cdef int remove_lease(self, Lease* lease, Cause cause) except -1
     cdef const uint8_t* number_payload(self, uint64_t number) except NULL

@@ -44,6 +44,8 @@ from fastkv._core.state.system_records import load_system_state
 from fastkv._core.state.read_view import TableView
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
+# A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
+cdef uint64_t LEASE_ID_STRIDE = <uint64_t>1 << 42
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
 
 
@@ -93,8 +95,8 @@ cdef class Table(Keyspace):
         self.key_count = key_count
         self.history = History(revision)
         self.system_state = load_system_state(system_records)
-        self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts = (
-            self.system_state)
+        (self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts,
+         self.compaction) = self.system_state
         self.lease_access = LeaseAccess(self.leases)
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
@@ -300,12 +302,14 @@ cdef class Table(Keyspace):
                 self.txn_payload, result)
         elif operation.argument == Argument.RANGE_END:
             changed = self.apply_range(command, result)
+        elif operation.argument == Argument.REVISION:
+            changed = self.apply_revision(operation.kind, load_u64(command.value), result)
         else:
             changed = self.apply_lease(command.value, user.user_id if user != NULL else 0, index, result)
         return self.finish_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
-        cdef TxnUsage usage = TxnUsage(0, 0, 0, False)
+        cdef TxnUsage usage = TxnUsage(0, 0, 0, False, NULL, 0)
         result.status = delete_range(self, command, &usage)
         result.revision = self.revision + usage.changed
         if result.status == Status.OK:
@@ -316,15 +320,22 @@ cdef class Table(Keyspace):
         """Grant, renew or revoke a lease. Return whether any keys were deleted."""
         cdef Lease* lease
         cdef bint any_keys, blocking = self.blocking
+        cdef uint64_t lease_id = index if request[0] == LeaseOp.GRANT else load_u64(request + 8)
         result.revision = self.revision
-        if request[0] == LeaseOp.GRANT:
+        if request[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
+            while self.leases.find(lease_id) != NULL:
+                if request[0] == LeaseOp.GRANT_WITH_ID:
+                    result.status = Status.LEASE_EXISTS
+                    return 0
+                lease_id += LEASE_ID_STRIDE
             if self.leases.count >= MAX_LEASES:
                 result.status = Status.TOO_MANY_LEASES
                 return 0
-            self.leases.grant(index, load_u64(request + 16), self.leases.time_ms + load_u64(request + 16), owner)
-            result.payload, result.payload_len = self.number_payload(index), 8
+            self.lease_access.invalidate(lease_id)
+            self.leases.grant(lease_id, load_u64(request + 16), self.leases.time_ms + load_u64(request + 16), owner)
+            result.payload, result.payload_len = self.number_payload(lease_id), 8
             return 0
-        lease = self.leases.find(load_u64(request + 8))
+        lease = self.leases.find(lease_id)
         if lease == NULL:
             result.status = Status.LEASE_NOT_FOUND
             return 0
@@ -346,6 +357,20 @@ cdef class Table(Keyspace):
         for key in self.leases.keys_of(lease):
             self.remove(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), cause)
         return self.leases.remove(lease)
+
+    cdef int apply_revision(self, uint8_t kind, uint64_t revision, Result* result) except -1:
+        """Compact at `revision`, or advance the store's revision if it equals `revision`. Return whether to advance."""
+        cdef bint advances = False
+        if kind == Kind.ENTRY_ADVANCE_REVISION:
+            advances = revision == self.revision
+        elif revision <= self.compaction.revision:
+            result.status = Status.COMPACTED
+        elif revision > self.revision:
+            result.status = Status.FUTURE_REVISION
+        else:
+            self.compaction.raise_to(revision)
+        result.revision = self.revision + advances
+        return advances
 
     cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1:
         """Advance the cluster time and delete the keys and leases that have expired.
@@ -382,12 +407,17 @@ cdef class Table(Keyspace):
     cdef uint64_t hash_now(self) noexcept nogil:
         return (
             self.data_hash + self.sessions.digest + self.idempotency_keys.digest + self.leases.digest + self.auth.digest
-            + self.deletions.digest + self.key_counts.digest)
+            + self.deletions.digest + self.key_counts.digest + self.compaction.digest)
 
     @property
     def state_hash(self):
         """The sum of the digests of everything in the state, modulo 2^64."""
         return self.hash_now()
+
+    @property
+    def compact_revision(self):
+        """The revision of the last COMPACT, or 0. Only the etcd API honours it."""
+        return self.compaction.revision
 
     def hash_points(self):
         """Return recent (index, state hash) samples, oldest first. See `state_hash.HashPoints`."""

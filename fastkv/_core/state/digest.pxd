@@ -113,6 +113,7 @@ cdef enum:
     OF_DELETIONS = 8
     OF_EXTENDED_KEY = 9
     OF_KEY_COUNT = 10
+    OF_COMPACTION = 11
 
 
 cdef inline uint64_t digest_key(const uint8_t* key, Py_ssize_t nbytes) noexcept nogil:

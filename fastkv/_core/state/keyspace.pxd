@@ -36,7 +36,7 @@ cdef class Keyspace:
     cdef public object defer         # defers a read that raised WouldBlock; see `kv.disk_reads.DiskReader.defer`
     cdef object store_view
     cdef object borrowed             # keeps a record from the store alive until the next lookup
-    cdef readonly uint64_t revision  # of the last entry that changed a key; writes use revision + 1
+    cdef readonly uint64_t revision  # of the last entry that changed a key or advanced it; writes use revision + 1
     cdef readonly uint64_t key_count  # in all databases, including the private one
     cdef KeyCounts key_counts
     cdef KeyBuffer key_buffer        # for `internal`

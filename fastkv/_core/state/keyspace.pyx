@@ -230,7 +230,7 @@ cdef class Keyspace:
         """Compute the lease field of a new record. Return a Status."""
         cdef Lease* wanted
         lease[0] = 0
-        if old_lease and operation.access & KeyAccess.KEEPS_LEASE:
+        if old_lease and (operation.access & KeyAccess.KEEPS_LEASE or command.flags & CommandFlag.KEEP_LEASE):
             lease[0] = old_lease
         elif command.flags & CommandFlag.WITH_LEASE:
             if command.lease & TTL_FLAG and command.lease & ABSOLUTE_FLAG:

@@ -16,6 +16,8 @@ cdef class LeaseAccess:
 
     # Return whether the user may use every lease in a valid command, including both branches of a transaction.
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1
+    # Drop what is cached about an ID that now names a new lease.
+    cdef void invalidate(self, uint64_t lease_id) noexcept
     cdef bint allows_steps(self, const User* user, const Command* txn) except -1
     cdef bint controls(self, const User* user, Lease* lease) except -1
     cdef bint may_write_keys(self, const User* user, Lease* lease) except -1

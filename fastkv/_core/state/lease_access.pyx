@@ -44,8 +44,8 @@ cdef class LeaseAccess:
         if operation.argument == Argument.STEPS:
             return self.allows_steps(user, command)
         if operation.argument == Argument.LEASE_REQUEST:
-            lease = NULL if command.value[0] == LeaseOp.GRANT else self.leases.find(load_u64(command.value + 8))
-            if lease == NULL:
+            lease = self.leases.find(load_u64(command.value + 8))
+            if lease == NULL or command.value[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
                 return True
             if command.value[0] == LeaseOp.KEEP_ALIVE and not lease.owner and may_write_any_key(user, lease):
                 return True
@@ -60,6 +60,10 @@ cdef class LeaseAccess:
         if entry != NULL and entry.lease == lease:
             return True                 # rewriting a key that has this lease attaches nothing
         return self.controls(user, lease)
+
+    cdef void invalidate(self, uint64_t lease_id) noexcept:
+        if lease_id == self.checked_lease:
+            self.checked_lease = 0
 
     cdef bint allows_steps(self, const User* user, const Command* txn) except -1:
         cdef const Operation* operation

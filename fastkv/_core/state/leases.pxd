@@ -39,7 +39,7 @@ cdef struct Expiry:
 
 cdef struct Lease:
     Expiry expiry
-    uint64_t lease_id               # log index of the grant
+    uint64_t lease_id               # chosen by the client, or derived from the log index of the grant
     uint64_t ttl_ms
     uint64_t owner                  # ID of the user who granted it, or 0
     uint64_t attachments            # number of times this process has attached a key

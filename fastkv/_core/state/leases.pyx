@@ -38,6 +38,11 @@ cdef inline uint64_t digest_of(const Lease* lease) noexcept nogil:
     return digest_numbers(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.owner, OF_LEASE)
 
 
+cdef inline size_t bucket_of(uint64_t lease_id, size_t buckets) noexcept nogil:
+    """Hash a lease ID. Chosen IDs may differ only in their high bits."""
+    return ((lease_id ^ (lease_id >> 32)) * <uint64_t>0x9E3779B97F4A7C15 >> 32) & (buckets - 1)
+
+
 cdef inline uint64_t digest_time(uint64_t time_ms) noexcept nogil:
     return digest_numbers(time_ms, 0, 0, 0, OF_TIME) if time_ms else 0
 
@@ -203,7 +208,7 @@ cdef class Leases:
     # -- leases ------------------------------------------------------------------------------------------------------
 
     cdef Lease* find(self, uint64_t lease_id) noexcept nogil:
-        cdef Lease* lease = self.leases[lease_id & (self.lease_buckets - 1)]
+        cdef Lease* lease = self.leases[bucket_of(lease_id, self.lease_buckets)]
         while lease != NULL and lease.lease_id != lease_id:
             lease = lease.chained
         return lease
@@ -225,8 +230,8 @@ cdef class Leases:
         except MemoryError:
             free(lease)
             raise
-        lease.chained = self.leases[lease_id & (self.lease_buckets - 1)]
-        self.leases[lease_id & (self.lease_buckets - 1)] = lease
+        lease.chained = self.leases[bucket_of(lease_id, self.lease_buckets)]
+        self.leases[bucket_of(lease_id, self.lease_buckets)] = lease
         self.count += 1
         self.digest += digest_of(lease)
         return lease
@@ -239,7 +244,7 @@ cdef class Leases:
         self.digest += digest_of(lease)
 
     cdef int remove(self, Lease* lease) except -1:
-        cdef Lease** link = &self.leases[lease.lease_id & (self.lease_buckets - 1)]
+        cdef Lease** link = &self.leases[bucket_of(lease.lease_id, self.lease_buckets)]
         if lease.saved:
             self.dropped.put_u64(lease.lease_id)
         while link[0] != lease:
@@ -271,8 +276,8 @@ cdef class Leases:
             while self.leases[bucket] != NULL:
                 lease = self.leases[bucket]
                 self.leases[bucket] = lease.chained
-                lease.chained = grown[lease.lease_id & (count - 1)]
-                grown[lease.lease_id & (count - 1)] = lease
+                lease.chained = grown[bucket_of(lease.lease_id, count)]
+                grown[bucket_of(lease.lease_id, count)] = lease
         free(self.leases)
         self.leases, self.lease_buckets = grown, count
         return 0
@@ -406,7 +411,9 @@ cdef class Leases:
         cdef size_t bucket
         cdef list found = []
         for i in range(0, self.dropped.length, 8):
-            found.append((b"L" + load_u64(self.dropped.data + i).to_bytes(8, "big"), None))
+            # A lease that has reused the ID overwrites the record. A store would apply the deletion after that.
+            if self.find(load_u64(self.dropped.data + i)) == NULL:
+                found.append((b"L" + load_u64(self.dropped.data + i).to_bytes(8, "big"), None))
         self.dropped.clear()
         for bucket in range(self.lease_buckets if self.count else 0):
             lease = self.leases[bucket]

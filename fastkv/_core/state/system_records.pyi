@@ -2,6 +2,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from fastkv._core.state.auth_state import AuthState
+from fastkv._core.state.compaction import Compaction
 from fastkv._core.state.delete_revisions import DeleteRevisions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.key_counts import KeyCounts
@@ -15,6 +16,7 @@ class SystemState(NamedTuple):
     auth: AuthState
     deletions: DeleteRevisions
     key_counts: KeyCounts
+    compaction: Compaction
 
 FIRST_IDEMPOTENCY_KEY: bytes
 PART_OF_KIND: dict[bytes, str]

@@ -6,6 +6,7 @@ bytes are the exception, so a new kind must not have such keys.
 | Key | Part |
 |---|---|
 | `A` | the auth document |
+| `C` | the compaction revision |
 | `D` | delete revisions |
 | `K` | key counts |
 | `L` and a u64, `T` | a lease, the cluster time |
@@ -18,16 +19,19 @@ Each part has a `digest`, and the methods `load`, `records` and `take_changes`.
 from collections import namedtuple
 
 from fastkv._core.state.auth_state import AuthState
+from fastkv._core.state.compaction import Compaction
 from fastkv._core.state.delete_revisions import DeleteRevisions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.key_counts import KeyCounts
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.sessions import Sessions
 
-SystemState = namedtuple("SystemState", "sessions idempotency_keys leases auth deletions key_counts")
+SystemState = namedtuple("SystemState", "sessions idempotency_keys leases auth deletions key_counts compaction")
 
 FIRST_IDEMPOTENCY_KEY = bytes([0x80, 0, 0, 0, 0, 0, 0, 0])
-PART_OF_KIND = {b"A": "auth", b"D": "deletions", b"K": "key_counts", b"L": "leases", b"T": "leases"}
+PART_OF_KIND = {
+    b"A": "auth", b"C": "compaction", b"D": "deletions", b"K": "key_counts", b"L": "leases", b"T": "leases",
+}
 
 
 cdef str part_of(bytes key):
@@ -40,7 +44,8 @@ cdef str part_of(bytes key):
 
 def load_system_state(records):
     """Return the SystemState of (key, record) pairs in any order. Raises ValueError for an invalid record."""
-    state = SystemState(Sessions(), IdempotencyKeys(), Leases(), AuthState(), DeleteRevisions(), KeyCounts())
+    state = SystemState(
+        Sessions(), IdempotencyKeys(), Leases(), AuthState(), DeleteRevisions(), KeyCounts(), Compaction())
     by_part = {name: [] for name in SystemState._fields}
     for pair in records:
         by_part[part_of(pair[0])].append(pair)

@@ -1,5 +1,7 @@
 # Transaction execution: all writes happen at one revision, or none do. See transaction.pyx.
 
+from libc.stdint cimport uint8_t
+
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.operations cimport Command
 from fastkv._core.state.keyspace cimport Keyspace
@@ -13,6 +15,8 @@ cdef struct TxnUsage:
     Py_ssize_t nbytes               # total size of their records
     Py_ssize_t result_limit         # the maximum size of the transaction's payload
     bint changed                    # whether any key has changed
+    uint8_t* path                   # NULL unless TXN_ETCD_RULES: whether the next transaction's comparisons hold
+    Py_ssize_t keys_read            # with TXN_ETCD_RULES: keys in the ranges that were scanned or compared
 
 
 # Execute a transaction that `txn_codec` has validated, and return whether it changed anything. The payload is written

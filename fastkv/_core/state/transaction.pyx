@@ -5,16 +5,20 @@ as in `result.pxd`. The payload of a GET step is the key's record, that of a SCA
 that of a nested transaction has this same format.
 
 If a step fails, the earlier steps are rolled back using the history.
+
+With TXN_ETCD_RULES, the comparisons of nested transactions are also evaluated before any step. They compare signed
+numbers, and a key with its own TTL has lease 0. Each result has the revision of the state after its step. A page has
+`u32 number of keys in the whole range` after its count, and is never shorter than requested.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CompareTarget, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES,
-    RESULT_BYTES, Relation, ScanFlag, Status,
+    CompareTarget, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN, MAX_STEPS, MAX_TXN_RESULT_BYTES,
+    Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation, ScanFlag, Status, TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end
@@ -26,6 +30,7 @@ from fastkv._core.operations cimport Command, Operation
 from fastkv._core.record cimport record_version, visible_bytes
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.result cimport Result, write_result
 
 from fastkv._core.state.store_lookup import WouldBlock
@@ -51,11 +56,21 @@ cdef bytes internal_end(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
 cdef int apply_txn(
     Keyspace keys, const Command* txn, Py_ssize_t result_limit, WriteBuffer out, Result* result,
 ) except -1:
-    cdef TxnUsage usage = TxnUsage(0, 0, result_limit, False)
-    cdef int status
+    cdef TxnUsage usage = TxnUsage(0, 0, result_limit, False, NULL, 0)
+    cdef uint8_t[MAX_STEPS + 1] path
+    cdef int status = Status.OK
+    cdef Cursor cursor
+    cdef TxnHeader txn_header
+    cursor_init(&cursor, txn.value, txn.value_len)
+    read_txn_header(&cursor, &txn_header)
     out.clear()
     try:
-        status = run_steps(keys, txn, out, &usage)
+        if txn_header.flags & TXN_ETCD_RULES:
+            usage.path = &path[0]
+            status = choose_path(keys, txn, &usage)
+            usage.path = &path[0]
+        if status == Status.OK:
+            status = run_steps(keys, txn, out, &usage)
     except WouldBlock:                   # retried from the start once its records are in memory
         if usage.changed:
             keys.rollback()
@@ -121,6 +136,27 @@ cdef int queue_key(Keyspace keys, uint8_t db, const uint8_t* at, Py_ssize_t nbyt
     return keys.queue_if_cold(key.at, key.nbytes)
 
 
+cdef int choose_path(Keyspace keys, const Command* txn, TxnUsage* usage) except -1:
+    """Evaluate the comparisons of each transaction that will execute, and append the outcomes to `usage.path`."""
+    cdef Cursor cursor
+    cdef TxnHeader txn_header
+    cdef Step step
+    cdef Command nested
+    cdef bint succeeded = True
+    cdef int i, status
+    cursor_init(&cursor, txn.value, txn.value_len)
+    read_txn_header(&cursor, &txn_header)
+    status = evaluate_compares(keys, &cursor, txn_header.compares, txn.db, usage, &succeeded)
+    usage.path[0] = succeeded
+    usage.path += 1
+    for i in range(txn_header.then + <int>txn_header.otherwise):
+        read_step(&cursor, txn.db, &step)
+        if status == Status.OK and step.opcode == Opcode.TXN and succeeded == (i < txn_header.then):
+            read_command_step(&step, &nested)
+            status = choose_path(keys, &nested, usage)
+    return status
+
+
 cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage* usage) except -1:
     """Execute a transaction. Return a Status; any but OK aborts the outermost transaction."""
     cdef Cursor cursor
@@ -128,15 +164,18 @@ cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage*
     cdef Compare compare
     cdef Step step
     cdef bint succeeded = True
-    cdef int i, status
+    cdef int i, _, status
     cursor_init(&cursor, txn.value, txn.value_len)
     read_txn_header(&cursor, &txn_header)
-    for _ in range(txn_header.compares):
-        read_compare(&cursor, txn.db, &compare)
-        if succeeded:
-            status = evaluate_compare(keys, &compare, &succeeded)
-            if status != Status.OK:
-                return status
+    if usage.path == NULL:
+        status = evaluate_compares(keys, &cursor, txn_header.compares, txn.db, usage, &succeeded)
+        if status != Status.OK:
+            return status
+    else:
+        succeeded = usage.path[0]
+        usage.path += 1
+        for _ in range(txn_header.compares):
+            read_compare(&cursor, txn.db, &compare)
     store_u64(out.extend(8), succeeded)
     for i in range(txn_header.then + <int>txn_header.otherwise):
         read_step(&cursor, txn.db, &step)
@@ -167,7 +206,7 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
         else:
             result.status = Status.KEY_NOT_FOUND
     elif step.opcode == Opcode.SCAN:
-        return run_scan(keys, step, usage.result_limit, out)
+        return run_scan(keys, step, usage, out)
     else:
         operation = read_command_step(step, &command)
         if step.opcode == Opcode.TXN:
@@ -175,6 +214,7 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
             out.extend(RESULT_BYTES)
             status = run_steps(keys, &command, out, usage)
             result.payload_len = <uint32_t>(out.length - begin - RESULT_BYTES)
+            result.revision += usage.path != NULL and usage.changed
             write_head(&result, out.data + begin)
             return status
         if step.opcode == Opcode.DELETE_RANGE:
@@ -187,6 +227,8 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
             usage.changed = True
         elif result.status != Status.OK and result.status != Status.KEY_NOT_FOUND:
             return result.status
+    if usage.path != NULL:
+        result.revision = keys.revision + usage.changed
     write_result(&result, out.extend(RESULT_BYTES + <Py_ssize_t>result.payload_len))
     return Status.OK
 
@@ -199,21 +241,29 @@ cdef inline void write_head(const Result* result, uint8_t* at) noexcept nogil:
     store_u32(at + 4, result.payload_len)
 
 
-cdef int run_scan(Keyspace keys, const Step* step, Py_ssize_t result_limit, WriteBuffer out) except -1:
+cdef int run_scan(Keyspace keys, const Step* step, TxnUsage* usage, WriteBuffer out) except -1:
     """Read the first page of a range. No cursor is returned."""
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef ScanStep scan
-    cdef Py_ssize_t begin = out.length
-    cdef bytes items
+    cdef Py_ssize_t begin = out.length, result_limit = usage.result_limit, total = 0
+    cdef bytes start, end, items
     read_scan_step(step, &scan)
-    items, count, _, _ = keys.scan_now(
-        internal_start(step.db, scan.start, scan.start_len), internal_end(step.db, scan.end, scan.end_len),
-        scan.limit or MAX_KEYS_PER_ENTRY, min(scan.limit_bytes or result_limit, result_limit),
+    start, end = internal_start(step.db, scan.start, scan.start_len), internal_end(step.db, scan.end, scan.end_len)
+    items, count, _, more = keys.scan_now(
+        start, end, scan.limit or MAX_KEYS_PER_ENTRY, min(scan.limit_bytes or result_limit, result_limit),
         bool(scan.flags & ScanFlag.REVERSE), bool(scan.flags & ScanFlag.KEYS_ONLY))
+    if usage.path != NULL:
+        total = keys.scan_now(start, end, MAX_KEYS_PER_ENTRY + 1, 0, False, True)[1] if more else count
+        usage.keys_read += total
+        if total > MAX_KEYS_PER_ENTRY or usage.keys_read > MAX_KEYS_READ_PER_TXN:
+            return Status.TOO_MANY_KEYS
+        if more and count != scan.limit:
+            return Status.TRANSACTION_TOO_LARGE
+        result.revision += usage.changed
     out.extend(RESULT_BYTES)
-    out.put_u64(keys.revision)
+    out.put_u64(result.revision)
     out.put_u32(count)
-    out.put_u32(0)
+    out.put_u32(<uint32_t>total)
     out.put(<const uint8_t*>PyBytes_AS_STRING(items), PyBytes_GET_SIZE(items))
     result.payload_len = <uint32_t>(out.length - begin - RESULT_BYTES)
     write_head(&result, out.data + begin)
@@ -223,16 +273,20 @@ cdef int run_scan(Keyspace keys, const Step* step, Py_ssize_t result_limit, Writ
 # -- comparisons -------------------------------------------------------------------------------------------------------
 
 
-cdef bint holds(const Compare* compare, const uint8_t* record, Py_ssize_t nbytes) noexcept nogil:
+cdef bint holds(const Compare* compare, const uint8_t* record, Py_ssize_t nbytes, bint etcd_rules) noexcept nogil:
     """Evaluate a comparison for one key. A missing key (`record` is NULL) has no value, and its numeric fields are 0.
     """
     cdef Py_ssize_t value_len = nbytes - RECORD_HEADER_BYTES
     cdef int order
-    if compare.what == CompareTarget.VERSION_OF:
-        return holds_for(compare, record_version(record) if record != NULL else 0)
+    cdef uint64_t number = 0
     if compare.what != CompareTarget.VALUE_OF:
-        return holds_for(
-            compare, load_u64(record + 8 * (compare.what - CompareTarget.MOD_REVISION_OF)) if record != NULL else 0)
+        if record != NULL and compare.what == CompareTarget.VERSION_OF:
+            number = record_version(record)
+        elif record != NULL:
+            number = load_u64(record + 8 * (compare.what - CompareTarget.MOD_REVISION_OF))
+        if etcd_rules and <int64_t>load_u64(compare.operand) < 0:
+            return is_related(compare, 1)
+        return holds_for(compare, 0 if etcd_rules and number & TTL_FLAG else number)
     if record == NULL:
         return False
     order = memcmp(record + RECORD_HEADER_BYTES, compare.operand, min(value_len, <Py_ssize_t>compare.operand_len))
@@ -253,12 +307,26 @@ cdef inline bint is_related(const Compare* compare, int order) noexcept nogil:
     return order < 0 if compare.relation == Relation.LESS else order > 0
 
 
-cdef int evaluate_compare(Keyspace keys, const Compare* compare, bint* succeeded) except -1:
+cdef int evaluate_compares(
+    Keyspace keys, Cursor* cursor, int count, uint8_t db, TxnUsage* usage, bint* succeeded,
+) except -1:
+    """Read `count` comparisons, and clear `succeeded` unless all of them hold. Return a Status."""
+    cdef Compare compare
+    cdef int _, status = Status.OK
+    for _ in range(count):
+        read_compare(cursor, db, &compare)
+        if succeeded[0] and status == Status.OK:
+            status = evaluate_compare(keys, &compare, usage, succeeded)
+    return status
+
+
+cdef int evaluate_compare(Keyspace keys, const Compare* compare, TxnUsage* usage, bint* succeeded) except -1:
     """Evaluate a comparison for a key, or for every key in a range. An empty range is treated as a missing key."""
     cdef const uint8_t* record = NULL
     cdef const uint8_t* at
     cdef Py_ssize_t nbytes = 0
     cdef bytes items, item
+    cdef bint etcd_rules = usage.path != NULL
     cdef Key key = keys.internal(compare.db, compare.key, compare.key_len)
     if compare.what == CompareTarget.DELETION_OF:
         succeeded[0] = holds_for(compare, keys.deletions.last(key.at, key.nbytes, keys.revision))
@@ -266,21 +334,22 @@ cdef int evaluate_compare(Keyspace keys, const Compare* compare, bint* succeeded
     if not compare.is_range:
         if not keys.lookup(key.at, key.nbytes, &record, &nbytes):
             record, nbytes = NULL, 0
-        succeeded[0] = holds(compare, record, visible_bytes(record, nbytes))
+        succeeded[0] = holds(compare, record, visible_bytes(record, nbytes), etcd_rules)
         return Status.OK
     items, count, _, more = keys.scan_now(
         key_bytes(key), internal_end(compare.db, compare.end, compare.end_len), MAX_KEYS_PER_ENTRY, 0, False,
         compare.what != CompareTarget.VALUE_OF)
-    if more:
+    usage.keys_read += count
+    if more or etcd_rules and usage.keys_read > MAX_KEYS_READ_PER_TXN:
         return Status.TOO_MANY_KEYS
     if not count:
-        succeeded[0] = holds(compare, NULL, 0)
+        succeeded[0] = holds(compare, NULL, 0, etcd_rules)
     at = <const uint8_t*>PyBytes_AS_STRING(items)
     for _ in range(count):
         if succeeded[0]:
             nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>load_u32(at + 4)
             item = record_of(at)
-            succeeded[0] = holds(compare, <const uint8_t*>PyBytes_AS_STRING(item), nbytes)
+            succeeded[0] = holds(compare, <const uint8_t*>PyBytes_AS_STRING(item), nbytes, etcd_rules)
         at += ITEM_HEADER_BYTES + RECORD_HEADER_BYTES + load_u16(at) + load_u32(at + 4)
     return Status.OK
 

@@ -17,6 +17,7 @@ class Error(NamedTuple):
 
 
 EMPTY_KEY = Error(Code.INVALID_ARGUMENT, "etcdserver: key is not provided")
+KEY_NOT_FOUND = Error(Code.INVALID_ARGUMENT, "etcdserver: key not found")
 DUPLICATE_KEY = Error(Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request")
 TOO_MANY_OPERATIONS = Error(Code.INVALID_ARGUMENT, "etcdserver: too many operations in txn request")
 REQUEST_TOO_LARGE = Error(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
@@ -25,6 +26,7 @@ FUTURE_REVISION = Error(Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision 
 NO_SPACE = Error(Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
 TOO_MANY_REQUESTS = Error(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
 LEASE_NOT_FOUND = Error(Code.NOT_FOUND, "etcdserver: requested lease not found")
+LEASE_EXISTS = Error(Code.FAILED_PRECONDITION, "etcdserver: lease already exists")
 LEASE_TTL_TOO_LARGE = Error(Code.OUT_OF_RANGE, "etcdserver: too large lease TTL")
 PERMISSION_DENIED = Error(Code.GRPC_PERMISSION_DENIED, "etcdserver: permission denied")
 USER_EMPTY = Error(Code.INVALID_ARGUMENT, "etcdserver: user name is empty")
@@ -46,6 +48,8 @@ _BY_STATUS: dict[int, Error] = {
     Status.NO_SPACE: NO_SPACE,
     Status.OVERLOADED: TOO_MANY_REQUESTS,
     Status.LEASE_NOT_FOUND: LEASE_NOT_FOUND,
+    Status.LEASE_EXISTS: LEASE_EXISTS,
+    Status.KEY_REQUIRED: KEY_NOT_FOUND,
     Status.INVALID_TTL: LEASE_TTL_TOO_LARGE,
     Status.PERMISSION_DENIED: PERMISSION_DENIED,
     Status.UNAUTHENTICATED: INVALID_TOKEN,

@@ -13,6 +13,7 @@ from fastkv._core.grpc.call import Code, Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
 from fastkv.api.etcd import errors, health
 from fastkv.api.etcd.context import Context, numeric_id
+from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.schema import METHODS
 from fastkv.config import bind_addresses
 from fastkv.errors import ConfigError
@@ -81,6 +82,7 @@ class EtcdServer:
         self.endpoint.cluster_id = numeric_id(config.cluster.name)
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
         self.context = Context(service, self.endpoint)
+        self._first_revision = FirstRevision(service.kv, self.endpoint)
         for module in SERVICES:
             for name, handler in module.handlers(self.context).items():
                 method = METHODS[name]
@@ -90,6 +92,7 @@ class EtcdServer:
 
     async def start(self, host: str, port: int) -> None:
         """Start listening. Raise OSError if the port is in use."""
+        self._first_revision.start()
         encryption = self._encryption
 
         def detector() -> ProtocolDetector:
@@ -106,6 +109,7 @@ class EtcdServer:
 
     def stop_accepting(self) -> None:
         """Stop listening, and send clients to another node. Streams end; other calls are still answered."""
+        self._first_revision.stop()
         if self._listener is not None:
             self._listener.close()
         for connection in list(self.connections):

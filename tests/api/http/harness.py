@@ -104,6 +104,7 @@ class FakeService:
         lease: int | None = None,
         once: tuple[int, int] | None = None,
         db: int = 0,
+        flags: int = 0,
     ) -> None:
         assert caller == UNRESTRICTED
         assert db == 0, "databases are tested with a real node"
