@@ -338,6 +338,10 @@ class Limits:
     )
     scan_page_items: int = integer(1000, "items", 1, 100_000, "The maximum number of items in one page of a scan.")
     scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")
+    etcd_range_bytes: int = integer(
+        256 * MIB, "bytes", 64 * KIB, 1 * GIB,
+        "The maximum size of the response to an etcd Range request. All such requests together may use twice as much.",
+    )
     snapshots: int = integer(
         64, "snapshots", 1, 10_000, "The maximum number of views that open scans may hold. Scans share views."
     )

@@ -22,6 +22,7 @@ from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.disk_reads import DiskReader
+from fastkv.kv.range_reads import RangeReaders
 from fastkv.kv.scan_views import Cursor, ScanViews
 from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
 from fastkv.raft_log_types import Segment
@@ -138,6 +139,7 @@ class StateMachine:
         self.scan_views = ScanViews(
             limit=max_views, ttl_ticks=view_ttl_ticks, first_id=first_view_id, renew=self.table.renew
         )
+        self.ranges = RangeReaders(store, self.table, self.disk_reader, view_ttl_ticks)
         self.checkpoints = 0
         self.checkpoint_error: BaseException | None = None
         self._fatal: BaseException | None = None
@@ -384,10 +386,12 @@ class StateMachine:
         if self._fatal is not None:
             raise self._fatal
         self.scan_views.tick(passed)
+        self.ranges.tick(passed)
         self.table.warm_cache(CACHE_WARM_KEYS_PER_TICK)
         history = self.table.history
         history.now += passed
-        history.trim(self._history_bytes, max(0, history.now - self._history_age_ticks))
+        limit_bytes = self._history_bytes + self.ranges.history_margin_bytes
+        history.trim(limit_bytes, max(0, history.now - self._history_age_ticks))
         self._retry_in -= passed
         self._writing_ticks += passed
         self._age = self._age + passed if self.applied_index != self.durable_applied_index else 0

@@ -201,7 +201,7 @@ class Runtime:
         self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self.etcd: EtcdServer | None = None
         if config.server.etcd_port:
-            from fastkv.api.etcd import server as etcd     # only then, because importing protobuf slows the start
+            from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start
 
             self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, encryption)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id

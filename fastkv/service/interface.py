@@ -71,6 +71,26 @@ class Service(Protocol):
     def unchanged_until(self, since: Mapping[tuple[int, bytes], int]) -> int | None:
         """Return this node's revision if no (database, key) has changed after its given revision, else None."""
 
+    @property
+    def ranges(self) -> RangeReaders:
+        """Readers of this node's state, for a read that `confirm_range` has allowed."""
+
+    def confirm_range(
+        self,
+        caller: Caller,
+        start: bytes,
+        end: bytes,
+        done: Callable[[Failure | None], None],
+        *,
+        stale: bool,
+        historical: bool,
+    ) -> None:
+        """Deliver None once the caller may read [start, end) of database 0. The errors are those of `read`.
+
+        Unless `stale`, this node has then applied all previously acknowledged writes and, unless `historical`, the
+        deletion of keys whose TTL had expired.
+        """
+
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
 

@@ -16,6 +16,7 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
+from fastkv.kv.range_reads import RangeReaders
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.log_inspect import PAGE_BYTES, describe_entries, page_start_index
@@ -29,6 +30,7 @@ from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
@@ -323,6 +325,46 @@ class NodeService:
             self._serve_scan(request, db, deliver)      # a cursor's view was confirmed when it was opened
         else:
             self._after_read_index(lambda: self._serve_scan(request, db, deliver), deliver)
+
+    @property
+    def ranges(self) -> RangeReaders:
+        """Readers of this node's state; see `Service.ranges`."""
+        return self._node.machine.ranges
+
+    def confirm_range(
+        self,
+        caller: Caller,
+        start: bytes,
+        end: bytes,
+        done: Callable[[Failure | None], None],
+        *,
+        stale: bool,
+        historical: bool,
+    ) -> None:
+        """Authorize a read of a range, and wait until this node may serve it; see `Service.confirm_range`."""
+        ingress, leases = self._node.ingress, self._node.leases
+        began_ms = self.time_ms
+        deadline = time.monotonic() + self.config.limits.request_timeout_ms / 1000
+
+        def confirmed(failure: Failure | None) -> None:
+            if failure is not None or not _may_read(caller, start, end, 0):     # permissions may have changed
+                done(failure or Failure(Status.PERMISSION_DENIED))
+            elif (
+                historical or not leases.expiring_key_count or ingress.refuse_writes
+                or leases.earliest_ms is None or leases.earliest_ms > began_ms
+            ):  # fmt: skip
+                done(None)
+            elif time.monotonic() < deadline:       # the log is about to delete an expired key
+                self.kv.confirm(confirmed)
+            else:
+                done(Failure(Status.TIMEOUT))
+
+        if not _may_read(caller, start, end, 0):
+            done(Failure(Status.PERMISSION_DENIED))
+        elif stale and not ingress.refuse_reads:
+            done(None)
+        else:
+            self.kv.confirm(confirmed)
 
     def _resuming_if_expired(self, request: ScanRequest, db: int, cursor: bytes, deliver: Deliver) -> Deliver:
         """Wrap `deliver`: if the cursor's view is gone, read the page from this node's history of the same revision."""

@@ -11,21 +11,23 @@ LMDB does not overwrite any reachable page.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint64_t, uintptr_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memset
 from posix.time cimport clock_gettime, timespec
 
 import mmap
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u16, load_u64
-from fastkv._core.internal_key cimport Key, to_short
+from fastkv._core.internal_key cimport ESCAPE, Key, key_bytes, to_short
 from fastkv._core.state.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup
 from fastkv._core.state.trie cimport (
     CHUNK_BYTES, ENTRY_KEY_BYTES, LINK_BYTES, MAX_NODE_DEPTH, NODE_BYTES, ROOT_BYTES, node_id_bytes,
 )
 
-from fastkv._core.internal_key import db0_range
+from fastkv._core.internal_key import db0_range, internal_key
+from fastkv._core.state.store_lookup import WouldBlock
 
 cdef extern from "<sys/mman.h>" nogil:
     int mincore(void* at, size_t nbytes, unsigned char* pages)
@@ -69,6 +71,8 @@ cdef struct Walk:
     bint reverse
     Py_ssize_t left                 # records remaining
     Py_ssize_t left_bytes
+    Py_ssize_t max_record_bytes
+    Key* found                      # unless NULL, where to note the next key and its record
     uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
     int node_depth                  # the number of links followed to this node of the trie; -1 in the `data` tree
     Key trie_start                  # the span's bounds without the node's prefix; empty if unbounded
@@ -159,6 +163,49 @@ cdef class LmdbSearch(StoreLookup):
         """Return whether a `Span` can be read without disk I/O."""
         return self.walk(span, current_epoch()) != ON_DISK
 
+    def read_short_keys(self, span, bint blocking):
+        """Return the start of an ascending `Span` as a chunk (see range_view.pyx), and whether that completes it.
+
+        Returns None if the `extended` tree may have keys there. Unless `blocking`, raises WouldBlock for cold pages.
+        """
+        cdef bytes start, end
+        cdef Walk walk
+        cdef Key* found
+        cdef int result
+        bounds = db0_range(span.start, span.end)
+        if bounds is None or self.data.root == NO_PAGE:
+            return None
+        start, end = bounds
+        walk.start, walk.start_len = <const uint8_t*>PyBytes_AS_STRING(start), len(start)
+        walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
+        walk.reverse, walk.now, walk.node_depth = False, 0 if blocking else current_epoch(), -1
+        walk.left, walk.left_bytes, walk.max_record_bytes = max(1, span.limit), span.limit_bytes, span.max_record_bytes
+        walk.found = found = <Key*>malloc(2 * walk.left * sizeof(Key))
+        if found == NULL:
+            raise MemoryError(f"out of memory allocating {walk.left} keys")
+        try:
+            result = self.visit(&walk, self.data.root, self.data.depth)
+            if result == ON_DISK:
+                raise WouldBlock(span)
+            if result == CORRUPT:
+                raise AssertionError("a page of the store is corrupt")
+            end = span.end if walk.left > 0 else internal_key(0, key_bytes(walk.found[-2])) + b"\0"
+            if self.may_have_extended_keys(span.start, end):
+                return None
+            return pack_short_keys(found, walk.found), walk.left > 0
+        finally:
+            free(found)
+
+    cdef bint may_have_extended_keys(self, bytes start, bytes end) except -1:
+        cdef Walk walk
+        cdef int result
+        if self.extended.root == NO_PAGE:
+            return False
+        walk.reverse, walk.now, walk.node_depth = False, current_epoch(), -1
+        walk.left, walk.left_bytes, walk.max_record_bytes, walk.found = 1, 1, 0, NULL
+        result = self.visit_trie_node(&walk, Key(<const uint8_t*>b"\0", ROOT_BYTES), borrow(start), borrow(end))
+        return result == ON_DISK or result == CORRUPT or walk.left <= 0
+
     cdef int walk(self, span, uint8_t now) except -2:
         """Traverse a span in both trees, and return a result like `visit`."""
         cdef Walk walk
@@ -166,6 +213,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef int found
         walk.reverse, walk.now, walk.node_depth = span.reverse, now, -1
         walk.left, walk.left_bytes = span.limit + READ_BEYOND, span.limit_bytes
+        walk.max_record_bytes, walk.found = span.max_record_bytes, NULL
         bounds = db0_range(span.start, span.end)
         if bounds is not None and self.walk_data(walk, bounds[0], bounds[1]) == ON_DISK:
             return ON_DISK
@@ -258,14 +306,21 @@ cdef class LmdbSearch(StoreLookup):
             if nbytes != NODE_BYTES or value + NODE_BYTES > leaf + self.page_bytes:
                 return CORRUPT
             return self.follow_link(walk, key + node_id_bytes(key), value)
-        if load_u16(node + 4) & BIG:
+        nbytes = min(nbytes, walk.max_record_bytes)
+        if nbytes and load_u16(node + 4) & BIG:
             if value + 8 > leaf + self.page_bytes:
                 return CORRUPT
             found = self.check_pages(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
             if found != FOUND:
                 return found
+            value = self.map + load_u64(value) * self.page_bytes + PAGE_HEADER
+        elif value + nbytes > leaf + self.page_bytes:
+            return CORRUPT
         if below or above:
             return NO_RECORD
+        if walk.found != NULL:
+            walk.found[0], walk.found[1] = Key(key, load_u16(node + 6)), Key(value, nbytes)
+            walk.found += 2
         walk.left -= 1
         walk.left_bytes -= nbytes
         if walk.left_bytes <= 0:
@@ -418,6 +473,23 @@ cdef class LmdbSearch(StoreLookup):
         if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
             return NULL
         return at + offset
+
+
+cdef bytes pack_short_keys(const Key* found, const Key* end):
+    """Return the chunk for alternating user keys and records."""
+    cdef WriteBuffer out = WriteBuffer()
+    cdef bint needs_escape
+    while found < end:
+        needs_escape = found[0].nbytes and found[0].at[0] == ESCAPE
+        out.put_u32(<uint32_t>(found[0].nbytes + 2 * needs_escape))
+        out.put_u32(<uint32_t>found[1].nbytes)
+        if needs_escape:
+            out.put_u8(ESCAPE)
+            out.put_u8(0)
+        out.put(found[0].at, found[0].nbytes)
+        out.put(found[1].at, found[1].nbytes)
+        found += 2
+    return out.take()
 
 
 cdef bint is_resident(const uint8_t* start, size_t nbytes) noexcept nogil:

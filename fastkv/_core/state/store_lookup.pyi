@@ -6,6 +6,7 @@ class Span(NamedTuple):
     reverse: bool
     limit: int
     limit_bytes: int
+    max_record_bytes: int = ...
 
 class WouldBlock(Exception): ...
 

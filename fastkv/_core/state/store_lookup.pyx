@@ -6,8 +6,11 @@ from collections import namedtuple
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t
 
-Span = namedtuple("Span", "start end reverse limit limit_bytes")
-Span.__doc__ = """Up to `limit` records or `limit_bytes` from one end of [start, end); an empty `end` is unbounded."""
+Span = namedtuple("Span", "start end reverse limit limit_bytes max_record_bytes", defaults=[1 << 32])
+Span.__doc__ = """Up to `limit` records or `limit_bytes` from one end of [start, end); an empty `end` is unbounded.
+
+Only the first `max_record_bytes` of each record are needed.
+"""
 
 
 class WouldBlock(Exception):

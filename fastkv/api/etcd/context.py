@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any
 
 from google.protobuf.message import DecodeError
 
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
+from fastkv.api.etcd.range_queue import RangeQueue
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.service.interface import Service
 
@@ -25,6 +26,10 @@ class Context:
 
     service: Service
     endpoint: Endpoint
+    range_queue: RangeQueue = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "range_queue", RangeQueue(self.service))
 
     def header(self, revision: int | None = None) -> Any:
         """Return a response header, by default with this node's current revision."""

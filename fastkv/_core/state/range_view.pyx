@@ -1,0 +1,165 @@
+"""A range of keys at a fixed revision, read in chunks while writes continue.
+
+Unlike a `TableView`, it holds no memtable and no store transaction. It collects from the history the records that keys
+had before they changed, and lays them over the current state for each chunk.
+
+A chunk is a sequence of `u32 key length | u32 record length | internal key | record`, in key order.
+"""
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.cursor cimport load_u32, load_u64
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.state.apply cimport Table
+from fastkv._core.state.history cimport Event, History, HistoryPosition, in_range
+from fastkv._core.state.memtable cimport (
+    Memtable, Record, Slot, TreePosition, compare_keys, record_bytes, slot_key, step_forward,
+)
+
+cdef enum:
+    LAYERS = 3                      # previous records, the active memtable, and the one being flushed
+    KEY_OVERHEAD_BYTES = 100        # roughly what a memtable needs for each key besides its contents
+    CATCH_UP_CHANGES = 20_000       # the work of one `catch_up`, which takes about a millisecond
+    CATCH_UP_BYTES = 512 << 10
+
+
+cdef class RangeView:
+    """The internal keys [start, end) at `revision`. `end` must not be empty."""
+
+    cdef Table table
+    cdef Memtable previous          # None until a key changes
+    cdef readonly bytes start
+    cdef readonly bytes end
+    cdef readonly uint64_t revision
+    cdef readonly uint64_t caught_up    # `previous` covers the changes up to this revision
+    cdef readonly Py_ssize_t nbytes
+
+    def __init__(self, Table table not None, bytes start not None, bytes end not None, uint64_t revision):
+        self.table, self.start, self.end = table, start, end
+        self.revision = self.caught_up = revision
+
+    def catch_up(self):
+        """Process some of the changes after `caught_up`, which the history must have. Return whether none is left."""
+        cdef History history = self.table.history
+        cdef HistoryPosition position
+        cdef Event event
+        cdef Py_ssize_t changes = 0, limit_bytes = self.nbytes + CATCH_UP_BYTES
+        if self.caught_up < history.compacted:
+            raise AssertionError(f"the history no longer has the changes after revision {self.caught_up}")
+        if self.caught_up == self.table.revision:
+            return True
+        position = history.seek_after(self.caught_up)
+        while history.next(&position, &event):
+            if event.revision > self.caught_up and (changes >= CATCH_UP_CHANGES or self.nbytes >= limit_bytes):
+                return False
+            self.caught_up = event.revision
+            changes += 1
+            if in_range(&event, self.start, self.end):
+                self.keep_previous(&event)
+        self.caught_up = self.table.revision
+        return True
+
+    cdef int keep_previous(self, const Event* event) except -1:
+        if self.previous is None:
+            self.previous = Memtable()
+        elif self.previous.find_slot(event.key, event.key_len) != NULL:
+            return 0
+        key = (<const char*>event.key)[:event.key_len]
+        if event.prev_len:
+            self.previous.write(key, (<const char*>event.prev)[:event.prev_len], load_u64(event.prev))
+        else:
+            self.previous.write(key, None, self.revision)
+        self.nbytes += KEY_OVERHEAD_BYTES + event.key_len + <Py_ssize_t>event.prev_len
+        return 0
+
+    def read(self, span, bytes stored not None, bint is_complete):
+        """Read the start of a `Span` within the range. The view must have caught up.
+
+        `stored` is a chunk of the store from the span's start, and `is_complete` is whether it reaches the span's end.
+        Deleted keys count against the span's limit. Returns (chunk, number of keys, start of the rest of the span).
+        """
+        cdef bytes start = span.start, end = span.end
+        cdef Py_ssize_t steps = span.limit, limit_bytes = span.limit_bytes, max_record_bytes = span.max_record_bytes
+        cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(stored)
+        cdef const uint8_t* stored_end = at + PyBytes_GET_SIZE(stored)
+        cdef Key bound = Key(<const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
+        cdef Key key = Key(NULL, 0), record
+        cdef TreePosition[LAYERS] layers
+        cdef WriteBuffer out = WriteBuffer()
+        cdef Py_ssize_t count = 0
+        if self.caught_up != self.table.revision or steps < 1 or limit_bytes < 1 or not (stored or is_complete):
+            raise AssertionError("the view has not caught up, or the read cannot make progress")
+        layers[0] = seek(self.previous, start)
+        layers[1] = seek(self.table.active, start)
+        layers[2] = seek(self.table.flushing, start)
+        while steps and out.length < limit_bytes and (is_complete or at < stored_end):
+            key = least_key(layers, Key(at + 8, load_u32(at)) if at < stored_end else bound)
+            if compare_keys(key.at, key.nbytes, bound.at, bound.nbytes) >= 0:
+                return out.take(), count, end
+            record = Key(NULL, 0)
+            if at < stored_end and key.at == at + 8:
+                record = Key(key.at + key.nbytes, load_u32(at + 4))
+                at = record.at + record.nbytes
+            overlay(layers, key, &record)
+            steps -= 1
+            if record.at != NULL:
+                count += 1
+                if max_record_bytes:
+                    put_item(out, key, Key(record.at, min(record.nbytes, max_record_bytes)))
+        return out.take(), count, key_bytes(key) + b"\0"
+
+
+def pack(items, span):
+    """Return the chunk for the start of a span's (key, record) pairs, and whether it has all of them."""
+    cdef WriteBuffer out = WriteBuffer()
+    cdef Py_ssize_t left = span.limit, left_bytes = span.limit_bytes
+    cdef bytes key, record
+    for key, record in items:
+        put_item(out, Key(<const uint8_t*><char*>key, len(key)), Key(<const uint8_t*><char*>record, len(record)))
+        left -= 1
+        left_bytes -= len(record)
+        if left <= 0 or left_bytes <= 0:
+            return out.take(), False
+    return out.take(), True
+
+
+cdef inline int put_item(WriteBuffer out, Key key, Key record) except -1:
+    out.put_u32(<uint32_t>key.nbytes)
+    out.put_u32(<uint32_t>record.nbytes)
+    out.put(key.at, key.nbytes)
+    return out.put(record.at, record.nbytes)
+
+
+cdef TreePosition seek(Memtable table, bytes key) except *:
+    if table is None:
+        return TreePosition(NULL, 0)
+    return table.seek(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+
+
+cdef inline Key least_key(TreePosition* layers, Key least) noexcept:
+    """Return the least next key of all layers, or `least` itself if none precedes it."""
+    cdef Slot* slot
+    cdef int i
+    for i in range(LAYERS):
+        if layers[i].leaf != NULL:
+            slot = layers[i].leaf.slots[layers[i].at]
+            if compare_keys(slot_key(slot), slot.key_len, least.at, least.nbytes) < 0:
+                least = Key(slot_key(slot), slot.key_len)
+    return least
+
+
+cdef inline void overlay(TreePosition* layers, Key key, Key* record) noexcept:
+    """Move all layers past a key, and replace `record` with that of the first one that has it; NULL if deleted."""
+    cdef Slot* slot
+    cdef Record* found
+    cdef int i
+    for i in range(LAYERS - 1, -1, -1):
+        if layers[i].leaf != NULL:
+            slot = layers[i].leaf.slots[layers[i].at]
+            if not compare_keys(slot_key(slot), slot.key_len, key.at, key.nbytes):
+                found = slot.newest
+                if found != NULL:
+                    record[0] = Key(NULL, 0) if found.deleted else Key(record_bytes(found), found.nbytes)
+                step_forward(&layers[i])

@@ -1,0 +1,143 @@
+"""Runs the Range calls of a node in steps, taking turns, and bounds their number and their memory."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from functools import partial
+from typing import Protocol
+
+from fastkv._core.codes import Status
+from fastkv._core.grpc.call import Call, Code
+from fastkv.kv.range_reads import Steps
+from fastkv.service.interface import Service
+
+log = logging.getLogger(__name__)
+
+MAX_CALLS = 4096
+TIME_SLICE_S = 0.002
+"""How long range reads run in one event-loop iteration."""
+TOTAL_RESPONSES = 2
+"""All calls together may use this multiple of `limits.etcd_range_bytes`."""
+SMALL_BYTES = 64 << 10
+"""A call that needs less memory is never refused for it, so large lists do not starve small ones."""
+
+
+class Job(Protocol):
+    """One call's read. `steps` returns the response, or None if it has failed the call."""
+
+    call: Call
+    steps: Steps[bytes | None]
+
+    @property
+    def response_bytes(self) -> int:
+        """The size of the response so far."""
+
+    @property
+    def nbytes(self) -> int:
+        """All memory that the read holds."""
+
+
+class RangeQueue:
+    """The range reads in progress, and the large responses that clients have not received yet."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._limit_bytes = service.config.limits.etcd_range_bytes
+        self._jobs: dict[Job, int] = {}
+        """The memory counted for each job."""
+        self._ready: deque[Job] = deque()
+        self._unsent: list[tuple[Call, int]] = []
+        self._total_bytes = 0
+        self._is_scheduled = False
+
+    def add(self, job: Job) -> None:
+        """Start a read, or fail its call if there are too many."""
+        if len(self._jobs) >= MAX_CALLS:
+            job.call.fail(Status.OVERLOADED)
+        else:
+            self._jobs[job] = 0
+            self._resume(job)
+
+    def _resume(self, job: Job) -> None:
+        self._ready.append(job)
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._ready and not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._run)
+
+    def _run(self) -> None:
+        deadline = time.monotonic() + TIME_SLICE_S
+        while self._ready and time.monotonic() < deadline:
+            job = self._ready.popleft()
+            try:
+                self._step(job)
+            except Exception:
+                log.exception("an etcd range read failed unexpectedly")
+                job.call.finish(Code.INTERNAL, "fastkv: internal error; the node's log has the details")
+            if job.call.is_finished:
+                self._remove(job)
+        self._is_scheduled = False
+        self._schedule()
+
+    def _step(self, job: Job) -> None:
+        call = job.call
+        if call.is_finished:
+            return
+        try:
+            span = next(job.steps)
+        except StopIteration as stop:
+            if (response := stop.value) is not None and self._reserve(job, len(response), len(response)):
+                if len(response) > SMALL_BYTES:
+                    self._forget_sent()
+                    self._unsent.append((call, len(response)))
+                    self._total_bytes += len(response)
+                call.respond(response)
+            return
+        if not self._reserve(job, job.response_bytes, job.nbytes):
+            return
+        if span is None:
+            self._ready.append(job)
+        else:
+            self._service.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
+
+    def _reserve(self, job: Job, response_bytes: int, nbytes: int) -> bool:
+        """Count a job's memory. Fail its call and return False if that exceeds a limit."""
+        self._total_bytes += nbytes - self._jobs[job]
+        self._jobs[job] = nbytes
+        total_limit_bytes = TOTAL_RESPONSES * self._limit_bytes
+        if response_bytes > self._limit_bytes:
+            job.call.finish(
+                Code.RESOURCE_EXHAUSTED,
+                f"fastkv: the range is larger than limits.etcd_range_bytes ({self._limit_bytes}); read it in pages",
+            )
+        elif nbytes > SMALL_BYTES and self._total_bytes > total_limit_bytes:
+            self._forget_sent()
+            if self._total_bytes > total_limit_bytes:
+                job.call.finish(
+                    Code.RESOURCE_EXHAUSTED,
+                    f"fastkv: concurrent range reads need more than {total_limit_bytes} bytes; retry later, read "
+                    "smaller pages, or raise limits.etcd_range_bytes",
+                )
+        return not job.call.is_finished
+
+    def _forget_sent(self) -> None:
+        unsent = []
+        for call, nbytes in self._unsent:
+            if call.unsent_bytes():
+                unsent.append((call, nbytes))
+            else:
+                self._total_bytes -= nbytes
+        self._unsent = unsent
+
+    def _fail(self, job: Job, status: int) -> None:
+        job.call.fail(status)
+        self._remove(job)
+
+    def _remove(self, job: Job) -> None:
+        self._total_bytes -= self._jobs.pop(job, 0)
+        job.steps.close()

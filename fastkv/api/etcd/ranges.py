@@ -1,0 +1,201 @@
+"""etcd's Range, except for a current read of one key: counts, pages, past revisions, filters and sorting."""
+
+from __future__ import annotations
+
+from io import BytesIO
+from operator import attrgetter, itemgetter
+from typing import Any
+
+from fastkv._core.codes import RECORD_HEADER_BYTES, Status
+from fastkv._core.grpc.call import Call, Code
+from fastkv._core.grpc.range_encoder import RangeEncoder
+from fastkv.api.etcd import errors
+from fastkv.api.etcd.context import Context
+from fastkv.api.etcd.schema import pb
+from fastkv.errors import Compacted, FutureRevision
+from fastkv.kv.range_reads import CHUNK_BYTES, CHUNK_KEYS, WHOLE_RECORDS, RangeReader, Steps
+from fastkv.service.results import Failure
+
+MAX_SORTED_KEYS = 200_000
+SORTED_KEY_OVERHEAD_BYTES = 150
+INVALID_SORT = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: invalid sort option")
+TOO_MANY_TO_SORT = errors.Error(
+    Code.RESOURCE_EXHAUSTED, f"fastkv: cannot sort more than {MAX_SORTED_KEYS} keys; set a lower limit"
+)
+
+_NONE, _DESCEND = pb.SortOrder.NONE, pb.SortOrder.DESCEND
+_KEY, _VALUE = pb.SortTarget.KEY, pb.SortTarget.VALUE
+_SORT_FIELDS = ("key", "version", "create_revision", "mod_revision", "value")
+"""By SortTarget."""
+
+
+def check_range(request: Any) -> errors.Error | None:
+    """Return the error for an invalid RangeRequest, or None."""
+    if not request.key:
+        return errors.EMPTY_KEY
+    return None if _NONE <= request.sort_order <= _DESCEND and _KEY <= request.sort_target <= _VALUE else INVALID_SORT
+
+
+def serve_range(context: Context, call: Call, request: Any) -> None:
+    """Answer a RangeRequest."""
+    if (error := check_range(request)) is not None:
+        call.finish(*error)
+        return
+    key, end = request.key, request.range_end
+    end = b"" if end == b"\0" else end or key + b"\0"
+
+    def confirmed(failure: Failure | None) -> None:
+        if failure is not None:
+            call.fail(failure.status)
+        elif not call.is_finished:
+            context.range_queue.add(_RangeJob(context, call, request, end))
+
+    context.service.confirm_range(
+        call.caller, key, end, confirmed, stale=request.serializable, historical=request.revision > 0
+    )
+
+
+def select(items: list[Any], request: Any) -> tuple[list[Any], bool]:
+    """Apply a valid request's filters, sorting and limit to the KeyValues of its range, which are in key order.
+
+    Return the response's `kvs` and `more`. With `keys_only`, the selected items lose their values.
+    """
+    if request.count_only:
+        return [], False
+    if _has_filters(request):
+        items = [kv for kv in items if _matches(kv, request)]
+    elif scan_limit := _scan_limit(request):
+        items = items[:scan_limit]
+    if _needs_sorting(request):
+        items = sorted(items, key=attrgetter(_SORT_FIELDS[request.sort_target]), reverse=request.sort_order == _DESCEND)
+    more = 0 < request.limit < len(items)
+    if more:
+        items = items[: request.limit]
+    if request.keys_only:
+        for kv in items:
+            kv.ClearField("value")
+    return items, more
+
+
+def _has_filters(request: Any) -> bool:
+    return bool(
+        request.min_mod_revision or request.max_mod_revision
+        or request.min_create_revision or request.max_create_revision
+    )  # fmt: skip
+
+
+def _matches(kv: Any, request: Any) -> bool:
+    mod, create = kv.mod_revision, kv.create_revision
+    return bool(
+        request.min_mod_revision <= mod <= (request.max_mod_revision or mod)
+        and request.min_create_revision <= create <= (request.max_create_revision or create)
+    )
+
+
+def _needs_sorting(request: Any) -> bool:
+    return bool(request.sort_target != _KEY or request.sort_order == _DESCEND)
+
+
+def _scan_limit(request: Any) -> int:
+    """Return how many of the range's first keys decide the response, or 0 for all.
+
+    Given a sort target without an order, etcd sorts only the first `limit` + 1 keys.
+    """
+    if request.limit <= 0 or _has_filters(request) or (request.sort_order != _NONE and _needs_sorting(request)):
+        return 0
+    return int(request.limit) + 1
+
+
+class _RangeJob:
+    """Builds one RangeResponse in steps; see `range_queue.Job`."""
+
+    def __init__(self, context: Context, call: Call, request: Any, end: bytes) -> None:
+        self.call = call
+        self._request = request
+        self._out = BytesIO()       # it grows in place and yields its contents without a copy
+        self._sorted: list[tuple[Any, bytes]] = []
+        self._sorted_bytes = 0
+        self._reader: RangeReader | None = None
+        self.steps = self._run(context, end)
+
+    @property
+    def response_bytes(self) -> int:
+        return self._out.tell() + self._sorted_bytes
+
+    @property
+    def nbytes(self) -> int:
+        sorting_bytes = self._sorted_bytes + SORTED_KEY_OVERHEAD_BYTES * len(self._sorted)      # for the sort targets
+        return self.response_bytes + sorting_bytes + (self._reader.nbytes if self._reader else 0)
+
+    def _run(self, context: Context, end: bytes) -> Steps[bytes | None]:
+        request, readers, ingress = self._request, context.service.ranges, context.endpoint.ingress
+        header = context.header()
+        reader, more = None, False
+        try:
+            revision = request.revision if request.revision > 0 else header.revision
+            reader = self._reader = readers.open(request.key, end, revision)
+            self._out.write(pb.RangeResponse(header=header).SerializeToString())
+            steps = self._read(reader)
+            while not ingress.refuse_reads:     # a node that stops closes its store
+                try:
+                    span = next(steps)
+                except StopIteration as stop:
+                    more = stop.value
+                    return self._out.getvalue()
+                yield span
+            self.call.fail(ingress.refuse_reads)
+        except FutureRevision:
+            self.call.finish(*errors.FUTURE_REVISION)
+        except Compacted:
+            self.call.fail(Status.COMPACTED if request.revision > 0 else Status.OVERLOADED)
+        except _TooManyToSort:
+            self.call.finish(*TOO_MANY_TO_SORT)
+        finally:
+            if reader is not None:
+                readers.release(reader, keep=more)
+        return None
+
+    def _read(self, reader: RangeReader) -> Steps[bool]:
+        """Write everything after the header, and return `more`."""
+        request = self._request
+        encoder = RangeEncoder(request)
+        scan_limit, needs_sorting = _scan_limit(request), _needs_sorting(request)
+        needs_values = not request.keys_only or request.sort_target == _VALUE
+        count = 0
+        while not (request.count_only or reader.at_end or 0 < scan_limit <= count):
+            chunk, keys = yield from reader.read(
+                scan_limit - count if scan_limit else CHUNK_KEYS, WHOLE_RECORDS if needs_values else RECORD_HEADER_BYTES
+            )
+            count += keys
+            if needs_sorting:
+                self._add_sorted(encoder.encode_for_sorting(chunk))
+            else:
+                self._out.write(encoder.encode(chunk, request.limit))
+            yield None
+        count += yield from reader.count_rest()
+        while self._sorted:
+            written, limit_bytes = 0, self._out.tell() + CHUNK_BYTES
+            while written < len(self._sorted) and self._out.tell() < limit_bytes:
+                self._sorted_bytes -= self._out.write(self._sorted[written][1])
+                written += 1
+            del self._sorted[:written]
+            yield None
+        more = bool(0 < request.limit < encoder.matched)
+        self._out.write(pb.RangeResponse(more=more, count=count).SerializeToString())
+        return more
+
+    def _add_sorted(self, items: list[tuple[Any, bytes]]) -> None:
+        """Merge a chunk into the sorted items, and drop those beyond the limit. Equal items stay in key order."""
+        request, kept = self._request, self._sorted
+        kept += items
+        kept.sort(key=itemgetter(0), reverse=request.sort_order == _DESCEND)
+        self._sorted_bytes += sum(len(field) for _, field in items)
+        if request.limit > 0:
+            self._sorted_bytes -= sum(len(field) for _, field in kept[request.limit :])
+            del kept[request.limit :]
+        if len(kept) > MAX_SORTED_KEYS:
+            raise _TooManyToSort
+
+
+class _TooManyToSort(Exception):
+    """More than MAX_SORTED_KEYS keys would be in the response."""
