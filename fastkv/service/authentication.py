@@ -24,6 +24,7 @@ from fastkv._core.frontend.denials import admin_denied
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token
 from fastkv.node import Node
+from fastkv.service import login_tokens
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 
@@ -62,9 +63,12 @@ class Authenticator:
         """The caller that may create the first user of a cluster, and nothing else."""
         self._callers: dict[str, Caller] = {}
         self._token_callers: dict[Token, Caller] = {}
-        """Each token in use has a caller separate from its user's, which is revoked when the token expires."""
+        """Each token in use has a caller separate from its user's, which is revoked when the token expires.
+
+        A login token appears as a `Token` with the password's stored hash.
+        """
         self._expiry_timer: asyncio.TimerHandle | None = None
-        self.on_revoked: Callable[[Caller], object] = lambda caller: None
+        self.on_revoked: list[Callable[[Caller], object]] = []
         """Called for each caller whose user or token is no longer valid."""
         self._secret = os.urandom(32)
         self._verified: dict[bytes, str] = {}
@@ -83,15 +87,22 @@ class Authenticator:
         for name in self._callers.keys() - self.access.users.keys():
             self._revoke(self._callers.pop(name))
         for token in self._token_callers.keys() - self.access.tokens.values():
-            self._revoke(self._token_callers.pop(token))
+            if not self._is_current_password(token):
+                self._revoke(self._token_callers.pop(token))
         for caller in (*self._callers.values(), *self._token_callers.values()):
             _apply_role(caller, self.access.effective_role(caller.name))
+
+    def _is_current_password(self, token: Token) -> bool:
+        """Return whether `token` stands for login tokens whose user still has the same password."""
+        user = self.access.users.get(token.user)
+        return user is not None and user.password == token.sha256
 
     def _revoke(self, caller: Caller) -> None:
         """Remove all permissions from a caller's open connections, even if its name is reused later."""
         _apply_role(caller, Role())
         caller.revoked = True
-        self.on_revoked(caller)
+        for callback in self.on_revoked:
+            callback(caller)
 
     def _expire_tokens(self) -> None:
         """Revoke the callers of expired tokens, and schedule the next check."""
@@ -137,6 +148,8 @@ class Authenticator:
         if not credentials:
             caller = self.caller_for(certificate_name) if certificate_name else None
             on_result(caller, "" if caller else "authentication required: pass a user and password, or a token")
+        elif scheme.lower() == "bearer" and credential.strip().startswith(login_tokens.PREFIX):
+            self._by_login_token(credential.strip(), on_result)
         elif scheme.lower() == "bearer":
             caller = self._by_token(credential.strip())
             on_result(caller, "" if caller else BAD_TOKEN)
@@ -151,6 +164,31 @@ class Authenticator:
         matches = hmac.compare_digest(hash_token(secret), token.sha256 if token else "")
         if token is None or not matches or 0 < token.ends_ms <= self._node.time.now_ms:
             return None
+        return self._caller_for_token(token)
+
+    def issue_login_token(self, name: str, password: str) -> str:
+        """Return a token for a user who has just authenticated with `password`."""
+        return login_tokens.issue(name, password, self.access.users[name].password, self._node.time.now_ms)
+
+    def _by_login_token(self, credential: str, on_result: AuthCallback) -> None:
+        name = login_tokens.user_of(credential)
+        user = self.access.users.get(name)
+        content = login_tokens.decrypt(credential, user.password) if user and user.password else None
+        if user is None or content is None:
+            on_result(None, BAD_TOKEN)
+            return
+        password, ends_ms = content
+        token = Token(name, user.password, ends_ms)
+
+        def on_verified(caller: Caller | None, reason: str) -> None:
+            if caller is not None and self._is_current_password(token) and self._node.time.now_ms < ends_ms:
+                on_result(self._caller_for_token(token), "")
+            else:
+                on_result(None, BUSY if reason == BUSY else BAD_TOKEN)
+
+        self._check_password(name, password, on_verified)
+
+    def _caller_for_token(self, token: Token) -> Caller | None:
         caller = self._token_callers.get(token)
         if caller is None and (user := self.caller_for(token.user)) is not None:
             caller = self._token_callers[token] = Caller(user.name, Grants(user.name), frozenset(), user.rate_limiter)
@@ -162,8 +200,10 @@ class Authenticator:
         given = decode_basic_credentials(credential)
         if given is None:
             on_result(None, "invalid `Basic` credentials: expected the Base64 encoding of NAME:PASSWORD")
-            return
-        name, password = given
+        else:
+            self._check_password(*given, on_result)
+
+    def _check_password(self, name: str, password: str, on_result: AuthCallback) -> None:
         user = self.access.users.get(name)
         stored = user.password if user else ""
         digest = hmac.digest(self._secret, f"{name}:{password}".encode(), "sha256")

@@ -51,6 +51,12 @@ class Service(Protocol):
         On failure, `on_result(caller, reason)` receives None and the reason. It may be called before this returns.
         """
 
+    def issue_login_token(self, name: str, password: str) -> str:
+        """Return a token that every node accepts for a while. The user must have just authenticated with `password`."""
+
+    def on_revoked(self, callback: Callable[[Caller], object]) -> None:
+        """Call `callback(caller)` whenever a caller's user is removed, or its token is no longer valid."""
+
     @property
     def protocol_version(self) -> int:
         """The cluster's protocol version."""

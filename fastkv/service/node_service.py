@@ -92,7 +92,7 @@ class NodeService:
         )
         self.authenticator = Authenticator(node, self.users, enabled=config.auth.enabled)
         self._sinks: dict[Caller, CallbackSink] = {}
-        self.authenticator.on_revoked = lambda caller: self._sinks.pop(caller, None)
+        self.authenticator.on_revoked.append(lambda caller: self._sinks.pop(caller, None))
 
     @property
     def auth_required(self) -> bool:
@@ -124,6 +124,14 @@ class NodeService:
                 on_result(caller, reason and USERS_NOT_LOADED)
 
         authenticator.authenticate(credentials, certificate_name, checked, is_local=is_local)
+
+    def issue_login_token(self, name: str, password: str) -> str:
+        """Return a token for a user; see `Service.issue_login_token`."""
+        return self.authenticator.issue_login_token(name, password)
+
+    def on_revoked(self, callback: Callable[[Caller], object]) -> None:
+        """Register a callback; see `Service.on_revoked`."""
+        self.authenticator.on_revoked.append(callback)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 

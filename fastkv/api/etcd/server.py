@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import cast
 
 from fastkv._core.frontend.ingress import Ingress
@@ -11,21 +12,20 @@ from fastkv._core.frontend.replies import Outbox
 from fastkv._core.grpc import nghttp2
 from fastkv._core.grpc.call import Code, Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
-from fastkv.api.etcd import errors, health
+from fastkv.api.etcd import auth, errors, health
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.schema import METHODS
 from fastkv.config import bind_addresses
 from fastkv.errors import ConfigError
-from fastkv.net.certificates import common_name
 from fastkv.net.listener import Listener, listen
-from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
-from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.interface import Service
-from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
+from fastkv.service.principal import UNRESTRICTED
 
 SERVICES = (
+    auth,
     health,
 )
 """The modules that implement etcd's services."""
@@ -169,22 +169,5 @@ class EtcdServer:
 
     def authenticate(self, connection: GrpcConnection, call: GrpcCall) -> None:
         """Identify the caller by the call's token or the connection's certificate."""
-        certificate = connection.get_extra_info("peercert")
-        if self._service.config.tls.verify_clients and not certificate:
-            call.finish(Code.GRPC_UNAUTHENTICATED, "fastkv: client certificate required")
-            return
-        if call.handler.is_public:
-            connection.authenticated(call, ANONYMOUS)
-            return
-
-        def on_result(caller: Caller | None, reason: str) -> None:
-            if caller is not None:
-                connection.authenticated(call, caller)
-            elif reason in RETRYABLE_FAILURES:
-                call.fail(RETRYABLE_FAILURES[reason])
-            else:
-                call.finish(*(errors.INVALID_TOKEN if call.token else errors.USER_EMPTY))
-
-        credentials = f"Bearer {call.token.decode('latin-1')}" if call.token else ""
-        name = common_name(certificate) if certificate else ""
-        self._service.authenticate(credentials, name, on_result, is_local=is_local_client(connection.get_extra_info))
+        on_caller = partial(connection.authenticated, call)
+        auth.authenticate(self._service, call, call.token, connection.get_extra_info, on_caller)

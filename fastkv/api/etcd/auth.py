@@ -1,0 +1,113 @@
+"""etcd's Auth service with fastkv's users, and the authentication of calls over gRPC and the JSON gateway."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Callable
+from typing import Any
+
+from fastkv._core.grpc.call import Call, Code, Handler
+from fastkv.api.etcd import errors
+from fastkv.api.etcd.context import Context, PythonHandler
+from fastkv.api.etcd.schema import pb
+from fastkv.net.certificates import common_name
+from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.service import login_tokens
+from fastkv.service.authentication import RETRYABLE_FAILURES
+from fastkv.service.interface import Service
+from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
+
+NOT_ENABLED = errors.Error(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")
+FAILED = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password")
+CERTIFICATE_REQUIRED = errors.Error(Code.GRPC_UNAUTHENTICATED, "fastkv: client certificate required")
+REVOKED = errors.Error(Code.UNAVAILABLE, "fastkv: the stream's token or user is no longer valid; authenticate again")
+"""Ends a stream. With this code, unlike UNAUTHENTICATED, etcd's Go client gets a new token and resumes its watches."""
+
+
+def default_caller(service: Service, get_extra_info: Callable[[str], Any]) -> Caller | None:
+    """Return the caller of all calls on a connection, or None if each call must be authenticated."""
+    config = service.config
+    if config.auth.enabled or (config.tls.verify_clients and not get_extra_info("peercert")):
+        return None
+    return UNRESTRICTED
+
+
+def authenticate(
+    service: Service, call: Call, token: bytes | None, get_extra_info: Callable[[str], Any],
+    on_caller: Callable[[Caller], object],
+) -> None:  # fmt: skip
+    """Identify a call's caller and pass it to `on_caller`, possibly before returning, or else fail the call.
+
+    `token` is the `token` or `authorization` metadata: a token, or the value of an HTTP `Authorization` header. Without
+    it, the common name of the connection's certificate is the user.
+    """
+    certificate = get_extra_info("peercert")
+
+    def refuse(error: errors.Error) -> None:
+        if call.admit(ANONYMOUS, service.addresses.of(network_of(get_extra_info))):     # failures count too
+            call.finish(*error)
+
+    def on_result(caller: Caller | None, reason: str) -> None:
+        if call.is_finished:
+            return
+        if caller is not None:
+            on_caller(caller)
+        elif reason in RETRYABLE_FAILURES:
+            refuse(errors.error_of(RETRYABLE_FAILURES[reason]))
+        else:
+            refuse(errors.INVALID_TOKEN if token else errors.PERMISSION_DENIED if certificate else errors.USER_EMPTY)
+
+    if service.config.tls.verify_clients and not certificate:
+        refuse(CERTIFICATE_REQUIRED)
+    elif call.handler.is_public and service.config.auth.enabled:
+        on_caller(ANONYMOUS)
+    else:
+        text = (token or b"").decode("latin-1")
+        credentials = f"Bearer {text}" if text and " " not in text else text
+        name = common_name(certificate) if certificate else ""
+        service.authenticate(credentials, name, on_result, is_local=is_local_client(get_extra_info))
+
+
+def handlers(context: Context) -> dict[str, Handler]:
+    """Return the handlers by method."""
+    service = context.service
+
+    def log_in(call: Call, request: Any) -> None:
+        name, password = request.name, request.password
+
+        def finish(caller: Caller | None, reason: str, token: str = "") -> None:
+            if caller is not None and caller.name == name:
+                token = token or service.issue_login_token(name, password)
+                call.respond(pb.AuthenticateResponse(header=context.header(), token=token).SerializeToString())
+            elif reason in RETRYABLE_FAILURES:
+                call.fail(RETRYABLE_FAILURES[reason])
+            else:
+                call.finish(*FAILED)
+
+        def on_token_result(caller: Caller | None, reason: str) -> None:
+            if caller is not None and caller.name == name:
+                finish(caller, reason, password)
+            else:
+                check_password()
+
+        def check_password() -> None:
+            service.authenticate(f"Basic {b64encode(f'{name}:{password}'.encode()).decode()}", "", finish)
+
+        if not service.config.auth.enabled:
+            call.finish(*NOT_ENABLED)
+        elif "." in password and not password.startswith(login_tokens.PREFIX):      # it may be a stored token
+            service.authenticate(f"Bearer {password}", "", on_token_result)
+        else:
+            check_password()
+
+    def status(call: Call, request: Any) -> None:
+        response = pb.AuthStatusResponse(
+            header=context.header(), enabled=service.config.auth.enabled,
+            authRevision=context.endpoint.ingress.table.auth.version,
+        )  # fmt: skip
+        call.respond(response.SerializeToString())
+
+    return {
+        "Auth/Authenticate": PythonHandler("Auth/Authenticate", log_in, is_public=True),
+        "Auth/AuthStatus": PythonHandler("Auth/AuthStatus", status),
+    }
