@@ -12,11 +12,13 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 from fastkv.config import NodeConfig
+from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
 from fastkv.service.authentication import AuthCallback
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.service.results import Failure
 from fastkv.wire.members import ClusterStatus
 
 
