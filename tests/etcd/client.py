@@ -32,5 +32,5 @@ class EtcdClient:
         kind = "_".join("stream" if each else "unary" for each in (method.streams_requests, method.streams_responses))
         return getattr(self.channel, kind)(method.path, method.request.SerializeToString, method.response.FromString)
 
-    def call(self, name, metadata=(), **fields):
+    def call(self, name, /, metadata=(), **fields):
         return self.stub(name)(METHODS[name].request(**fields), timeout=TIMEOUT_S, metadata=metadata)

@@ -12,7 +12,7 @@ from fastkv._core.frontend.replies import Outbox
 from fastkv._core.grpc import nghttp2
 from fastkv._core.grpc.call import Code, Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
-from fastkv.api.etcd import auth, errors, health
+from fastkv.api.etcd import auth, errors, health, leases, locks
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.schema import METHODS
@@ -27,6 +27,8 @@ from fastkv.service.principal import UNRESTRICTED
 SERVICES = (
     auth,
     health,
+    leases,
+    locks,
 )
 """The modules that implement etcd's services."""
 
