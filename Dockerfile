@@ -69,7 +69,7 @@ ARG SOURCE_DATE_EPOCH=1767225600
 # only by Python's SQLite and NIS modules, which are removed too.
 RUN touch /started \
     && apt-get update \
-    && apt-get install -y --no-install-recommends python3 \
+    && apt-get install -y --no-install-recommends libnghttp2-14 python3 \
     && groupadd --gid 10001 fastkv \
     && useradd --uid 10001 --gid fastkv --home-dir /var/lib/fastkv --no-create-home --no-log-init \
        --shell /usr/sbin/nologin fastkv \

@@ -59,6 +59,7 @@ if selected integration; then
     need prometheus "Prometheus and promtool" command -v promtool
     need redis-server "Redis (redis-server)" command -v redis-server
     need libnghttp2-14 libnghttp2 compgen -G "/usr/lib/*/libnghttp2.so.14"
+    need nghttp2-client h2load command -v h2load
     need etcd-server etcd command -v etcd
     need etcd-client etcdctl command -v etcdctl
     need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"

@@ -188,10 +188,10 @@ groups:
       - alert: FastkvWritesFail
         expr: >-
           sum by (job) (rate(fastkv_requests_total{
-          op=~"put|delete|incr|append|get_and_set|get_and_delete|delete_range|delete_prefix|txn|lease|compact|advance_revision",
-          code=~"NO_LEADER|OVERLOADED|NO_SPACE|OUTCOME_UNKNOWN|CORRUPT_STATE"}[5m]))
+          op=~"put|delete|incr|append|get_and_set|get_and_delete|delete_range|delete_prefix|txn|lease|compact|advance_revision|etcd_put|etcd_delete_range|etcd_txn|etcd_lease_grant|etcd_lease_revoke",
+          code=~"NO_LEADER|OVERLOADED|NO_SPACE|OUTCOME_UNKNOWN|CORRUPT_STATE|UNAVAILABLE|RESOURCE_EXHAUSTED|DATA_LOSS"}[5m]))
           / sum by (job) (rate(fastkv_requests_total{
-          op=~"put|delete|incr|append|get_and_set|get_and_delete|delete_range|delete_prefix|txn|lease|compact|advance_revision"}[5m])) > 0.01
+          op=~"put|delete|incr|append|get_and_set|get_and_delete|delete_range|delete_prefix|txn|lease|compact|advance_revision|etcd_put|etcd_delete_range|etcd_txn|etcd_lease_grant|etcd_lease_revoke"}[5m])) > 0.01
         for: 5m
         labels:
           severity: critical

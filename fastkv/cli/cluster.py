@@ -161,6 +161,9 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
     if as_json:
         nodes = next(iter(plan.nodes.values())).cluster.nodes
         addresses = {name: {"raft": str(node.raft), "http": str(node.http)} for name, node in nodes.items()}
+        for name, node in nodes.items():
+            if etcd_port := plan.nodes[name].server.etcd_port:
+                addresses[name]["etcd"] = str(node.http._replace(port=etcd_port))
         access = {"environment": plan.secure.environment(_endpoints(plan))} if plan.secure else {}
         print_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir), **access})
         return
@@ -310,7 +313,9 @@ def _print_addresses(plan: ClusterPlan, leader: str) -> None:
     _announce(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} is the leader. Data in {plan.data_dir}")
     scheme = "https" if plan.secure else "http"
     for name, address in addresses.items():
-        _announce(f"  {name}   {scheme}://{address.http}   binary protocol {address.raft}")
+        etcd_port = plan.nodes[name].server.etcd_port
+        etcd = f"   etcd {scheme}://{address.http._replace(port=etcd_port)}" if etcd_port else ""
+        _announce(f"  {name}   {scheme}://{address.http}   binary protocol {address.raft}{etcd}")
     one, other = addresses[first.node_id].http, list(addresses.values())[-1].http
     if plan.secure is not None:
         _announce("to connect as the administrator:")

@@ -59,7 +59,7 @@ class NodeStats:
     """The size of the data directory's file system."""
     disk_free_bytes: int
     connections: Mapping[str, int]
-    """Open connections by kind: client, peer, redis, http."""
+    """Open connections by kind: client, peer, redis, http, and etcd if that port is enabled."""
     leads_because: Mapping[str, int] = field(default_factory=dict)
     """How often this node became the leader, by reason; see `fastkv.node.eligibility`."""
     fsync_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))

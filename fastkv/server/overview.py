@@ -14,6 +14,7 @@ from itertools import zip_longest
 from typing import Any
 
 from fastkv._core.operations import OPERATIONS
+from fastkv.api.etcd import metrics as etcd_metrics
 from fastkv.api.redis import server as redis_server
 from fastkv.node import NodeStatus
 from fastkv.node.members import member_role
@@ -22,9 +23,11 @@ from fastkv.server.metrics import NodeStats
 from fastkv.service.node_service import ROLE_NAMES
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
 
-READ_OPS = frozenset({"get", "scan", *redis_server.READ_OPS})
-WRITE_OPS = frozenset({"delete_prefix", *(operation.name for operation in OPERATIONS), *redis_server.WRITE_OPS})
-FAULTS = frozenset(
+READ_OPS = frozenset({"get", "scan", *redis_server.READ_OPS, *etcd_metrics.READ_OPS})
+WRITE_OPS = frozenset(
+    {"delete_prefix", *(operation.name for operation in OPERATIONS), *redis_server.WRITE_OPS, *etcd_metrics.WRITE_OPS}
+)
+FAULTS = etcd_metrics.FAULTS | frozenset(
     {"NO_LEADER", "OVERLOADED", "NO_SPACE", "TIMEOUT", "OUTCOME_UNKNOWN", "CORRUPT_STATE", "INTERNAL_ERROR"}
 )
 """The codes of errors caused by the cluster and not by the client."""

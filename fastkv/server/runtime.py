@@ -72,7 +72,7 @@ def run(config: NodeConfig) -> int:
     try:
         if notice := check_first_start(config):
             log.warning("%s", notice)
-        connections = fd_limit.raise_limit(config.limits.connections)
+        connections = fd_limit.raise_limit(config.limits.connections, etcd=bool(config.server.etcd_port))
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
         return uvloop.run(_serve(config))
     except FastKVError as error:
@@ -207,6 +207,8 @@ class Runtime:
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         self._disk = DiskSpace(config.data_dir)
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
+        if self.etcd is not None:
+            apis.append(self.etcd.requests)
         self.metrics = NodeMetrics(self._stats, apis)
         self.overview = Overview(self.node.status, apis, lambda: self.links.round_trips_s)
 
@@ -236,6 +238,8 @@ class Runtime:
             HostPort(config.server.host, config.server.http_port),
             config.data_dir,
         )
+        if self.etcd is not None:
+            log.info("serving etcd's API on %s", HostPort(config.server.host, config.server.etcd_port))
         self._log_auth_mode()
         if self._encryption is not None:
             for problem in (*self._encryption.errors, *self._encryption.warnings):
@@ -327,6 +331,8 @@ class Runtime:
         await self.http.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):
+                if self.etcd is not None:
+                    await self.etcd.drain()
                 await self._scheduler.until_idle()
 
     def _abort(self, error: BaseException) -> None:
@@ -383,6 +389,7 @@ class Runtime:
                 "peer": self.binary.count(Role.PEER),
                 "redis": len(self.redis.connections),
                 "http": len(self.http.connections),
+                **({} if self.etcd is None else {"etcd": len(self.etcd.connections)}),
             },
             fsync_seconds=Distribution(DISK_BOUNDS_S, *self.log.fsync_seconds),
             checkpoint_seconds=self._checkpoint_seconds,

@@ -82,7 +82,8 @@ cdef class Call(Sink):
     cdef int dispatch(self, const uint8_t* message, Py_ssize_t nbytes) except -1:
         if self.caller is None:
             raise AssertionError("the call has not been admitted")
-        if self.requires_leader and not self.endpoint.has_leader:
+        # A stream outlasts a brief election; its handler ends it if there is no leader for longer.
+        if self.requires_leader and not self.endpoint.has_leader and not self.handler.streams_responses:
             self.fail(Status.NO_LEADER)
         if self.is_finished:
             return 0

@@ -2,6 +2,8 @@
 
 The library's callbacks only record what happened. Handlers run after it has returned, so they may do anything to their
 call. Responses are queued per call, and are framed and sent together when the node flushes its outbox.
+
+A connection is *trusted* once a user has authenticated on it, or if none has to. Until then it can hold little memory.
 """
 
 import logging
@@ -10,7 +12,7 @@ from urllib.parse import quote
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int32_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy, memmove, strlen
+from libc.string cimport memcmp, memcpy, strlen
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -30,8 +32,14 @@ cpdef enum:
     MAX_STREAMS = 2048
     MAX_METADATA_BYTES = 16 << 10       # of one call's request headers
     MAX_BUFFERED_BYTES = 256 << 20      # of requests that are not dispatched yet, on all connections
+    MAX_UNTRUSTED_BYTES = 64 << 10      # of the open calls of a connection that is not trusted
 
 cdef enum:
+    STALL_TIMEOUT_MS = 30_000           # to send the rest of a request, or to read any of a large backlog
+    SMALL_REQUEST_BYTES = 1024          # accepted regardless of MAX_BUFFERED_BYTES, so large ones cannot crowd them out
+    CALL_BYTES = 512                    # about what an open call costs without its metadata and messages
+    MAX_PATH_BYTES = 256
+    MAX_TEXT_CHARS = 1024               # of an error, because clients limit the size of headers
     PREFIX_BYTES = 5                    # before each message: `u8 compressed | big-endian u32 length`
     STREAM_WINDOW_BYTES = 1 << 20
     CONNECTION_WINDOW_BYTES = 8 << 20
@@ -40,7 +48,9 @@ cdef enum:
     BYTES_PER_TURN = 4 << 20            # dispatched, or framed, without returning to the event loop
     SEND_BYTES = 256 << 10
     MAX_CACHED_TOKENS = 16
+    NO_ERROR = 0
     PROTOCOL_ERROR = 1
+    ENHANCE_YOUR_CALM = 11
 
 cdef const Library* h2 = NULL
 cdef void* callbacks = NULL
@@ -68,6 +78,7 @@ cdef class GrpcCall(Call):
     cdef readonly bytes token           # the `token` or `authorization` metadata
     cdef Py_ssize_t metadata_bytes
     cdef uint64_t deadline_ms           # on the monotonic clock; 0 if the client set no timeout
+    cdef uint64_t incomplete_since_ms   # when a request message was first seen to be incomplete; 0 if none is
     cdef bint is_grpc                   # the content type is gRPC's
     cdef bint is_ready                  # it is in the connection's `ready` list
     cdef bint is_authenticating
@@ -126,7 +137,7 @@ cdef class GrpcCall(Call):
         cdef bytes code, text
         if self.code == Code.GRPC_OK and not is_whole_response:
             return check(h2.submit_trailer(self.connection.session, self.stream_id, &OK_TRAILER, 1))
-        code, text = b"%d" % self.code, quote(self.text, safe=UNESCAPED, errors="replace").encode()
+        code, text = b"%d" % self.code, quote(self.text[:MAX_TEXT_CHARS], UNESCAPED, errors="replace").encode()
         headers[0] = RESPONSE_HEADERS[0] if self.is_grpc else static_header(b":status", b"415")
         headers[1] = RESPONSE_HEADERS[1]
         headers[2] = Header(b"grpc-status", code, 11, len(code), 0)
@@ -155,6 +166,8 @@ cdef class GrpcCall(Call):
                 self.output[self.output_index] = None
                 self.output_index, self.output_at = self.output_index + 1, 0
         self.count_output(-length)
+        if length:
+            self.connection.stalled_since_ms = 0
         if 2 * self.output_index >= len(self.output):
             del self.output[:self.output_index]
             self.output_index = 0
@@ -172,10 +185,8 @@ cdef class GrpcCall(Call):
 
     cdef int add_header(self, const char* name, size_t name_bytes, const char* value, size_t nbytes) except -1:
         self.metadata_bytes += <Py_ssize_t>(name_bytes + nbytes)
-        if self.metadata_bytes > MAX_METADATA_BYTES:
-            return 0
         if equals(name, name_bytes, b":path"):
-            self.path = value[:nbytes]
+            self.path = value[:min(nbytes, <size_t>MAX_PATH_BYTES)]
             self.handler = self.endpoint.handlers.get(self.path, NO_HANDLER)
         elif equals(name, name_bytes, b"content-type"):
             self.is_grpc = nbytes >= 16 and not memcmp(value, b"application/grpc", 16)
@@ -184,19 +195,27 @@ cdef class GrpcCall(Call):
         elif equals(name, name_bytes, b"hasleader"):
             self.requires_leader = equals(value, nbytes, b"true")
         elif equals(name, name_bytes, b"token") or equals(name, name_bytes, b"authorization"):
-            self.token = value[:nbytes]
+            if self.metadata_bytes <= MAX_METADATA_BYTES:
+                self.token = self.connection.share_token(value, <Py_ssize_t>nbytes)
         return 0
 
     cdef int add_input(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
+        cdef Py_ssize_t total = nbytes + self.input_bytes()
+        cdef Py_ssize_t budget = MAX_BUFFERED_BYTES if self.connection.is_trusted else MAX_BUFFERED_BYTES // 2
         if self.is_finished or self.is_over_budget or self.has_request and not self.handler.streams_requests:
             return 0
-        if self.endpoint.buffered_bytes + nbytes > MAX_BUFFERED_BYTES:
+        if total > SMALL_REQUEST_BYTES and (
+                self.endpoint.buffered_bytes + nbytes > budget
+                or total > self.endpoint.message_limit_bytes + STREAM_WINDOW_BYTES):
             self.is_over_budget = True
             return 0
         if self.input is None:
             self.input = WriteBuffer.__new__(WriteBuffer)
         self.endpoint.buffered_bytes += nbytes
         return self.input.put(data, nbytes)
+
+    cdef inline Py_ssize_t input_bytes(self) noexcept:
+        return 0 if self.input is None else self.input.length - self.input_at
 
     cdef void drop_input(self) noexcept:
         if self.input is not None:
@@ -233,14 +252,17 @@ cdef class GrpcCall(Call):
                 return 0
             if buffer.length - self.input_at < PREFIX_BYTES + nbytes:
                 break
+            self.incomplete_since_ms = 0
+            if self.connection.is_congested(self.connection.output_bytes):
+                self.connection.blocked[self.stream_id] = self
+                return self.compact_input()
             if not self.connection.take_turn(nbytes):
-                return self.connection.add_ready(self)
+                self.connection.add_ready(self)
+                return self.compact_input() if 2 * self.input_at > buffer.length else 0
             self.input_at += PREFIX_BYTES + nbytes
             self.has_request = True
             if not self.handler.streams_requests:
                 self.drop_input()
-            if self.connection.is_congested(self.connection.output_bytes):
-                self.fail(Status.OVERLOADED)
             self.dispatch(at + PREFIX_BYTES, nbytes)
         self.compact_input()
         if not self.is_half_closed or self.is_finished:
@@ -254,14 +276,29 @@ cdef class GrpcCall(Call):
             self.finish()
         return 0
 
-    cdef void compact_input(self) noexcept:
+    cdef int compact_input(self) except -1:
+        """Free the dispatched messages. The rest moves to a new buffer, because the old one may be much larger."""
+        cdef WriteBuffer rest
         if self.input is None or self.input_at == self.input.length:
             self.drop_input()
         elif self.input_at:
+            rest = WriteBuffer.__new__(WriteBuffer)
+            rest.put(self.input.data + self.input_at, self.input_bytes())
             self.endpoint.buffered_bytes -= self.input_at
-            self.input.length -= self.input_at
-            memmove(self.input.data, self.input.data + self.input_at, self.input.length)
-            self.input_at = 0
+            self.input, self.input_at = rest, 0
+        return 0
+
+    cdef int check_timeouts(self, uint64_t now_ms) except -1:
+        if self.deadline_ms and self.deadline_ms <= now_ms:
+            self.finish(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+        elif self.stream_id in self.connection.blocked or self.input is None and (
+                self.has_request or self.handler.streams_requests and self.caller is not None):
+            self.incomplete_since_ms = 0
+        elif not self.incomplete_since_ms:
+            self.incomplete_since_ms = now_ms
+        elif now_ms - self.incomplete_since_ms >= STALL_TIMEOUT_MS:
+            self.finish(Code.DEADLINE_EXCEEDED, "fastkv: timed out waiting for the rest of the request")
+        return 0
 
     cdef int refuse(self, int code, str text) except -1:
         self.finish(code, text)
@@ -275,28 +312,33 @@ cdef class GrpcConnection(BaseConnection):
     * `authenticate(connection, call)`: the owner calls `authenticated`, or finishes the call;
     * `unknown_method(call)`: the owner finishes the call.
 
-    `default_caller` makes all calls, unless it is None. Raises OSError if libnghttp2 is not installed.
+    Raises OSError if libnghttp2 is not installed.
     """
 
     cdef void* session
     cdef Endpoint endpoint
     cdef object owner
-    cdef object default_caller
+    cdef object default_caller          # makes all calls, unless it is None
+    cdef bytes last_token
     cdef dict callers                   # by token; None stands for the client certificate
     cdef dict calls                     # by stream ID
     cdef GrpcCall opening               # the call whose headers are being received
     cdef list ready                     # the calls that must `advance`
+    cdef dict blocked                   # by stream ID: the calls that wait until the client has read more
     cdef Py_ssize_t output_bytes        # of the messages that are queued in calls
+    cdef uint64_t stalled_since_ms      # when the client was first seen to read none of a large backlog; or 0
     cdef Py_ssize_t messages_left       # in this turn
     cdef Py_ssize_t bytes_left
     cdef bint is_scheduled
+    cdef bint is_held_back              # it is not trusted, and its calls must finish before more is read
+    cdef readonly bint is_trusted
     cdef public RateLimiter address
     cdef readonly bint has_calls        # whether the client has ever started a call
 
-    def __init__(self, Endpoint endpoint not None, owner, default_caller, *, Py_ssize_t output_limit_bytes):
+    def __init__(self, Endpoint endpoint not None, owner, *, Py_ssize_t output_limit_bytes):
         BaseConnection.__init__(self, endpoint.outbox, output_limit_bytes)
-        self.endpoint, self.owner, self.default_caller = endpoint, owner, default_caller
-        self.callers, self.calls, self.ready = {}, {}, []
+        self.endpoint, self.owner = endpoint, owner
+        self.callers, self.calls, self.blocked, self.ready = {}, {}, {}, []
         set_up_library()
 
     def __dealloc__(self):
@@ -332,14 +374,12 @@ cdef class GrpcConnection(BaseConnection):
             return
         result = h2.session_mem_recv(self.session, <const uint8_t*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         if result < 0:
-            log.warning(
-                "closing the gRPC connection of %s: %s", self.get_extra_info("peername"),
-                h2.strerror(<int>result).decode())
+            self.log_closing(h2.strerror(<int>result).decode())
             h2.session_terminate_session(self.session, PROTOCOL_ERROR)
             self.close()
             return
         self.run_ready()
-        if not self.marked:     # acknowledge PING and SETTINGS without waking the node
+        if not self.marked or not self.is_trusted:      # acknowledge PING and SETTINGS without waking the node
             self.flush()
 
     def eof_received(self):
@@ -348,7 +388,7 @@ cdef class GrpcConnection(BaseConnection):
     def pause_writing(self):
         """Stop reading requests, because the client is not reading its responses."""
         self.output_full = True
-        self.set_reading(False)
+        self.update_reading()
 
     def resume_writing(self):
         self.output_full = False
@@ -364,6 +404,12 @@ cdef class GrpcConnection(BaseConnection):
         self.has_calls = True
         return 0
 
+    cdef bytes share_token(self, const char* token, Py_ssize_t nbytes):
+        """Return the token as bytes. Consecutive calls share one object, which saves hashing it for each of them."""
+        if self.last_token is None or len(self.last_token) != nbytes or memcmp(<char*>self.last_token, token, nbytes):
+            self.last_token = token[:nbytes]
+        return self.last_token
+
     cdef GrpcCall call_of(self, int32_t stream_id):
         if self.opening is not None and self.opening.stream_id == stream_id:
             return self.opening
@@ -373,6 +419,8 @@ cdef class GrpcConnection(BaseConnection):
         cdef GrpcCall call = self.calls.pop(stream_id, None)
         if call is None:
             return 0
+        if self.blocked:
+            self.blocked.pop(stream_id, None)
         call.is_stream_closed = True
         call.count_output(-call.output_bytes)
         call.output = None
@@ -399,9 +447,33 @@ cdef class GrpcConnection(BaseConnection):
         self.messages_left, self.bytes_left = MESSAGES_PER_TURN, BYTES_PER_TURN
         for call in calls:
             call.is_ready = False
-            call.advance()
-        self.set_reading(not self.ready and not self.output_full)
+            try:
+                call.advance()
+            except Exception:       # from a handler's callback; the other calls must still advance
+                log.exception("an etcd request failed unexpectedly")
+                call.finish(Code.INTERNAL, "fastkv: internal error; the node's log has the details")
+        self.update_reading()
         return self.schedule() if self.ready else 0
+
+    cdef int update_reading(self) except -1:
+        cdef bint reading = not (self.ready or self.output_full or self.is_held_back)
+        if reading != self.reading and self.transport is not None and not self.transport.is_closing():
+            self.set_reading(reading)
+        return 0
+
+    cdef int limit_untrusted(self) except -1:
+        """If the calls hold too much memory, stop reading until the node has answered them, or else disconnect."""
+        cdef Py_ssize_t nbytes = 0
+        cdef bint awaits_node = False
+        cdef GrpcCall call
+        for call in self.calls.values():
+            nbytes += CALL_BYTES + call.metadata_bytes + call.input_bytes() + call.output_bytes
+            if not call.is_finished:
+                awaits_node |= call.is_authenticating or call.has_request and not call.handler.streams_responses
+        self.is_held_back = nbytes > MAX_UNTRUSTED_BYTES
+        if self.is_held_back and not awaits_node:
+            self.refuse(f"fastkv: requests are limited to {MAX_UNTRUSTED_BYTES} bytes before authentication")
+        return self.update_reading()
 
     cdef int schedule(self) except -1:
         if not self.is_scheduled:
@@ -432,62 +504,111 @@ cdef class GrpcConnection(BaseConnection):
             self.owner.authenticate(self, call)
         return False
 
+    def trust(self, caller not None):
+        """Make all calls as `caller`, without authenticating them."""
+        self.default_caller, self.is_trusted = caller, True
+
     def authenticated(self, GrpcCall call not None, caller):
         """Continue a call as `caller`. Later calls with the same token are made by that user until it is revoked."""
         if caller.name:
             if len(self.callers) >= MAX_CACHED_TOKENS:
                 self.callers.clear()
             self.callers[call.token] = caller
+            self.is_trusted, self.is_held_back = True, False
         call.is_authenticating = False
         if call.admit(caller, self.address):
             self.add_ready(call)
-            self.schedule()
+        self.schedule()
 
     def open_calls(self):
         """Return the calls that have not finished."""
         return [call for call in self.calls.values() if not (<GrpcCall>call).is_finished]
 
-    def expire_calls(self):
-        """Fail the calls whose `grpc-timeout` has passed."""
-        cdef uint64_t now_ms = monotonic_ms()
+    def check_timeouts(self, uint64_t now_ms):
+        """Fail the calls that have timed out, and disconnect a client that has stopped reading.
+
+        `now_ms` is the time of the monotonic clock.
+        """
         cdef GrpcCall call
         for call in list(self.calls.values()):
-            if call.deadline_ms and call.deadline_ms <= now_ms and not call.is_finished:
-                call.finish(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+            if not call.is_finished:
+                call.check_timeouts(now_ms)
+        if self.output_bytes <= self.output_limit_bytes:
+            self.stalled_since_ms = 0
+        elif not self.stalled_since_ms:
+            self.stalled_since_ms = now_ms
+        elif now_ms - self.stalled_since_ms >= STALL_TIMEOUT_MS and not self.output_full:   # see `_check_output`
+            self.refuse(f"fastkv: the client has read none of {self.output_bytes} bytes for too long")
 
     # -- output --------------------------------------------------------------------------------------------------------
 
     cdef int flush(self) except -1:
+        cdef bint has_more
+        if self.transport is None or self.transport.is_closing():
+            return 0
+        has_more = self.send_frames()
+        if self.blocked and not self.is_congested(self.output_bytes):
+            for call in self.blocked.values():
+                self.add_ready(call)
+            self.blocked.clear()
+        if self.ready or has_more:
+            self.schedule()
+        elif not (h2.session_want_read(self.session) or h2.session_want_write(self.session)):
+            self.transport.close()      # after GOAWAY, once no stream is open
+        elif not self.is_trusted:
+            self.limit_untrusted()
+        return 0
+
+    cdef bint send_frames(self) except -1:
+        """Send what flow control allows. Return whether this stopped because the connection's turn is over."""
         cdef const uint8_t* data = NULL
         cdef ssize_t nbytes = 1
         cdef Py_ssize_t framed = 0
-        if self.transport is None:
-            return 0
         while nbytes > 0 and self.transport is not None and not self.output_full and framed < BYTES_PER_TURN:
-            nbytes = check(h2.session_mem_send(self.session, &data))
-            if nbytes:
+            nbytes = h2.session_mem_send(self.session, &data)
+            if nbytes < 0:      # an exception here would stop the node
+                self.log_closing(h2.strerror(<int>nbytes).decode())
+                self.abort()
+            elif nbytes:
                 self.out.put(data, nbytes)
                 framed += nbytes
             if self.out.length >= SEND_BYTES:
                 self.send()
         self.send()
-        if self.ready or framed >= BYTES_PER_TURN:
-            self.schedule()
-        elif self.transport is not None and not (
-                h2.session_want_read(self.session) or h2.session_want_write(self.session)):
-            self.transport.close()      # after GOAWAY, once no stream is open
+        return framed >= BYTES_PER_TURN
+
+    cdef int log_closing(self, str reason) except -1:
+        log.warning("closing the gRPC connection of %s: %s", self.get_extra_info("peername"), reason)
         return 0
 
-    def send_goaway(self):
-        """Tell the client to start no more calls. Those that it has not sent yet are safe to send to another node."""
+    cdef int submit_goaway(self, uint32_t error_code, bytes reason) except -1:
+        cdef int32_t last_stream_id = h2.session_get_last_proc_stream_id(self.session)
+        return check(h2.submit_goaway(self.session, 0, last_stream_id, error_code, reason, len(reason)))
+
+    def announce_shutdown(self):
+        """Tell the client to start no more calls. Those that it has already started are still accepted."""
         if self.transport is not None:
-            check(h2.submit_goaway(self.session, 0, h2.session_get_last_proc_stream_id(self.session), 0, NULL, 0))
+            check(h2.submit_shutdown_notice(self.session))
             self.flush()
+
+    def send_goaway(self):
+        """Accept no more calls. The client learns which ones have not arrived and can be sent to another node."""
+        if self.transport is not None:
+            self.submit_goaway(NO_ERROR, b"")
+            self.flush()
+
+    def refuse(self, str reason not None):
+        """Disconnect a client that exceeds a limit, and send it the reason."""
+        if self.transport is not None and not self.transport.is_closing():
+            self.log_closing(reason.removeprefix("fastkv: "))
+            self.submit_goaway(ENHANCE_YOUR_CALM, reason.encode())
+            self.close()
 
     def close(self):
         """Send what can be sent now, then close."""
-        self.flush()
-        if self.transport is not None:
+        if self.transport is not None and not self.transport.is_closing():
+            while self.send_frames():
+                pass
             self.transport.close()
 
 
@@ -541,6 +662,14 @@ cdef int on_frame(void* session, const FrameHeader* frame, void* user) noexcept:
     return 0
 
 
+cdef int on_frame_sent(void* session, const FrameHeader* frame, void* user) noexcept:
+    """Close a stream whose response is complete, even if the client has not finished sending (RFC 9113, 8.1)."""
+    if frame.type == FRAME_HEADERS and frame.flags & FLAG_END_STREAM:
+        if h2.session_get_stream_remote_close(session, frame.stream_id) == 0:
+            return ERROR_CALLBACK if h2.submit_rst_stream(session, 0, frame.stream_id, NO_ERROR) else 0
+    return 0
+
+
 cdef int on_data(
     void* session, uint8_t flags, int32_t stream_id, const uint8_t* data, size_t nbytes, void* user,
 ) noexcept:
@@ -580,6 +709,7 @@ cdef int set_up_library() except -1:
     loaded.set_on_begin_headers(callbacks, on_begin_headers)
     loaded.set_on_header(callbacks, on_header)
     loaded.set_on_frame_recv(callbacks, on_frame)
+    loaded.set_on_frame_send(callbacks, on_frame_sent)
     loaded.set_on_data_chunk_recv(callbacks, on_data)
     loaded.set_on_stream_close(callbacks, on_stream_close)
     loaded.option_set_no_closed_streams(options, 1)
@@ -611,7 +741,7 @@ cdef uint64_t deadline_of(const char* text, size_t nbytes) noexcept:
             return 0
         number = 10 * number + <uint64_t>(text[i] - 48)
     unit = text[nbytes - 1]
-    if unit == b"n" or unit == b"u":
+    if not number or unit == b"n" or unit == b"u":
         return monotonic_ms() + 1 + number // (1_000_000 if unit == b"n" else 1000)
     number *= 1 if unit == b"m" else 1000 if unit == b"S" else 60_000 if unit == b"M" else 3_600_000 * (unit == b"H")
     return monotonic_ms() + 1 + number if number else 0

@@ -63,6 +63,7 @@ cdef struct Library:
     void (*set_on_begin_headers)(void* callbacks, OnFrame callback) noexcept
     void (*set_on_header)(void* callbacks, OnHeader callback) noexcept
     void (*set_on_frame_recv)(void* callbacks, OnFrame callback) noexcept
+    void (*set_on_frame_send)(void* callbacks, OnFrame callback) noexcept
     void (*set_on_data_chunk_recv)(void* callbacks, OnData callback) noexcept
     void (*set_on_stream_close)(void* callbacks, OnStreamClose callback) noexcept
     int (*option_new)(void** options) noexcept
@@ -79,6 +80,9 @@ cdef struct Library:
     int (*session_set_local_window_size)(void* session, uint8_t flags, int32_t stream_id, int32_t nbytes) noexcept
     int (*session_terminate_session)(void* session, uint32_t error_code) noexcept
     int32_t (*session_get_last_proc_stream_id)(void* session) noexcept
+    int (*session_get_stream_remote_close)(void* session, int32_t stream_id) noexcept
+    int (*submit_rst_stream)(void* session, uint8_t flags, int32_t stream_id, uint32_t error_code) noexcept
+    int (*submit_shutdown_notice)(void* session) noexcept
     int (*submit_settings)(void* session, uint8_t flags, const Setting* settings, size_t count) noexcept
     int (*submit_response)(
         void* session, int32_t stream_id, const Header* headers, size_t count, const DataProvider* data) noexcept

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from functools import partial
 from typing import cast
 
@@ -15,6 +16,7 @@ from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
 from fastkv.api.etcd import auth, errors, health, leases, locks
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
+from fastkv.api.etcd.metrics import EtcdRequestMetrics
 from fastkv.api.etcd.schema import METHODS
 from fastkv.config import bind_addresses
 from fastkv.errors import ConfigError
@@ -22,7 +24,7 @@ from fastkv.net.listener import Listener, listen
 from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Service
-from fastkv.service.principal import UNRESTRICTED
+from fastkv.service.principal import Caller
 
 SERVICES = (
     auth,
@@ -36,6 +38,13 @@ PREFACE = b"PRI "
 """The first bytes of an HTTP/2 connection."""
 FIRST_BYTES_TIMEOUT_S = 5.0
 TICK_S = 0.25
+REPLACEABLE_AFTER_S = 5.0
+"""When a connection that has made no authenticated call may be closed to admit a new one."""
+SHUTDOWN_NOTICE_S = 0.25
+"""How long calls are still accepted after clients were told to start no more: more than a round trip."""
+DRAIN_CHECK_S = 0.01
+WAITING_METHODS = frozenset(METHODS[name].path.encode() for name in ("Lock/Lock", "Election/Campaign"))
+"""The methods that, like streams, may take any time."""
 
 
 class ProtocolDetector(asyncio.Protocol):
@@ -80,6 +89,9 @@ class EtcdServer:
         self._timer: asyncio.TimerHandle | None = None
         self._empty = asyncio.Event()
         self.connections: set[GrpcConnection] = set()
+        self._replaceable: dict[GrpcConnection, float] = {}
+        """When each connection was opened, oldest first, until it is seen to have made an authenticated call."""
+        self._is_stopping = False
         self.endpoint = Endpoint(ingress, outbox, errors.error_of, message_limit_bytes=config.limits.client_frame_bytes)
         self.endpoint.cluster_id = numeric_id(config.cluster.name)
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
@@ -91,6 +103,8 @@ class EtcdServer:
                 handler.number = list(METHODS).index(name) + 1
                 handler.streams_requests, handler.streams_responses = method.streams_requests, method.streams_responses
                 self.endpoint.handlers[method.path.encode()] = handler
+        self.requests = EtcdRequestMetrics(self.endpoint.stats, self.endpoint.handlers)
+        service.on_revoked(self._end_streams_of)
 
     async def start(self, host: str, port: int) -> None:
         """Start listening. Raise OSError if the port is in use."""
@@ -114,16 +128,40 @@ class EtcdServer:
         self._first_revision.stop()
         if self._listener is not None:
             self._listener.close()
+        self._is_stopping = True
+        for connection in list(self.connections):
+            connection.announce_shutdown()
+        self._end_waiting_calls()
+
+    async def drain(self) -> None:
+        """After `stop_accepting`, wait until the gRPC clients have their responses and have disconnected."""
+        last_call_at = time.monotonic() + SHUTDOWN_NOTICE_S
+        while self.connections and time.monotonic() < last_call_at:     # noqa: ASYNC110
+            await asyncio.sleep(DRAIN_CHECK_S)
         for connection in list(self.connections):
             connection.send_goaway()
-            for call in connection.open_calls():
-                if call.handler.streams_responses:
-                    call.finish(*errors.STOPPED)
+        while self.connections:
+            self._end_waiting_calls()
+            await asyncio.sleep(DRAIN_CHECK_S)
+
+    def _end_waiting_calls(self) -> None:
+        for call in self._open_calls():
+            if call.handler.streams_responses or call.path in WAITING_METHODS:
+                call.finish(*errors.STOPPED)
+
+    def _end_streams_of(self, caller: Caller) -> None:
+        for call in self._open_calls():
+            if call.caller is caller and call.handler.streams_responses:
+                call.finish(*auth.REVOKED)
+
+    def _open_calls(self) -> list[GrpcCall]:
+        return [call for connection in self.connections for call in connection.open_calls()]
 
     async def close(self) -> None:
         """Stop listening, and close every connection."""
         self.stop_accepting()
         for connection in list(self.connections):
+            connection.send_goaway()
             connection.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(1):
@@ -139,13 +177,13 @@ class EtcdServer:
 
     def create_protocol(self, *, is_http2: bool) -> asyncio.Protocol:
         """Return the protocol for a new connection."""
-        caller = None if self._service.auth_required else UNRESTRICTED
         limit_bytes = self._service.config.limits.output_bytes
-        return cast(asyncio.Protocol, GrpcConnection(self.endpoint, self, caller, output_limit_bytes=limit_bytes))
+        return cast(asyncio.Protocol, GrpcConnection(self.endpoint, self, output_limit_bytes=limit_bytes))
 
     def _tick(self) -> None:
+        now_ms = int(time.monotonic() * 1000)
         for connection in list(self.connections):
-            connection.expire_calls()
+            connection.check_timeouts(now_ms)
         self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick) if self.connections else None
 
     # -- called by gRPC connections ------------------------------------------------------------------------------------
@@ -154,14 +192,35 @@ class EtcdServer:
         """Register a connection, or refuse it if there are too many."""
         self.connections.add(connection)
         connection.address = self._service.addresses.of(network_of(connection.get_extra_info))
-        if len(self.connections) > self._service.config.limits.connections:
+        if (caller := auth.default_caller(self._service, connection.get_extra_info)) is not None:
+            connection.trust(caller)
+        limit = self._service.config.limits.connections
+        if self._is_stopping:
             connection.send_goaway()
-        elif self._timer is None:
+        elif len(self.connections) > limit and not self._replace_connection():
+            connection.refuse(f"fastkv: too many connections; limits.connections is {limit}")
+        else:
+            self._replaceable[connection] = time.monotonic()
+        if self._timer is None:
             self._tick()
+
+    def _replace_connection(self) -> bool:
+        """Close the oldest connection that has made no authenticated call in time. Return whether there was one."""
+        while self._replaceable:
+            connection, opened_at = next(iter(self._replaceable.items()))
+            if time.monotonic() - opened_at < REPLACEABLE_AFTER_S:
+                break
+            del self._replaceable[connection]
+            if not (connection.is_trusted and connection.has_calls):
+                connection.refuse("fastkv: too many connections, and this one has made no authenticated call")
+                connection.abort()
+                return True
+        return False
 
     def connection_lost(self, connection: GrpcConnection) -> None:
         """Unregister a closed connection."""
         self.connections.discard(connection)
+        self._replaceable.pop(connection, None)
         if not self.connections:
             self._empty.set()
 

@@ -53,8 +53,9 @@ export function showMembers(view, history) {
   });
   const lost = view.members.filter((member) => member.state === 'Unknown').length;
   const counted = `${view.members.length} member${view.members.length === 1 ? '' : 's'}`;
-  const { client, redis, http } = view.connections;
-  const clients = `${formatInt(client)} fastkv, ${formatInt(redis)} Redis, ${formatInt(http)} HTTP`;
+  const { client, redis, http, etcd } = view.connections;
+  const clients = `${formatInt(client)} fastkv, ${formatInt(redis)} Redis, ${formatInt(http)} HTTP`
+    + (etcd === undefined ? '' : `, ${formatInt(etcd)} etcd`);
   setText($('members-note'), `${counted}${lost ? `, ${lost} unreachable` : ''}; clients of this node: ${clients}`);
 }
 
