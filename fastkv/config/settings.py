@@ -392,10 +392,13 @@ class HistorySettings:
 
     bytes: int = integer(
         64 * MIB, "bytes", 0, 64 * GIB,
-        "The maximum size of the history, including previous values. One large revision may exceed it.",
+        "The maximum size of the history, including previous values. One large revision may exceed it. With "
+        "`server.etcd_port`, the default is 512 MiB.",
     )
     age_s: int = integer(
-        600, "s", 1, 86_400 * 30, "How long a change is kept, unless `history.bytes` is reached first."
+        600, "s", 1, 86_400 * 30,
+        "How long a change is kept, unless `history.bytes` is reached first. With `server.etcd_port`, the default is "
+        "900.",
     )
 
 

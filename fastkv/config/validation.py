@@ -15,6 +15,9 @@ ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
+ETCD_HISTORY_BYTES = 512 << 20
+ETCD_HISTORY_AGE_S = 900
+"""Every five minutes, Kubernetes compacts to the revision of five minutes earlier, so it uses ten minutes."""
 MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
 """The defaults of 0.2. Other settings never lower a default below them."""
 
@@ -55,6 +58,16 @@ def fit_default_limits(config: NodeConfig, origins: Origins) -> NodeConfig:
         limits, value_bytes=value_bytes, client_frame_bytes=frame_bytes, http_body_bytes=body_bytes
     )
     return dataclasses.replace(config, limits=fitted)
+
+
+def fit_default_history(config: NodeConfig, origins: Origins) -> NodeConfig:
+    """Raise the history limits that are not set if the etcd port is enabled."""
+    history = config.history
+    if config.server.etcd_port and "history.bytes" not in origins:
+        history = dataclasses.replace(history, bytes=ETCD_HISTORY_BYTES)
+    if config.server.etcd_port and "history.age_s" not in origins:
+        history = dataclasses.replace(history, age_s=ETCD_HISTORY_AGE_S)
+    return dataclasses.replace(config, history=history)
 
 
 def validate_config(config: NodeConfig, origins: Origins) -> None:

@@ -171,6 +171,10 @@ class WatchRegistry:
             self.cancel(watch)
             watch.notify(status, revision, b"")
 
+    def delivered_revision(self, watch: Watch) -> int:
+        """Return the newest revision up to which no event of a watch is still to be delivered."""
+        return self._resume_revision(watch) if watch in self._all else watch.delivered_revision
+
     def _resume_revision(self, watch: Watch) -> int:
         if watch in self._catching_up:
             return watch.delivered_revision

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 from fastkv.config import NodeConfig
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
+from fastkv.node.watches import WatchRegistry
 from fastkv.service.authentication import AuthCallback
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
@@ -32,6 +33,10 @@ class Service(Protocol):
     @property
     def kv(self) -> KeyValueService:
         """The typed requests on keys, leases and watches."""
+
+    @property
+    def watches(self) -> WatchRegistry:
+        """The node's watches. Unlike `watch`, the registry checks no permissions and waits for no read round."""
 
     @property
     def ready(self) -> bool:

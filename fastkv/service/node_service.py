@@ -71,6 +71,7 @@ class NodeService:
     ) -> None:
         self.config = config
         self.kv = KeyValueService(self)
+        self.watches = node.watches
         self._node = node
         self._metrics = metrics
         self._overview = overview

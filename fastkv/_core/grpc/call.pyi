@@ -45,6 +45,7 @@ class Endpoint:
         *,
         message_limit_bytes: int,
     ) -> None: ...
+    def wake(self) -> None: ...
 
 class Handler:
     number: int

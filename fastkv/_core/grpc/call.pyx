@@ -27,6 +27,10 @@ cdef class Endpoint:
         self.stats = RequestStats()
         self.handlers = {}
 
+    def wake(self):
+        """Make the node run, for work that neither a request nor a response has announced."""
+        self.ingress.wake()
+
 
 cdef class Handler:
     """One method. A Python subclass implements `on_message(call, message)`, and a compiled one `receive`."""

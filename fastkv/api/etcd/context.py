@@ -26,6 +26,8 @@ class Context:
 
     service: Service
     endpoint: Endpoint
+    on_stop: list[Callable[[], object]] = field(default_factory=list)
+    """Called before the node ends all streams to shut down."""
     range_queue: RangeQueue = field(init=False)
 
     def __post_init__(self) -> None:

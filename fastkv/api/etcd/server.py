@@ -13,7 +13,7 @@ from fastkv._core.frontend.replies import Outbox
 from fastkv._core.grpc import nghttp2
 from fastkv._core.grpc.call import Code, Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
-from fastkv.api.etcd import auth, errors, health, leases, locks
+from fastkv.api.etcd import auth, errors, health, leases, locks, watch
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.metrics import EtcdRequestMetrics
@@ -31,6 +31,7 @@ SERVICES = (
     health,
     leases,
     locks,
+    watch,
 )
 """The modules that implement etcd's services."""
 
@@ -128,6 +129,8 @@ class EtcdServer:
         self._first_revision.stop()
         if self._listener is not None:
             self._listener.close()
+        for callback in self.context.on_stop:
+            callback()
         self._is_stopping = True
         for connection in list(self.connections):
             connection.announce_shutdown()
