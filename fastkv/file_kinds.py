@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import NamedTuple
 
 HEAD_BYTES = 512
@@ -18,13 +19,12 @@ class FileKind(NamedTuple):
 
 
 STORE = FileKind("a fastkv backup or another LMDB file", "restore a backup with `fastkv snapshot restore`")
+BBOLT = FileKind("an etcd snapshot or another bbolt file", "restore an etcd snapshot with `fastkv snapshot restore`")
 _AS_CSV = "save it as CSV"
 _SIGNATURES = {
     rb".{16}\xde\xc0\xef\xbe": STORE,
     rb"(REDIS\d{4}|VALKEY\d{3})[\xf5-\xff]": FileKind("a Redis RDB file", "load it with `fastkv import FILE`"),
-    rb".{16}\xed\xda\x0c\xed": FileKind(
-        "an etcd snapshot or another bbolt file", "import the output of `etcdctl get --prefix '' -w json`"
-    ),
+    rb".{16}\xed\xda\x0c\xed": BBOLT,
     rb"(#TS:\d+\r\n)?\*\d+\r\n\$\d+\r\n": FileKind(
         "a Redis append-only file", "import an RDB file from `redis-cli --rdb`, or a redis:// URL"
     ),
@@ -51,3 +51,9 @@ _SIGNATURES = {
 def identify(head: bytes) -> FileKind | None:
     """Return the kind of a file that starts with `head`, or None if it is plain text or unknown."""
     return next((kind for signature, kind in _SIGNATURES.items() if re.match(signature, head, re.DOTALL)), None)
+
+
+def identify_file(path: Path) -> FileKind | None:
+    """Return the kind of a file, like `identify`. Raises OSError."""
+    with path.open("rb") as file:
+        return identify(file.read(HEAD_BYTES))

@@ -133,7 +133,7 @@ def save(
 @file_argument
 @json_option
 def status(file: Path, as_json: bool) -> None:
-    """Verify the backup FILE and describe its contents. Does not need a cluster.
+    """Verify the backup or etcd snapshot FILE and describe its contents. Does not need a cluster.
 
     \b
     Example:
@@ -147,12 +147,32 @@ def status(file: Path, as_json: bool) -> None:
     if as_json:
         print_json(described)
         return
+    if described["kind"] == "etcd":
+        _print_etcd_status(described)
+        return
     for heading in ("cluster", "node", "made_at", "index", "term", "revision", "keys", "bytes", "state_hash"):
         value = described[heading]
         shown = f"{value:,}" if heading in ("keys", "bytes") else value
         click.echo(f"{heading.replace('_', ' '):<12}{shown}")
     click.echo(f"{'checksum':<12}{described['image_checksum']}")
     click.echo(f"{click.style('intact', fg='green', bold=True)}      every byte was read and verified")
+
+
+def _print_etcd_status(described: dict[str, Any]) -> None:
+    click.echo(f"{'kind':<12}etcd snapshot")
+    click.echo(f"{'revision':<12}{described['revision']}")
+    click.echo(f"{'compacted':<12}{described['compaction_revision']}")
+    for heading in ("keys", "leases", "bytes"):
+        click.echo(f"{heading:<12}{described[heading]:,}")
+    if described["sha256"]:
+        click.echo(f"{'checksum':<12}{described['sha256']}")
+        click.echo(f"{click.style('intact', fg='green', bold=True)}      every byte was read and verified")
+    _print_warnings(described)
+
+
+def _print_warnings(described: dict[str, Any]) -> None:
+    for warning in described.get("warnings", ()):
+        click.echo(f"warning: {warning}", err=True)
 
 
 def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
@@ -195,11 +215,9 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
     "--bump-revision",
     "bump",
     type=click.IntRange(min=1, max=1 << 52),
-    default=1_000_000_000,
-    show_default=True,
     metavar="N",
     help="Advance revisions and log indexes by N, which must exceed the number of writes to the old cluster "
-    "since the backup.",
+    "since the backup. [default: 1000000000; an etcd snapshot keeps its revision]",
 )
 @click.option("--keep-name", is_flag=True, help="Reuse the old cluster's name. Safe only if none of its nodes is left.")
 @click.option("--from-cluster", default="", metavar="NAME", help="Fail unless the backup is from this cluster.")
@@ -215,7 +233,7 @@ def restore(
     to_index: int | None,
     to_revision: int | None,
     to_time: float | None,
-    bump: int,
+    bump: int | None,
     keep_name: bool,
     from_cluster: str,
     yes: bool,
@@ -229,6 +247,9 @@ def restore(
     If a majority of the nodes is permanently lost, FILE may be the data directory of a stopped surviving node. The new
     cluster gets all of that node's data, including its entire log. Writes that only the other nodes had are lost.
 
+    FILE may also be an etcd snapshot. The new cluster gets its keys with their revisions and versions, and its leases,
+    but not its users.
+
     If only PostgreSQL survives, --from-postgres restores the last checkpoint in a node's schema, with TTLs, leases and
     users. Restore every node from the same schema before you start any of them.
 
@@ -237,6 +258,7 @@ def restore(
       fastkv snapshot restore cluster.fkvbackup --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore cluster.fkvbackup --node-id node-1 --archive /archive --to-time 2026-11-27T19:30:00Z
       fastkv snapshot restore data/cluster/node-1 --config new-cluster.yaml --node-id node-1
+      fastkv snapshot restore etcd.db --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore --from-postgres node_1 --keep-name --config cluster.yaml --node-id node-1
     """
     require_server()
@@ -264,11 +286,15 @@ def restore(
                 lambda done, total: bar()(done, total),
                 lambda survivor: _confirm(survivor, yes=yes, as_json=as_json),
             )
+    _print_warnings(done)
     if as_json:
         print_json(done)
         return
     click.echo(f"restored {done['directory']}: {done['node']} of cluster {done['cluster']}")
-    click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
+    if "leases" in done:
+        click.echo(f"from etcd snapshot {file}, at revision {done['revision']}, with {done['leases']:,} leases")
+    else:
+        click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
     click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}; restore {done['restored']}, same on all nodes")
     click.echo(f"continues at revision {done['first_revision']}; members {', '.join(done['members'])}")
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from fastkv.codec import COMPILED
 from fastkv.errors import BadBackup
+from fastkv.file_kinds import BBOLT, identify_file
 from fastkv.storage.backup_format import Backup, Progress, StreamInfo, no_progress, read_backup
 from fastkv.wire.backup import BackupOffer
 
@@ -35,9 +36,16 @@ def describe(path: Path, backup: Backup) -> dict[str, Any]:
 
 
 def status(path: Path, progress: Progress = no_progress) -> dict[str, Any]:
-    """Verify a whole backup file and describe it. Raises BadBackup or OSError."""
+    """Verify a whole backup file or etcd snapshot, and describe it. Raises BadBackup or OSError."""
+    from fastkv.config.settings import Limits
+    from fastkv.offline.etcd_snapshot import open_snapshot
     from fastkv.storage.backup_file import verify_backup
 
+    if identify_file(path) is BBOLT:
+        with open_snapshot(path, progress) as snapshot:
+            described = snapshot.describe()
+            described["warnings"] += snapshot.find_obstacles(Limits().value_bytes)
+            return described
     return describe(path, verify_backup(path, progress))
 
 

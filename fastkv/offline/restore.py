@@ -1,4 +1,4 @@
-"""Creates the data directory of a new cluster's node from a backup, a stopped node or a PostgreSQL schema.
+"""Creates the data directory of a new cluster's node from a backup, a stopped node, a PostgreSQL schema or etcd.
 
 All nodes of the new cluster are restored from the same source with the same options, so they start with identical
 state. The new cluster has the old cluster's keys, but is separate from it:
@@ -8,6 +8,8 @@ state. The new cluster has the old cluster's keys, but is separate from it:
 * Its log indexes and revisions start far above any that the old cluster can have issued. So a client never sees
   different data under a revision that it knows, and a session from the lost part of the old log is never mistaken for a
   new one. Sessions and idempotency keys in the backup are restored, so a write that it contains is not applied twice.
+
+An etcd snapshot keeps its revision by default, because its clients continue where they stopped (`etcd_source`).
 
 With a log archive (`storage.archive`), the regular state machine replays committed entries on top of the backup, up to
 an index, a revision or a time. For a stopped node, it replays that node's whole log (`surviving_node`).
@@ -32,6 +34,7 @@ from xxhash import xxh3_64_intdigest
 from fastkv._core.codes import LEASE_OWNER_MIN_VERSION
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
+from fastkv.file_kinds import BBOLT, identify_file
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
@@ -39,6 +42,8 @@ from fastkv.node.members import initial_membership
 from fastkv.node.versions import check_version_supported
 from fastkv.offline.bootstrap_check import check_not_nested
 from fastkv.offline.check import locked
+from fastkv.offline.etcd_snapshot import open_snapshot
+from fastkv.offline.etcd_source import EtcdSource
 from fastkv.offline.postgres_source import PostgresSource, open_source
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
@@ -85,7 +90,7 @@ class Schema:
         return f"schema {self.name}"
 
 
-Source = Backup | SurvivingNode | PostgresSource
+Source = Backup | SurvivingNode | PostgresSource | EtcdSource
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,11 +98,12 @@ class RestorePlan:
     """What to restore, and how."""
 
     file: Path | Schema
-    """A backup, the data directory of a stopped node, or a node's schema."""
+    """A backup, an etcd snapshot, the data directory of a stopped node, or a node's schema."""
     config: NodeConfig
     archive: Path | None = None
     target: RestoreTarget = RestoreTarget()
-    bump: int = BUMP
+    bump: int | None = None
+    """The default is BUMP, except that an etcd snapshot keeps its revision."""
     keep_name: bool = False
     from_cluster: str = ""
 
@@ -118,6 +124,15 @@ def restore(
     if isinstance(plan.file, Schema):
         with open_source(plan.config, plan.file.name) as source:
             return _restore(plan, source, progress)
+    if not plan.file.is_dir() and identify_file(plan.file) is BBOLT:
+        if plan.archive is not None or plan.keep_name or plan.from_cluster:
+            raise RestoreRefused(
+                f"{plan.file} is an etcd snapshot: --archive, --keep-name and --from-cluster do not apply to it"
+            )
+        with open_snapshot(plan.file, progress) as snapshot:
+            described = snapshot.describe()
+            done = _restore(plan, EtcdSource(snapshot, plan.config), progress)
+        return done | {name: described[name] for name in ("compaction_revision", "leases", "warnings")}
     if not plan.file.is_dir():
         return _restore(plan, read_backup(plan.file), progress)
     if plan.file.resolve() == plan.config.data_dir.resolve():
@@ -206,9 +221,9 @@ def _build_directory(
     write_origin(directory.path, RestoreOrigin(meta.applied_index, meta.applied_term, sorted(disks), from_postgres))
     members = _restored_membership(plan, meta)
     index, revision = meta.applied_index, meta.revision
-    meta = replace(
-        meta, applied_index=index + plan.bump, revision=revision + plan.bump, membership=members.encode()
-    )
+    bump = BUMP if plan.bump is None else plan.bump
+    revision_bump = 0 if plan.bump is None and isinstance(source, EtcdSource) else bump
+    meta = replace(meta, applied_index=index + bump, revision=revision + revision_bump, membership=members.encode())
     set_meta(store, meta, encode_identity(cluster, node_id))
     keys = count_user_keys(meta, read_key_counts(store / DATA_FILE))
     reserve_lock_file(store, READERS)

@@ -51,6 +51,7 @@ from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, R
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.scan_views import Cursor
 from fastkv.kv.store import StoreMeta
+from fastkv.offline import backup_files
 from fastkv.raft import Member, Membership, Message, messages
 from fastkv.service.authentication import decode_basic_credentials
 from fastkv.service.scan_forwarding import split_cursor, tag_cursor
@@ -60,6 +61,7 @@ from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, peer, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
+from tests.offline.etcd_files import UNUSUAL
 
 VALUE_LIMIT = 1 << 20
 RECORD = client.encode_record(Record(7, 3, 2, 0, b"blue"))
@@ -385,6 +387,7 @@ DECODERS: dict[str, Decoder] = {
     "store's pages": Decoder(survey_store, [b"", struct.pack("<HB", 8200, 1) * 3], (NewerVersion,)),
     "stored sessions": Decoder(stored_sessions, [sessions_to_store()]),
     "backup file": Decoder(lambda data: read_backup(as_file(with_checksum(data))), [BACKUP], (BadBackup,)),
+    "etcd snapshot": Decoder(lambda data: backup_files.status(as_file(data)), [UNUSUAL], (BadBackup,)),
     "configuration": Decoder(
         lambda data: load_file(as_file(data)), [b"cluster: {name: demo}\nlimits:\n  value_bytes: 2MiB\n"],
         (ConfigError,),

@@ -317,6 +317,9 @@ class State:
     def expire(self, time_ms: int, most: int) -> None:
         self.time_ms = max(self.time_ms, time_ms)
         before = len(self.events)
+        for lease_id, lease in self.leases.items():
+            if not lease.deadline:      # restored from etcd
+                self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
         due = [(lease.deadline, 0, lease_id, 0, b"") for lease_id, lease in self.leases.items()]
         due += [(r.lease - TTL_FLAG, 1, 0, db, key) for db, key, r in self.all_records() if r.lease >= TTL_FLAG]
         for deadline, _, lease_id, db, key in sorted(due):

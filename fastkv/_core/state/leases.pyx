@@ -6,6 +6,9 @@ expired by then. All nodes therefore agree, and no read returns a key that anoth
 A checkpoint stores each lease under `L` followed by its ID as a big-endian u64. The record is `u64 ttl in ms | u64
 deadline`, followed by `u64 owner` if it has one. The cluster time is a u64 under `T`. The keys' own records say which
 lease they are attached to.
+
+A lease from an etcd snapshot has the deadline 0 until the next time entry starts its TTL. It looks overdue, so the first
+leader proposes that entry immediately.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -103,11 +106,13 @@ cdef class Leases:
         free(self.leases)
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil:
-        """Advance the cluster time. It never moves backwards."""
+        """Advance the cluster time. It never moves backwards. Start the leases that have no deadline yet."""
         if time_ms > self.time_ms:
             self.digest += digest_time(time_ms) - digest_time(self.time_ms)
             self.time_ms = time_ms
             self.time_changed = True
+            while self.heap_count and self.heap[1].is_lease and self.heap[1].deadline == 0:
+                self.keep_alive(<Lease*>self.heap[1])
 
     # -- keys --------------------------------------------------------------------------------------------------------
 
@@ -430,7 +435,7 @@ cdef class Leases:
     def load(self, records):
         """Load leases and the time from (key, record) pairs in any order. Raises ValueError for an invalid record."""
         cdef Lease* lease
-        for key, record in records:
+        for key, record in sorted(records, key=lambda pair: pair[0] != b"T"):    # a later time would start leases
             if key == b"T" and len(record) == 8:
                 self.set_time(int.from_bytes(record, "little"))
                 self.time_changed = False
