@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import signal
 import subprocess
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -17,6 +19,7 @@ from fastkv._core.grpc.call import Code
 from fastkv._core.grpc.connection import MAX_STREAMS
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.testing import TemporaryCluster
+from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
 from tests.etcd.raw import RawClient, framed
 
@@ -187,3 +190,20 @@ def test_memory_stays_flat_over_many_calls(node, tmp_path):
     for method, message in ((CHECK, pb.HealthCheckRequest(service="x")), ("KV/Range", pb.RangeRequest(key=b"k"))):
         before = resident_kib_after(method, message)
         assert resident_kib_after(method, message) - before < 2048
+
+
+def test_the_messages_of_a_stream_wait_for_the_rate_limit():
+    with TemporaryCluster(etcd=True, settings={"limits": {"address_requests_per_s": 50}}) as cluster:
+        node = cluster.nodes[0]
+        with RawClient(node.etcd_url) as client:
+            request = framed(pb.LeaseID(ID=12345).SerializeToString())
+            stream = client.start("Lease/LeaseKeepAlive", 100 * request)
+            assert client.status_of(stream) == OK
+            assert client.data[stream].count(b"\x10" + request[6:]) == 100
+
+        def limited():
+            with contextlib.suppress(urllib.error.HTTPError):      # the scrape is limited too
+                return urllib.request.urlopen(f"{node.http_url}/metrics", timeout=TIMEOUT_S).read().decode()
+
+        metrics = eventually(limited, within_s=TIMEOUT_S, what="the metrics")
+        assert re.search(r'fastkv_requests_limited_total\{by="address"\} [1-9]', metrics)

@@ -19,6 +19,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.grpc.call cimport Call, Code, Endpoint, Handler
 from fastkv._core.grpc.nghttp2 cimport (
     DATA_EOF, DATA_NO_END_STREAM, ERROR_CALLBACK, ERROR_DEFERRED, FLAG_END_STREAM, FRAME_DATA, FRAME_HEADERS,
@@ -86,6 +87,7 @@ cdef class GrpcCall(Call):
     cdef bint is_stream_closed
     cdef bint has_request
     cdef bint is_over_budget
+    cdef bint is_throttled              # its next message exceeds a rate limit, and waits for `check_timeouts`
     cdef WriteBuffer input
     cdef Py_ssize_t input_at            # the start of the first message that is not dispatched yet
     cdef list output                    # the queued messages, from `output_index`
@@ -259,6 +261,9 @@ cdef class GrpcCall(Call):
             if not self.connection.take_turn(nbytes):
                 self.connection.add_ready(self)
                 return self.compact_input() if 2 * self.input_at > buffer.length else 0
+            if self.has_request and (self.is_throttled or not self.is_within_rate_limits()):
+                self.is_throttled = True        # failing the stream would end all of its watches or leases
+                return self.compact_input()
             self.input_at += PREFIX_BYTES + nbytes
             self.has_request = True
             if not self.handler.streams_requests:
@@ -276,6 +281,17 @@ cdef class GrpcCall(Call):
             self.finish()
         return 0
 
+    cdef bint is_within_rate_limits(self) except -1:
+        """Count a further message of a stream. `admit` has counted the first."""
+        cdef RateLimiter limiter
+        cdef bint allowed = True
+        for limiter in (self.caller.rate_limiter, self.connection.address):
+            if limiter is not None:
+                read_clock(&self.outbox.stats.counts)
+                allowed &= limiter.begin()
+                limiter.end()
+        return allowed
+
     cdef int compact_input(self) except -1:
         """Free the dispatched messages. The rest moves to a new buffer, because the old one may be much larger."""
         cdef WriteBuffer rest
@@ -291,6 +307,10 @@ cdef class GrpcCall(Call):
     cdef int check_timeouts(self, uint64_t now_ms) except -1:
         if self.deadline_ms and self.deadline_ms <= now_ms:
             self.finish(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+        elif self.is_throttled:
+            self.is_throttled = False
+            self.connection.add_ready(self)
+            self.connection.schedule()
         elif self.stream_id in self.connection.blocked or self.input is None and (
                 self.has_request or self.handler.streams_requests and self.caller is not None):
             self.incomplete_since_ms = 0
@@ -525,7 +545,7 @@ cdef class GrpcConnection(BaseConnection):
         return [call for call in self.calls.values() if not (<GrpcCall>call).is_finished]
 
     def check_timeouts(self, uint64_t now_ms):
-        """Fail the calls that have timed out, and disconnect a client that has stopped reading.
+        """Fail the calls that have timed out, continue throttled ones, and disconnect a client that does not read.
 
         `now_ms` is the time of the monotonic clock.
         """

@@ -20,7 +20,7 @@ from fastkv.api.etcd.metrics import EtcdRequestMetrics
 from fastkv.api.etcd.schema import METHODS
 from fastkv.config import bind_addresses
 from fastkv.errors import ConfigError
-from fastkv.net.listener import Listener, listen
+from fastkv.net.listener import MAX_PENDING_CONNECTIONS, Listener, listen
 from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Service
@@ -58,15 +58,23 @@ class ProtocolDetector(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._timer = asyncio.get_running_loop().call_later(FIRST_BYTES_TIMEOUT_S, self._transport.abort)
+        silent = self._server.silent
+        if len(silent) >= MAX_PENDING_CONNECTIONS:
+            silent.pop(next(iter(silent))).abort()
+        silent[self] = self._transport
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._stop_waiting()
+
+    def _stop_waiting(self) -> None:
         self._timer.cancel()
+        self._server.silent.pop(self, None)
 
     def data_received(self, data: bytes) -> None:
         self._received += data
         if len(self._received) < len(PREFACE):
             return
-        self._timer.cancel()
+        self._stop_waiting()
         protocol = self._server.create_protocol(is_http2=self._received.startswith(PREFACE))
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)
@@ -92,6 +100,8 @@ class EtcdServer:
         self.connections: set[GrpcConnection] = set()
         self._replaceable: dict[GrpcConnection, float] = {}
         """When each connection was opened, oldest first, until it is seen to have made an authenticated call."""
+        self.silent: dict[ProtocolDetector, asyncio.Transport] = {}
+        """The connections whose protocol is not known yet, oldest first."""
         self._is_stopping = False
         self.endpoint = Endpoint(ingress, outbox, errors.error_of, message_limit_bytes=config.limits.client_frame_bytes)
         self.endpoint.cluster_id = numeric_id(config.cluster.name)
