@@ -49,6 +49,8 @@ class RangeReader:
         self._counts = [0]
         """The number of keys from each mark to the end."""
         self._marks_bytes = 0
+        self._extra_keys = 0
+        """How far a read looks beyond its limit. It grows while reads find deleted keys."""
 
     @property
     def at_end(self) -> bool:
@@ -62,8 +64,10 @@ class RangeReader:
 
     def read(self, limit: int = CHUNK_KEYS, max_record_bytes: int = WHOLE_RECORDS) -> Steps[tuple[bytes, int]]:
         """Return the next chunk (see `RangeView`) and its number of keys, which may be 0 even before the end."""
-        span = Span(self.position, self.view.end, False, min(limit, CHUNK_KEYS), CHUNK_BYTES, max_record_bytes)
-        chunk, count, self.position = yield from self._read_span(span)
+        examined = min(limit + self._extra_keys, CHUNK_KEYS)
+        span = Span(self.position, self.view.end, False, examined, CHUNK_BYTES, max_record_bytes)
+        chunk, count, self.position = yield from self._read_span(span, min(limit, examined))
+        self._extra_keys = 2 * examined if count < limit else 0
         return chunk, count
 
     def count_rest(self) -> Steps[int]:
@@ -72,7 +76,7 @@ class RangeReader:
         start, end, total = self.position, self._marks[index], self._counts[index]
         chunks = []
         while start < end:
-            _, count, rest = yield from self._read_span(Span(start, end, False, CHUNK_KEYS, CHUNK_BYTES, 0))
+            _, count, rest = yield from self._read_span(Span(start, end, False, CHUNK_KEYS, CHUNK_BYTES, 0), CHUNK_KEYS)
             chunks.append((start, count))
             if (start := rest) < end:
                 yield None
@@ -86,7 +90,7 @@ class RangeReader:
             self._marks_bytes += sum(map(len, marks)) + 100 * len(marks)
         return total
 
-    def _read_span(self, span: Span) -> Steps[tuple[bytes, int, bytes]]:
+    def _read_span(self, span: Span, max_keys: int) -> Steps[tuple[bytes, int, bytes]]:
         fetched: list[Span] = []
         while True:
             if self.view.caught_up < self._table.history.compacted:
@@ -95,7 +99,7 @@ class RangeReader:
                 yield None
                 continue
             try:
-                return self.view.read(span, *self._read_store(span, fetched))
+                return self.view.read(span, *self._read_store(span, fetched), max_keys)
             except WouldBlock as blocked:
                 fetched.append(blocked.args[0])
             yield fetched[-1]

@@ -74,8 +74,8 @@ cdef class RangeView:
         self.nbytes += KEY_OVERHEAD_BYTES + event.key_len + <Py_ssize_t>event.prev_len
         return 0
 
-    def read(self, span, bytes stored not None, bint is_complete):
-        """Read the start of a `Span` within the range. The view must have caught up.
+    def read(self, span, bytes stored not None, bint is_complete, Py_ssize_t max_keys):
+        """Read up to `max_keys` keys from the start of a `Span` within the range. The view must have caught up.
 
         `stored` is a chunk of the store from the span's start, and `is_complete` is whether it reaches the span's end.
         Deleted keys count against the span's limit. Returns (chunk, number of keys, start of the rest of the span).
@@ -89,12 +89,14 @@ cdef class RangeView:
         cdef TreePosition[LAYERS] layers
         cdef WriteBuffer out = WriteBuffer()
         cdef Py_ssize_t count = 0
-        if self.caught_up != self.table.revision or steps < 1 or limit_bytes < 1 or not (stored or is_complete):
-            raise AssertionError("the view has not caught up, or the read cannot make progress")
+        if self.caught_up != self.table.revision:
+            raise AssertionError("the view has not caught up")
+        if min(steps, limit_bytes, max_keys) < 1 or not (stored or is_complete):
+            raise ValueError("the read cannot make progress")
         layers[0] = seek(self.previous, start)
         layers[1] = seek(self.table.active, start)
         layers[2] = seek(self.table.flushing, start)
-        while steps and out.length < limit_bytes and (is_complete or at < stored_end):
+        while steps and count < max_keys and out.length < limit_bytes and (is_complete or at < stored_end):
             key = least_key(layers, Key(at + 8, load_u32(at)) if at < stored_end else bound)
             if compare_keys(key.at, key.nbytes, bound.at, bound.nbytes) >= 0:
                 return out.take(), count, end

@@ -171,6 +171,7 @@ class _RangeJob:
                 self._add_sorted(encoder.encode_for_sorting(chunk))
             else:
                 self._out.write(encoder.encode(chunk, request.limit))
+            del chunk       # it is not counted in `nbytes`
             yield None
         count += yield from reader.count_rest()
         while self._sorted:
