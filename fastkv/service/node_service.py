@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -50,6 +51,8 @@ ROLE_NAMES = {
     LEARNER: "Learner",
 }
 """The display names of the Raft roles."""
+EXPIRY_POLL_S = 0.002
+"""How often a range read checks whether the expired keys that it waits for have been deleted."""
 READ_EVERYTHING = "read permission on '*' in every database"
 
 
@@ -364,7 +367,7 @@ class NodeService:
             ):  # fmt: skip
                 done(None)
             elif time.monotonic() < deadline:       # the log is about to delete an expired key
-                self.kv.confirm(confirmed)
+                asyncio.get_running_loop().call_later(EXPIRY_POLL_S, confirmed, None)
             else:
                 done(Failure(Status.TIMEOUT))
 
