@@ -28,11 +28,13 @@ from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_fram
 from fastkv._core.frontend.replies import count_results
 from fastkv._core.frontend.resp import RequestReader as RedisReader
 from fastkv._core.frontend.resp import RespProtocolError
+from fastkv._core.grpc.kv_requests import InvalidRequest, Method, Translator
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.system_records import load_system_state
+from fastkv.api.etcd.schema import pb
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.parser import BodyBudget, RequestParser
 from fastkv.api.http.responses import HttpError
@@ -65,6 +67,18 @@ from tests.offline.etcd_files import UNUSUAL
 
 VALUE_LIMIT = 1 << 20
 RECORD = client.encode_record(Record(7, 3, 2, 0, b"blue"))
+
+
+def etcd_transaction() -> bytes:
+    """Return a nested TxnRequest with every kind of operation, which reaches all decoders of KV requests."""
+    steps = [
+        pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b", limit=2, keys_only=True)),
+        pb.RequestOp(request_put=pb.PutRequest(key=b"c", value=b"blue", lease=7, prev_kv=True)),
+        pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"d", range_end=b"\0", prev_kv=True)),
+    ]
+    compare = pb.Compare(key=b"a", range_end=b"b", target=pb.CompareTarget.VALUE, value=b"blue")
+    nested = pb.RequestOp(request_txn=pb.TxnRequest(compare=[compare], failure=steps))
+    return pb.TxnRequest(compare=[compare], success=steps, failure=[nested]).SerializeToString()
 
 
 class Decoder(NamedTuple):
@@ -340,6 +354,9 @@ DECODERS: dict[str, Decoder] = {
         lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),
         [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
         (HttpError,),
+    ),
+    "etcd txn": Decoder(
+        functools.partial(Translator().translated, Method.TXN_OP), [etcd_transaction()], (InvalidRequest,)
     ),
     # peer messages
     "append": Decoder(

@@ -13,7 +13,7 @@ from fastkv._core.frontend.replies import Outbox
 from fastkv._core.grpc import nghttp2
 from fastkv._core.grpc.call import Code, Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
-from fastkv.api.etcd import auth, errors, health, leases, locks, watch
+from fastkv.api.etcd import auth, errors, health, kv, leases, locks, watch
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.metrics import EtcdRequestMetrics
@@ -29,6 +29,7 @@ from fastkv.service.principal import Caller
 SERVICES = (
     auth,
     health,
+    kv,
     leases,
     locks,
     watch,

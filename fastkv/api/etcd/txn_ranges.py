@@ -1,0 +1,166 @@
+"""Transactions with Range operations that sort, filter, or read a past revision, which the log cannot express.
+
+Each such operation is replaced by a plain one, the compiled handler executes the result, and the response is completed
+here. Past revisions are read beforehand: they never change, and each node has its own history.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from fastkv._core.codes import MAX_TXN_RESULT_BYTES, Status
+from fastkv._core.grpc.call import Call, Code
+from fastkv._core.grpc.kv import InnerCall
+from fastkv.api.etcd import errors
+from fastkv.api.etcd.context import Context
+from fastkv.api.etcd.errors import Error
+from fastkv.api.etcd.ranges import check_range, select, serve_range
+from fastkv.api.etcd.schema import pb
+
+log = logging.getLogger(__name__)
+
+Path = tuple[int, ...]
+"""The position of a branch or an operation: at each level, whether it is in the success branch, then its index."""
+
+
+class _FailedError(Exception):
+    """The call fails. The arguments are the code and the text."""
+
+
+def serve_txn(context: Context, call: Call, request: Any) -> None:
+    """Serve a `pb.TxnRequest` that the compiled handler has validated."""
+    task = asyncio.get_running_loop().create_task(_Transaction(context, call).run(request))
+    call.on_close = task.cancel
+
+
+class _Transaction:
+    def __init__(self, context: Context, call: Call) -> None:
+        self._context = context
+        self._call = call
+        self._selections: dict[Path, Any] = {}
+        self._past: dict[Path, bytes] = {}
+        self._past_bytes = 0
+        self._errors: dict[Path, Error] = {}  # of the branches that must not be taken
+        self._removed: list[Any] = []  # their operations
+
+    async def run(self, request: Any) -> None:
+        try:
+            await self._simplify(request, ())
+            if self._removed:  # check them for duplicate keys and permissions first, in a branch that is never taken
+                await self._execute(pb.TxnRequest(failure=request.success))
+                await self._execute(pb.TxnRequest(failure=request.failure))
+            for operations in self._removed:
+                del operations[:]
+            response = await self._execute(request)
+            await self._complete(response, ())
+            self._call.respond(response.SerializeToString())
+        except _FailedError as failed:
+            self._call.finish(*failed.args)
+        except Exception:
+            log.exception("an etcd transaction failed unexpectedly")
+            self._call.fail(Status.OUTCOME_UNKNOWN)
+
+    async def _execute(self, plain: Any) -> Any:
+        return pb.TxnResponse.FromString(await self._ask(lambda inner: inner.receive(plain.SerializeToString())))
+
+    async def _ask(self, start: Callable[[Call], None]) -> bytes:
+        """Return the response to a call that `start` begins."""
+        results: asyncio.Queue[tuple[int, str, bytes]] = asyncio.Queue()
+        inner = InnerCall(self._call, lambda *result: results.put_nowait(result))
+        try:
+            start(inner)
+            code, text, response = await results.get()
+        finally:
+            inner.abandon()
+        if code != Code.GRPC_OK:
+            raise _FailedError(code, text)
+        return response
+
+    async def _simplify(self, txn: Any, parent: Path) -> Error | None:
+        """Make all Range operations plain. Return the error of an unavailable revision, if some branch has one.
+
+        Only a branch that is taken may fail, and then nothing may be written. So such a branch is emptied before
+        execution, and `_complete` reports the error. That includes enclosing branches that have writes of their own.
+        """
+        found = None
+        for succeeded, operations in ((True, txn.success), (False, txn.failure)):
+            branch = (*parent, succeeded)
+            writers = {index for index, operation in enumerate(operations) if _writes(operation)}
+            for index, operation in enumerate(operations):
+                await asyncio.sleep(0)
+                is_nested = operation.HasField("request_txn")
+                if is_nested:
+                    error = await self._simplify(operation.request_txn, (*branch, index))
+                elif operation.HasField("request_range"):
+                    error = await self._simplify_range(operation.request_range, (*branch, index))
+                else:
+                    continue
+                found = found or error
+                if error and (not is_nested or writers - {index}):
+                    self._errors.setdefault(branch, error)
+                    self._removed.append(operations)
+        return found
+
+    async def _simplify_range(self, request: Any, path: Path) -> Error | None:
+        if (error := check_range(request)) is not None:
+            raise _FailedError(*error)
+        original = pb.RangeRequest()
+        original.CopyFrom(request)
+        request.Clear()
+        request.key = original.key
+        if original.revision <= 0:
+            request.range_end, request.count_only = original.range_end, original.count_only
+            request.keys_only = original.keys_only and original.sort_target != pb.SortTarget.VALUE
+            if _needs_all_keys(original):
+                self._selections[path] = original
+            else:
+                request.limit = original.limit
+            return None
+        request.range_end = original.key if original.range_end and original.key != b"\0" else b""
+        request.count_only = True  # of at most one key: only the header is used
+        original.serializable = False
+        try:
+            response = await self._ask(lambda inner: serve_range(self._context, inner, original))
+        except _FailedError as failed:
+            if failed.args in (errors.COMPACTED, errors.FUTURE_REVISION):
+                return Error(*failed.args)
+            raise
+        self._past_bytes += len(response)
+        if self._past_bytes > MAX_TXN_RESULT_BYTES:
+            raise _FailedError(*errors.error_of(Status.TRANSACTION_TOO_LARGE))
+        self._past[path] = response
+        return None
+
+    async def _complete(self, txn: Any, parent: Path) -> None:
+        branch = (*parent, txn.succeeded)
+        if branch in self._errors:
+            raise _FailedError(*self._errors[branch])
+        for index, operation in enumerate(txn.responses):
+            await asyncio.sleep(0)
+            path = (*branch, index)
+            if operation.HasField("response_txn"):
+                await self._complete(operation.response_txn, path)
+            elif path in self._past:
+                header = pb.ResponseHeader(revision=operation.response_range.header.revision)
+                operation.response_range.ParseFromString(self._past[path])
+                operation.response_range.header.CopyFrom(header)
+            elif path in self._selections:
+                request, found = self._selections[path], operation.response_range
+                kvs, more = select(list(found.kvs), request)
+                found.CopyFrom(pb.RangeResponse(header=found.header, kvs=kvs, more=more, count=found.count))
+
+
+def _needs_all_keys(request: Any) -> bool:
+    return request.sort_order == pb.SortOrder.DESCEND or any((
+        request.sort_target, request.min_mod_revision, request.max_mod_revision, request.min_create_revision,
+        request.max_create_revision,
+    ))  # fmt: skip
+
+
+def _writes(operation: Any) -> bool:
+    if operation.HasField("request_txn"):
+        return any(map(_writes, [*operation.request_txn.success, *operation.request_txn.failure]))
+    return not operation.HasField("request_range")
