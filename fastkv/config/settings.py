@@ -86,6 +86,13 @@ class ClusterSettings:
     )
 
 
+def _read_advertised_url(text: str) -> str:
+    text = text.strip().removesuffix("/")
+    if text != AUTO and not re.fullmatch(r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]{1,5}", text):
+        raise ValueError("is not a valid URL; use http://HOST:PORT, https://HOST:PORT or auto")
+    return text
+
+
 @dataclass(frozen=True, slots=True)
 class ServerSettings:
     """The address and ports that this node listens on. After loading, these are the effective values."""
@@ -118,6 +125,15 @@ class ServerSettings:
     )
     etcd_port: int = integer(
         0, "port", 0, 65_535, "The port for [etcd clients](etcd.md), such as 2379: gRPC and the JSON gateway. 0: none."
+    )
+    etcd_advertise_url: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "The URL of this node in etcd's member list, such as `https://kv1.example.com:2379`. Set it if the port is "
+            "mapped. `auto`: the host of the node's HTTP address, and `etcd_port`.",
+            read=_read_advertised_url,
+        ),
     )
     redis_reads: str = setting(
         "linearizable",

@@ -7,7 +7,8 @@ client's read or write.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
@@ -49,6 +50,8 @@ class NodeStatus:
     """The latest status of each peer that has sent one recently."""
     status_age_ms: Mapping[str, int]
     """The time since each of those statuses was received."""
+    reports: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The last report of each peer's server, even if the peer is down."""
     lags: Mapping[str, int]
     """On the leader, the number of committed entries that each member is known to lack. Empty on other nodes."""
 
@@ -172,6 +175,7 @@ class StatusBuilder:
             status_age_ms={
                 peer: round((now - status.received_tick) * self._parameters.tick_ms) for peer, status in peers.items()
             },
+            reports=self._gossip.last_reports(),
             lags=self._lags(),
             base_index=raft.log.base_index,
             last_index=raft.log.last_index,

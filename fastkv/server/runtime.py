@@ -167,7 +167,7 @@ class Runtime:
             count_time=self._scheduler.ticker.count,
             on_members=self._members_changed,
             on_removed=self._removed,
-            report=lambda: self.overview.report(),
+            report=lambda: self.overview.report() | (self.etcd.report() if self.etcd is not None else {}),
         )
         self.links.set_peers(self.node.addresses)
         self.service = NodeService(
@@ -185,11 +185,12 @@ class Runtime:
         self.redis = RedisServer(
             config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
         )
+        backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
         self.binary = BinaryServer(
             config,
             self.node,
             self.service,
-            BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s),
+            backups,
             self.redis,
             disk=directory.disk,
             restored=directory.restored,
@@ -203,7 +204,7 @@ class Runtime:
         if config.server.etcd_port:
             from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start
 
-            self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, encryption)
+            self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, backups, encryption)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         self._disk = DiskSpace(config.data_dir)
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]

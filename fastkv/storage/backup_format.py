@@ -22,6 +22,8 @@ VERSION = 2
 """The same layout as OLD_VERSION. It marks a store of format 4, which 0.2.0 would otherwise report as corrupt."""
 OLD_VERSION = 1
 TRAILER_BYTES = 4096
+DIGEST_BYTES = 32
+"""A backup saved by an etcd client also ends with a SHA-256 digest, which that client requires and fastkv ignores."""
 _EXPORT_STARTS = (b'{"key', b"key,value", b'\xef\xbb\xbf"=""key')
 _HEAD = struct.Struct("<8sII")
 _CHECKSUM_BYTES = 8
@@ -87,6 +89,8 @@ def read_backup(path: Path) -> Backup:
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
         nbytes = file.seek(0, os.SEEK_END)
+        if nbytes % TRAILER_BYTES == DIGEST_BYTES:
+            nbytes -= DIGEST_BYTES
         file.seek(max(0, nbytes - TRAILER_BYTES))
         page = file.read(TRAILER_BYTES)
     if len(page) < TRAILER_BYTES or page[:8] != MAGIC:

@@ -71,7 +71,7 @@ class BackupServer:
         self._node = node
         self._store = store
         self._bytes_per_s = bytes_per_s
-        self._pending: dict[Client, _PendingBackup] = {}
+        self._pending: dict[object, _PendingBackup] = {}
         self._sending: dict[LmdbStream, socket.socket] = {}
 
     def handle_request(self, client: Client, body: bytes, deliver: Deliver) -> None:
@@ -85,7 +85,42 @@ class BackupServer:
         else:
             self._send(client, pending.stream, deliver)
 
-    def on_disconnect(self, client: Client) -> None:
+    def open_relay(self, client: object, on_ready: Callable[[LmdbStream, socket.socket], None], fail: Deliver) -> None:
+        """Start a backup for a protocol that frames the data itself.
+
+        `on_ready` receives a socket, from which it must read at most `bytes_per_s_each`, and which it must close.
+        """
+
+        def prepared(status: int, text: bytes) -> None:
+            if status != Status.OK:
+                fail(status, text)
+                return
+            stream = self._pending.pop(client).stream
+            assert stream is not None
+            reader, self._sending[stream] = socket.socketpair()
+            reader.setblocking(False)
+            self._share_bandwidth()
+            stream.send(self._sending[stream])
+            on_ready(stream, reader)
+
+        self._prepare(client, BackupRequest(0, 0), prepared)
+
+    @property
+    def bytes_per_s_each(self) -> int:
+        """The bandwidth of each backup that is being sent."""
+        return self._bytes_per_s // max(1, len(self._sending))
+
+    @property
+    def store_bytes(self) -> int:
+        """The size of the store on disk."""
+        return self._store.bytes_on_disk
+
+    @property
+    def time_lag_ms(self) -> int:
+        """The lag of the cluster time that a backup's trailer records."""
+        return self._node.time.recorded_lag_ms
+
+    def on_disconnect(self, client: object) -> None:
         """Discard the client's pending backup."""
         pending = self._pending.pop(client, None)
         if pending is not None and pending.stream is not None:
@@ -93,7 +128,7 @@ class BackupServer:
 
     # -- steps -------------------------------------------------------------------------------------------------------
 
-    def _prepare(self, client: Client, request: BackupRequest, deliver: Deliver) -> None:
+    def _prepare(self, client: object, request: BackupRequest, deliver: Deliver) -> None:
         self.on_disconnect(client)
         if len(self._pending) + len(self._sending) >= MAX_BACKUPS:
             deliver(Status.OVERLOADED, f"too many backups in progress on this node (limit {MAX_BACKUPS})".encode())
@@ -161,7 +196,7 @@ class BackupServer:
         self._share_bandwidth()
         stream.send(receiver)
 
-    def _on_stream_end(self, client: Client, stream: LmdbStream, error: BaseException | None) -> None:
+    def _on_stream_end(self, client: object, stream: LmdbStream, error: BaseException | None) -> None:
         pending = self._pending.get(client)
         if pending is not None and pending.stream is stream:
             del self._pending[client]
@@ -175,9 +210,7 @@ class BackupServer:
     def _share_bandwidth(self) -> None:
         for receiver in self._sending.values():
             try:
-                receiver.setsockopt(
-                    socket.SOL_SOCKET, SO_MAX_PACING_RATE, struct.pack("@L", self._bytes_per_s // len(self._sending))
-                )
+                receiver.setsockopt(socket.SOL_SOCKET, SO_MAX_PACING_RATE, struct.pack("@L", self.bytes_per_s_each))
             except OSError as error:        # for example in a sandbox with its own network stack
                 log.warning("cannot set SO_MAX_PACING_RATE, so backup.max_bytes_per_s is not enforced: %s", error)
 

@@ -10,6 +10,7 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
+from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.etcd.range_queue import RangeQueue
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.service.interface import Service
@@ -25,6 +26,7 @@ class Context:
     """One node, as etcd's services see it."""
 
     service: Service
+    backups: BackupServer
     endpoint: Endpoint
     on_stop: list[Callable[[], object]] = field(default_factory=list)
     """Called before the node ends all streams to shut down."""

@@ -6,16 +6,30 @@ import asyncio
 import contextlib
 import time
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.grpc import nghttp2
-from fastkv._core.grpc.call import Code, Endpoint
+from fastkv._core.grpc.call import Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
-from fastkv.api.etcd import auth, errors, health, kv, leases, locks, watch
+from fastkv.api.binary.backup_sender import BackupServer
+from fastkv.api.etcd import (
+    auth,
+    cluster,
+    errors,
+    health,
+    kv,
+    leases,
+    locks,
+    maintenance,
+    snapshot,
+    unimplemented,
+    watch,
+)
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
+from fastkv.api.etcd.gateway import Gateway
 from fastkv.api.etcd.metrics import EtcdRequestMetrics
 from fastkv.api.etcd.schema import METHODS
 from fastkv.config import bind_addresses
@@ -28,10 +42,13 @@ from fastkv.service.principal import Caller
 
 SERVICES = (
     auth,
+    cluster,
     health,
     kv,
     leases,
     locks,
+    maintenance,
+    snapshot,
     watch,
 )
 """The modules that implement etcd's services."""
@@ -85,7 +102,9 @@ class ProtocolDetector(asyncio.Protocol):
 class EtcdServer:
     """etcd's API on one node. The constructor raises ConfigError if libnghttp2 is not installed."""
 
-    def __init__(self, service: Service, ingress: Ingress, outbox: Outbox, encryption: NodeTls | None = None) -> None:
+    def __init__(
+        self, service: Service, ingress: Ingress, outbox: Outbox, backups: BackupServer, encryption: NodeTls | None
+    ) -> None:
         try:
             nghttp2.load()
         except OSError as error:
@@ -107,8 +126,9 @@ class EtcdServer:
         self.endpoint = Endpoint(ingress, outbox, errors.error_of, message_limit_bytes=config.limits.client_frame_bytes)
         self.endpoint.cluster_id = numeric_id(config.cluster.name)
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
-        self.context = Context(service, self.endpoint)
         self._first_revision = FirstRevision(service.kv, self.endpoint)
+        self.context = Context(service, backups, self.endpoint)
+        self.gateway = Gateway(self.context)
         for module in SERVICES:
             for name, handler in module.handlers(self.context).items():
                 method = METHODS[name]
@@ -126,14 +146,25 @@ class EtcdServer:
         def detector() -> ProtocolDetector:
             return ProtocolDetector(self)
 
+        def probes() -> asyncio.Protocol:
+            return self.gateway.create_protocol(probes_only=True)
+
+        self.endpoint.term = self._service.status().term    # clients expect that it never falls, even after a restart
+        self.gateway.start_ticking()
         self._listener = await listen(
             detector, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
-            plaintext=detector if encryption is not None and encryption.allow_plaintext else None,
+            plaintext=detector if encryption is not None and encryption.allow_plaintext else probes,
         )  # fmt: skip
 
     def on_leadership_change(self, term: int, *, has_leader: bool) -> None:
         """Update what responses report about the leader."""
         self.endpoint.term, self.endpoint.has_leader = term, has_leader
+
+    def report(self) -> dict[str, Any]:
+        """Return what the other nodes need for their lists of members and alarms."""
+        node = self._service.status()
+        url, alarms = cluster.client_url(self.context, node), maintenance.local_alarms(self.context, node)
+        return {"etcd_url": url, "etcd_alarms": alarms}
 
     def stop_accepting(self) -> None:
         """Stop listening, and send clients to another node. Streams end; other calls are still answered."""
@@ -146,15 +177,16 @@ class EtcdServer:
         for connection in list(self.connections):
             connection.announce_shutdown()
         self._end_waiting_calls()
+        self.gateway.stop_accepting()
 
     async def drain(self) -> None:
-        """After `stop_accepting`, wait until the gRPC clients have their responses and have disconnected."""
+        """After `stop_accepting`, wait until the clients have their responses and have disconnected."""
         last_call_at = time.monotonic() + SHUTDOWN_NOTICE_S
         while self.connections and time.monotonic() < last_call_at:     # noqa: ASYNC110
             await asyncio.sleep(DRAIN_CHECK_S)
         for connection in list(self.connections):
             connection.send_goaway()
-        while self.connections:
+        while self.connections or self.gateway.connections:
             self._end_waiting_calls()
             await asyncio.sleep(DRAIN_CHECK_S)
 
@@ -174,6 +206,7 @@ class EtcdServer:
     async def close(self) -> None:
         """Stop listening, and close every connection."""
         self.stop_accepting()
+        await self.gateway.close_connections(grace_s=1)
         for connection in list(self.connections):
             connection.send_goaway()
             connection.close()
@@ -191,6 +224,8 @@ class EtcdServer:
 
     def create_protocol(self, *, is_http2: bool) -> asyncio.Protocol:
         """Return the protocol for a new connection."""
+        if not is_http2:
+            return self.gateway.create_protocol()
         limit_bytes = self._service.config.limits.output_bytes
         return cast(asyncio.Protocol, GrpcConnection(self.endpoint, self, output_limit_bytes=limit_bytes))
 
@@ -240,7 +275,7 @@ class EtcdServer:
 
     def unknown_method(self, call: GrpcCall) -> None:
         """Fail a call of a method that has no handler."""
-        call.finish(Code.UNIMPLEMENTED, f"fastkv does not implement {(call.path or b'')[:100].decode('latin-1')}")
+        call.finish(*unimplemented.error_for((call.path or b"").decode("latin-1")))
 
     def authenticate(self, connection: GrpcConnection, call: GrpcCall) -> None:
         """Identify the caller by the call's token or the connection's certificate."""

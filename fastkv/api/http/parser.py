@@ -44,6 +44,7 @@ _KNOWN_HEADERS: Final = frozenset(
         b"content-length",
         b"content-type",
         b"expect",
+        b"grpc-metadata-hasleader",
         b"host",
         b"idempotency-key",
         b"if-match",

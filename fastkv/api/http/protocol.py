@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from enum import Enum
-from typing import Final, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from fastkv.api.http.parser import BodyBudget, Event, ParserSignal, RequestParsed, RequestParser
 from fastkv.api.http.request import Request, ServerContext
@@ -229,6 +229,10 @@ class HttpProtocol(asyncio.Protocol):
         self._continue_pending = False
 
     # -- called by requests --------------------------------------------------------------------------------------------
+
+    def get_extra_info(self, name: str) -> Any:
+        """Return a property of the transport, or None if it is closed."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
 
     def on_output(self, request: Request) -> None:
         """Handle a request that has new output or has finished."""

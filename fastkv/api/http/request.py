@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from typing import NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
 from fastkv.api.http.parser import RequestParsed
@@ -36,6 +36,8 @@ CLIENT_GONE = "CLIENT_GONE"
 
 LARGE_TXN_BYTES = 16 << 10
 """A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
+SERIAL_OP = "etcd"
+"""The operation of the etcd gateway's requests, which take several iterations to parse, and so run one at a time."""
 
 T = TypeVar("T")
 
@@ -107,6 +109,9 @@ class HttpConnection(Protocol):
     def server(self) -> ServerContext:
         """The server that the connection belongs to."""
 
+    def get_extra_info(self, name: str) -> Any:
+        """Return a property of the transport, or None if it is closed."""
+
     def on_output(self, request: Request) -> None:
         """Handle a request that has new output or has finished."""
 
@@ -174,7 +179,7 @@ class Request:
     @property
     def blocks_pipeline(self) -> bool:
         """Whether the next request of the connection must wait for this one to finish."""
-        return self.op == "txn" and not self.finished and len(self.body) > LARGE_TXN_BYTES
+        return not self.finished and (self.op == SERIAL_OP or (self.op == "txn" and len(self.body) > LARGE_TXN_BYTES))
 
     def apply_rate_limit(self, limiter: RateLimiter | None) -> None:
         """Count the request against a user's or an address's rate limit. Raise HttpError if the limit is exceeded."""

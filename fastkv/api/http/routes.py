@@ -89,7 +89,7 @@ def handle(context: Context, request: Request) -> None:
             raise HttpError(405, "METHOD_NOT_ALLOWED", "method not allowed for this route", headers=route.allow)
         request.op, handler = method
         if request.method not in _SAFE and b"origin" in request.headers:
-            _reject_cross_origin(request)
+            reject_cross_origin(request)
         if request.path in PROBES:
             handler(context, request)
             return
@@ -104,7 +104,7 @@ def handle(context: Context, request: Request) -> None:
         request.fail_internal()
 
 
-def _reject_cross_origin(request: Request) -> None:
+def reject_cross_origin(request: Request) -> None:
     """Reject a cross-origin write from a browser (CSRF protection).
 
     A cross-origin PUT or DELETE needs a CORS preflight, which this server never grants. A form-like POST needs none,

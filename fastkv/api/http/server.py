@@ -66,15 +66,18 @@ class HttpServer:
 
     async def start(self, host: str, port: int) -> None:
         """Start listening; port 0 picks a free port. Raise OSError if the port is in use."""
-        loop = asyncio.get_running_loop()
-        self.now = loop.time()
+        self.now = asyncio.get_running_loop().time()
         encryption = self._encryption
         self._server = await listen(
             lambda: HttpProtocol(self), bind_addresses(host), port,
             certificates=encryption.ports if encryption else None,
             plaintext=lambda: HttpProtocol(self, probes_only=encryption is not None and not encryption.allow_plaintext),
         )  # fmt: skip
-        self._timer = loop.call_later(TICK_S, self._tick)
+        self.start_ticking()
+
+    def start_ticking(self) -> None:
+        """Start enforcing timeouts. Call this instead of `start` if another server accepts the connections."""
+        self._tick()
 
     @property
     def port(self) -> int:
@@ -88,6 +91,12 @@ class HttpServer:
         if self._server is None:
             return
         self._server.close()
+        await self.close_connections(grace_s)
+        await self._server.wait_closed()
+        self._server = None
+
+    async def close_connections(self, grace_s: float) -> None:
+        """Wait up to `grace_s` for responses to complete requests, close all connections, and stop ticking."""
         for connection in list(self.connections):
             connection.shutdown()
         try:
@@ -99,8 +108,6 @@ class HttpServer:
             await self._wait_until_empty()
         if self._timer is not None:
             self._timer.cancel()
-        await self._server.wait_closed()
-        self._server = None
 
     async def _wait_until_empty(self) -> None:
         while self.connections:

@@ -51,6 +51,8 @@ class LmdbStream:
     ) -> None:
         self.info: StreamInfo
         """Describes the copy. Set once the stream is ready."""
+        self.content: tuple[StoreMeta, int, str, str]
+        """The copy's meta record, key count, cluster and node ID. Set once the stream is ready."""
         self.on_end: Callable[[BaseException | None], None] = lambda error: None
         """Called once when a ready stream ends: with None on success, or StreamAborted, lmdb.Error or OSError."""
         self._environment = environment
@@ -117,6 +119,8 @@ class LmdbStream:
         data = Path(self._environment.path()) / DATA_FILE
         found = verify(data, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
         meta = found.meta or StoreMeta()
+        cluster, _, node = found.identity.decode(errors="replace").partition("\0")
+        self.content = meta, found.user_keys, cluster, node
         nbytes = found.compacted_pages * found.page_bytes
         return StreamInfo(meta.applied_index, meta.applied_term, nbytes, meta.state_hash, KIND)
 

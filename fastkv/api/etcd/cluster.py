@@ -1,0 +1,59 @@
+"""etcd's Cluster service. Each node sends its etcd URL to the others in its status reports."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from fastkv._core.codes import Status
+from fastkv._core.grpc.call import Call, Handler
+from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
+from fastkv.api.etcd.schema import pb
+from fastkv.config import NodeConfig
+from fastkv.config.settings import AUTO
+from fastkv.node import NodeStatus
+
+
+def client_url(context: Context, node: NodeStatus) -> str:
+    """Return the URL at which clients reach this node's etcd port.
+
+    The address that the node listens on may be a wildcard, so the host is that of its advertised HTTP address.
+    """
+    config = context.service.config
+    if config.server.etcd_advertise_url != AUTO:
+        return config.server.etcd_advertise_url
+    member = next((each for each in node.membership.members if each.node_id == config.node_id), None)
+    address = member and (member.http or member.raft)
+    return f"{_scheme(config)}://{address.rpartition(':')[0]}:{config.server.etcd_port}" if address else ""
+
+
+def _scheme(config: NodeConfig) -> str:
+    return "https" if config.tls.enabled else "http"
+
+
+def handlers(context: Context) -> dict[str, Handler]:
+    """Return the handlers by method."""
+    service, config = context.service, context.service.config
+
+    def respond(call: Call) -> None:
+        node = service.status()
+        response = pb.MemberListResponse(header=context.header(0))
+        for member in node.membership.members:
+            name = member.node_id
+            url = client_url(context, node) if name == config.node_id else node.reports.get(name, {}).get("etcd_url")
+            response.members.add(
+                ID=numeric_id(config.cluster.name, name),
+                name=name,
+                peerURLs=[f"{_scheme(config)}://{member.raft}"],
+                clientURLs=[url] if url and isinstance(url, str) else [],
+                isLearner=name in node.membership.learners,
+            )
+        call.respond(response.SerializeToString())
+
+    def member_list(call: Call, request: Any) -> None:
+        if request.linearizable:
+            service.confirm(lambda status, *_: respond(call) if status == Status.OK else call.fail(status))
+        else:
+            respond(call)
+
+    # Public as in etcd 3.5: Patroni finds the members before it authenticates.
+    return {"Cluster/MemberList": PythonHandler("Cluster/MemberList", member_list, is_public=True)}

@@ -1,0 +1,122 @@
+"""HTTP/1.1 on the etcd port: routes the JSON gateway's requests to the same handlers as gRPC's."""
+
+from __future__ import annotations
+
+import asyncio
+from weakref import WeakSet
+
+from fastkv._core.grpc.call import Code
+from fastkv.api.etcd import auth, errors, probes, unimplemented
+from fastkv.api.etcd.context import Context
+from fastkv.api.etcd.json_call import HTTP_STATUSES, JsonCall, error_body
+from fastkv.api.etcd.schema import METHODS
+from fastkv.api.http.protocol import HttpProtocol
+from fastkv.api.http.request import SERIAL_OP, Request
+from fastkv.api.http.responses import JSON, HttpError, head
+from fastkv.api.http.routes import reject_cross_origin
+from fastkv.api.http.server import HttpServer
+from fastkv.service.principal import Caller
+
+PREFIXES = (b"/v3/", b"/v3beta/")
+ROUTES = {method.route: method for method in METHODS.values() if method.route}
+ROUTES |= {f"kv/lease/{name}": ROUTES[f"lease/{name}"] for name in ("revoke", "timetolive", "leases")}
+
+_CODES = {
+    403: Code.GRPC_PERMISSION_DENIED,
+    404: Code.NOT_FOUND,
+    405: Code.UNIMPLEMENTED,
+    408: Code.DEADLINE_EXCEEDED,
+    429: Code.RESOURCE_EXHAUSTED,
+    501: Code.UNIMPLEMENTED,
+}
+"""The gRPC code for each status with which a request is rejected before it is a call."""
+
+
+class Gateway(HttpServer):
+    """The HTTP server of the etcd port, which listens for it."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context.service, context.service.config.limits)
+        self._etcd = context
+        self._is_stopping = False
+        self._streams: WeakSet[JsonCall] = WeakSet()
+        context.service.on_revoked(self._end_streams_of)
+
+    def create_protocol(self, *, probes_only: bool = False) -> asyncio.Protocol:
+        """Return the protocol for a new connection."""
+        return HttpProtocol(self, probes_only=probes_only)
+
+    def stop_accepting(self) -> None:
+        """End all streams, and close each connection after its pending responses."""
+        self._is_stopping = True
+        for connection in list(self.connections):
+            connection.shutdown()
+
+    def _end_streams_of(self, caller: Caller) -> None:
+        for call in list(self._streams):
+            if call.caller is caller:
+                call.finish(*auth.REVOKED)
+
+    def overloaded_response(self) -> bytes:
+        """Return the response for a connection that exceeds the connection limit."""
+        body = error_body(*errors.TOO_MANY_REQUESTS)
+        return head(429, JSON, len(body), date=self.date_line, keep_alive=False) + body
+
+    def handle(self, request: Request) -> None:
+        """Dispatch a request."""
+        request.op = SERIAL_OP
+        try:
+            self._route(request)
+        except HttpError as error:
+            if error.status == 413:
+                request.respond(400, error_body(*errors.REQUEST_TOO_LARGE))
+            else:
+                body = error_body(_CODES.get(error.status, Code.INVALID_ARGUMENT), f"fastkv: {error.message}")
+                request.respond(error.status, body, headers=error.headers)
+        except Exception:
+            request.fail_internal()
+
+    def _route(self, request: Request) -> None:
+        if request.failure is not None:
+            raise request.failure
+        if (probe := probes.ROUTES.get(request.path)) is not None:
+            _require_method(request, b"GET", b"HEAD")
+            probe(self._etcd, request)
+            return
+        if request.connection.probes_only:
+            raise HttpError(400, "INVALID_REQUEST", "this port requires TLS: use https://")
+        route = request.path.split(b"/", 2)[2].decode("latin-1") if request.path.startswith(PREFIXES) else ""
+        if (method := ROUTES.get(route)) is None:
+            if (path := unimplemented.PATHS_BY_ROUTE.get(route)) is None:
+                raise HttpError(404, "NOT_FOUND", "route not found; this port serves etcd's v3 API under /v3/")
+            error = unimplemented.error_for(path)
+            request.respond(HTTP_STATUSES[error.code], error_body(*error))
+            return
+        _require_method(request, b"POST")
+        if b"origin" in request.headers:
+            reject_cross_origin(request)
+        endpoint = self._etcd.endpoint
+        if (handler := endpoint.handlers.get(method.path.encode())) is None:
+            raise HttpError(501, "UNSUPPORTED", f"{method.path} is not implemented")
+        call = JsonCall(endpoint, handler, method, request, lambda: self._is_stopping)
+        if method.streams_responses:
+            self._streams.add(call)
+        service, connection = self._etcd.service, request.connection
+
+        def on_caller(caller: Caller) -> None:
+            if call.admit(caller, service.addresses.of(connection.network)):
+                call.begin()
+
+        if self._is_stopping:
+            call.finish(*errors.STOPPED)
+        elif (caller := auth.default_caller(service, connection.get_extra_info)) is not None:
+            on_caller(caller)
+        else:
+            token = request.headers.get(b"authorization", b"").strip()
+            auth.authenticate(service, call, token, connection.get_extra_info, on_caller)
+
+
+def _require_method(request: Request, *allowed: bytes) -> None:
+    if request.method not in allowed:
+        allow = b"Allow: %b\r\n" % b", ".join(allowed)
+        raise HttpError(405, "METHOD_NOT_ALLOWED", f"method not allowed; use {allowed[0].decode()}", headers=allow)

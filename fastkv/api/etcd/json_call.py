@@ -1,0 +1,227 @@
+"""A call of the JSON gateway: one HTTP request, whose body has the request messages."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from http import HTTPStatus
+
+from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
+from fastkv.api.etcd import errors
+from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
+from fastkv.api.etcd.schema import Method
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import JSON, json_body
+
+SLICE_S = 0.002
+"""How long a call converts messages before it yields to the event loop."""
+SLICE_BYTES = 256 << 10
+"""How much a call sends before it waits for the connection. With more unsent, it dispatches no further request."""
+
+HTTP_STATUSES = {
+    0: 200, 1: 408, 3: 400, 4: 504, 5: 404, 6: 409, 7: 403, 8: 429, 9: 400, 10: 409, 11: 400, 12: 501, 14: 503, 16: 401,
+}  # fmt: skip
+"""By gRPC code. The others have status 500."""
+_WAITING_ROUTES = frozenset({"lock/lock", "election/campaign"})
+
+
+def error_body(code: int, text: str) -> bytes:
+    """Encode an error as etcd's gateway does."""
+    return json_body({"error": text, "code": int(code), "message": text})
+
+
+def _stream_error(code: int, text: str) -> bytes:
+    status = HTTPStatus(HTTP_STATUSES.get(code, 500))
+    error = {"grpc_code": int(code), "http_code": status.value, "message": text, "http_status": status.phrase}
+    return json_body({"error": error})
+
+
+class JsonCall(Call):
+    """Converts between a handler's protobuf messages and the JSON of an HTTP request and its response.
+
+    Responses are converted from the event loop, never within `write_message`, which may run during an apply.
+    """
+
+    def __init__(
+        self, endpoint: Endpoint, handler: Handler, method: Method, request: Request, is_stopping: Callable[[], bool]
+    ) -> None:
+        super().__init__(endpoint, handler)
+        self.requires_leader = request.headers.get(b"grpc-metadata-hasleader") == b"true"
+        self._method = method
+        self._request = request
+        self._is_stopping = is_stopping
+        self._input: Iterator[None] | None = None
+        """The remaining work on the body."""
+        self._messages: deque[bytes] = deque()
+        """Response messages. The first is removed once it is completely converted."""
+        self._message_bytes = 0
+        self._pieces: Iterator[bytes] | None = None
+        """The remaining JSON of the first message."""
+        self._text = bytearray()
+        """Its JSON so far, as far as that is not sent."""
+        self._status: errors.Error | None = None
+        self._is_scheduled = False
+        request.long_lived = self
+
+    def begin(self) -> None:
+        """Start passing the request messages to the handler. The call must have been admitted."""
+        self._input = self._read_body()
+        self._continue_input()
+
+    # -- called by the HTTP connection ---------------------------------------------------------------------------------
+
+    def finish_now(self) -> None:
+        """End a call that may wait indefinitely, because the client has half-closed or the node is stopping."""
+        if self._method.streams_responses or self._method.route in _WAITING_ROUTES:
+            self.finish(*(errors.STOPPED if self._is_stopping() else (Code.CANCELLED, "context canceled")))
+
+    def cancel(self) -> None:
+        """End the call, because the client has disconnected."""
+        self._request.long_lived = self._request.produce = self._input = self._pieces = None
+        self._messages.clear()
+        self.abandon()
+
+    # -- called by the handler -----------------------------------------------------------------------------------------
+
+    def write_message(self, message: bytes) -> int:
+        """Queue a message for the client."""
+        self._messages.append(message)
+        self._message_bytes += len(message)
+        self._schedule()
+        return 0
+
+    def write_status(self, code: int, text: str) -> int:
+        """Queue the end of the call."""
+        self._status = errors.Error(code, text)
+        self._schedule()
+        return 0
+
+    def unsent_bytes(self) -> int:
+        """Return the size of the messages that the connection has not accepted yet."""
+        return self._message_bytes
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+
+    def _read_body(self) -> Iterator[None]:
+        body, self._request.body = self._request.body, b""
+        count = 0
+        for document in split_documents(body):
+            message = self._method.request()
+            yield from fill_message(message, document)
+            encoded = message.SerializeToString()
+            if len(encoded) > self.endpoint.message_limit_bytes:
+                self.finish(*errors.REQUEST_TOO_LARGE)
+                return
+            self.receive(encoded)
+            count += 1
+            if not self._method.streams_requests:
+                return
+            yield
+        if not self._method.streams_requests:
+            self.receive(b"")
+        elif not count:
+            self.finish()
+        elif (on_half_close := self.on_half_close) is not None:
+            self.on_half_close = None
+            on_half_close()
+
+    def _continue_input(self) -> None:
+        deadline = time.perf_counter() + SLICE_S
+        try:
+            while self._input is not None and not self.is_finished and self._message_bytes < SLICE_BYTES:
+                next(self._input)
+                if time.perf_counter() > deadline:
+                    self._schedule()
+                    break
+        except StopIteration:
+            self._input = None
+        except ValueError as error:
+            self._input = None
+            self.finish(Code.INVALID_ARGUMENT, f"fastkv: invalid JSON request: {error}")
+        self.endpoint.ingress.request_wake()
+
+    # -- responses -----------------------------------------------------------------------------------------------------
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._run)
+
+    def _run(self) -> None:
+        """Do one slice of work. The next one is scheduled, waits for the connection, or waits for the handler."""
+        self._is_scheduled = False
+        request = self._request
+        if request.finished:
+            return
+        try:
+            if self._method.streams_responses:
+                self._write_stream()
+            elif self._status is not None:
+                self._write_response(self._status)
+            if self._input is not None:
+                self._continue_input()
+        except Exception:
+            self.cancel()
+            request.fail_internal()
+        if request.finished:
+            request.long_lived = self._input = None
+
+    def _convert(self, deadline: float, limit_bytes: float) -> bool:
+        """Append more of the first message to `_text`. Return whether the message is complete."""
+        if self._pieces is None:
+            self._pieces = encode_message(self._method.response.FromString(self._messages[0]))
+        text = self._text
+        for piece in self._pieces:
+            text += piece
+            if len(text) > limit_bytes or time.perf_counter() > deadline:
+                return False
+        self._pieces = None
+        self._message_bytes -= len(self._messages.popleft())
+        return True
+
+    def _take_text(self) -> bytes:
+        text, self._text = self._text, bytearray()
+        return bytes(text)
+
+    def _send(self, data: bytes) -> None:
+        """Send one chunk, and continue when the connection is ready for more."""
+        if not self._request.streaming:
+            self._request.start_stream(JSON)
+        self._is_scheduled = True
+        self._request.send(data, self._run)
+
+    def _write_response(self, status: errors.Error) -> None:
+        """Send the only response. A large one is sent in chunks, as fast as the client reads."""
+        request = self._request
+        if status.code != Code.GRPC_OK:
+            request.respond(HTTP_STATUSES.get(status.code, 500), error_body(*status))
+        elif not self._convert(time.perf_counter() + SLICE_S, SLICE_BYTES):
+            self._send(self._take_text())
+        elif request.streaming:
+            request.end_stream(self._take_text())
+        else:
+            request.respond(200, self._take_text())
+
+    def _write_stream(self) -> None:
+        """Send each message as exactly one chunk, on which clients rely."""
+        deadline, sent_bytes = time.perf_counter() + SLICE_S, 0
+        while self._messages and sent_bytes < SLICE_BYTES:
+            if not self._convert(deadline, float("inf")):
+                self._schedule()
+                return
+            sent_bytes += len(self._text)
+            self._send(b'{"result":%b}\n' % self._take_text())
+        if self._messages:
+            return
+        request, status = self._request, self._status
+        if status is None:
+            if not sent_bytes and (on_drained := self.on_drained) is not None:
+                self.on_drained = None
+                on_drained()
+        elif request.streaming:
+            request.produce = None
+            request.end_stream(_stream_error(*status) if status.code else b"")
+        else:
+            request.respond(HTTP_STATUSES.get(status.code, 500), error_body(*status) if status.code else b"")

@@ -1,0 +1,148 @@
+"""Converts protobuf messages to and from JSON, in the dialect of etcd's gateway.
+
+Both directions are generators that do little work in each step, so that the caller can return to the event loop within
+a large message. `google.protobuf.json_format` cannot be interrupted, and needs seconds for a large range.
+"""
+
+from __future__ import annotations
+
+import binascii
+import json
+import re
+from collections.abc import Iterator
+from functools import cache
+from typing import Any
+
+import orjson
+from google.protobuf.descriptor import FieldDescriptor as Field
+
+MAX_ITEMS = 200_000
+"""The maximum number of objects, arrays and commas in a body. Parsed, each takes many times its size."""
+MAX_DEPTH = 90
+"""Below the depth to which the `protobuf` package decodes."""
+
+_INTEGER = re.compile(r"-?[0-9]{1,20}")
+_NOT_SPACE = re.compile(r"[^ \t\r\n]")
+_DECODER = json.JSONDecoder()
+_URL_SAFE = bytes.maketrans(b"-_", b"+/")
+
+
+def split_documents(body: bytes) -> Iterator[Any]:
+    """Yield each of the JSON documents that follow each other in a body. Raise ValueError for invalid JSON."""
+    if len(body) > MAX_ITEMS and sum(map(body.count, (b"{", b"[", b","))) > MAX_ITEMS:
+        raise ValueError(f"the body has more than {MAX_ITEMS} JSON values; split the request")
+    text, end = body.decode(), 0
+    while start := _NOT_SPACE.search(text, end):
+        try:
+            document, end = _DECODER.raw_decode(text, start.start())
+        except RecursionError:
+            raise ValueError("the body is nested too deeply") from None
+        yield document
+
+
+def fill_message(message: Any, document: Any, depth: int = 0) -> Iterator[None]:
+    """Set a message's fields from a JSON object, ignoring unknown ones as etcd does. Raise ValueError if invalid."""
+    if not isinstance(document, dict):
+        raise ValueError(f"{message.DESCRIPTOR.name} must be a JSON object")
+    if depth > MAX_DEPTH:
+        raise ValueError("the body is nested too deeply")
+    fields = _fields_by_name(message.DESCRIPTOR)
+    yield
+    for name, value in document.items():
+        field = fields.get(name)
+        if field is None or value is None:
+            continue
+        if _is_repeated(field):
+            if not isinstance(value, list):
+                raise ValueError(f"{name} must be a JSON array")
+            items = getattr(message, field.name)
+            for item in value:
+                if field.message_type is not None:
+                    yield from fill_message(items.add(), item, depth + 1)
+                else:
+                    items.append(_parse_scalar(field, item))
+                    yield
+        elif field.message_type is not None:
+            child = getattr(message, field.name)
+            child.SetInParent()
+            yield from fill_message(child, value, depth + 1)
+        else:
+            setattr(message, field.name, _parse_scalar(field, value))
+
+
+def _is_repeated(field: Any) -> bool:
+    return isinstance(field.default_value, list)    # neither `label` nor `is_repeated` exists in all versions
+
+
+@cache
+def _fields_by_name(descriptor: Any) -> dict[str, Any]:
+    """Return the fields under both their names: `range_end` and `rangeEnd`."""
+    return {name: field for field in descriptor.fields for name in (field.name, field.json_name)}
+
+
+def _parse_scalar(field: Any, value: Any) -> Any:
+    if field.type == Field.TYPE_BYTES:
+        expected = "a base64 string"
+        if isinstance(value, str):
+            data = value.encode(errors="replace").translate(_URL_SAFE, b"\r\n")     # `base64` wraps its lines
+            try:
+                return binascii.a2b_base64(data + b"=" * (-len(data) % 4), strict_mode=True)
+            except binascii.Error as error:
+                expected += f": {error}"
+    elif field.type == Field.TYPE_STRING:
+        expected = "a string"
+        if isinstance(value, str):
+            return value.encode(errors="replace").decode()
+    elif field.type == Field.TYPE_BOOL:
+        expected = "true or false"
+        if isinstance(value, bool):
+            return value
+    elif field.type == Field.TYPE_ENUM:
+        names = field.enum_type.values_by_name
+        expected = "one of " + ", ".join(names)
+        if isinstance(value, str) and value in names:
+            return names[value].number
+        if type(value) is int and -(2**31) <= value < 2**31:
+            return value
+    else:
+        low = 0 if field.type == Field.TYPE_UINT64 else -(2**63)
+        expected = "a 64-bit integer" if low else "an unsigned 64-bit integer"
+        number = int(value) if isinstance(value, str) and _INTEGER.fullmatch(value) else value
+        if type(number) is int and low <= number < low + 2**64:
+            return number
+    raise ValueError(f"invalid {field.name}: expected {expected}")
+
+
+def encode_message(message: Any) -> Iterator[bytes]:
+    """Yield a message as JSON, in pieces. 64-bit integers are strings, and fields with zero values are omitted."""
+    text, separator = b"{", b""
+    for field, value in message.ListFields():
+        text += b'%b"%b":' % (separator, field.name.encode())
+        separator = b","
+        if _is_repeated(field):
+            text += b"["
+            for item in value:
+                yield text
+                text = b","
+                if field.message_type is not None:
+                    yield from encode_message(item)
+                else:
+                    yield _encode_scalar(field, item)
+            text = b"]"
+        elif field.message_type is not None:
+            yield text
+            text = b""
+            yield from encode_message(value)
+        else:
+            text += _encode_scalar(field, value)
+    yield text + b"}"
+
+
+def _encode_scalar(field: Any, value: Any) -> bytes:
+    if isinstance(value, bytes):
+        return b'"%b"' % binascii.b2a_base64(value, newline=False)
+    if isinstance(value, str | bool):
+        return orjson.dumps(value)
+    if field.enum_type is not None:
+        return orjson.dumps(field.enum_type.values_by_number[value].name)
+    return b'"%d"' % value

@@ -1,0 +1,73 @@
+"""etcd's Maintenance service, except Snapshot."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from fastkv._core.codes import Status
+from fastkv._core.grpc.call import Call, Handler
+from fastkv.api.etcd import unimplemented
+from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
+from fastkv.api.etcd.schema import pb
+from fastkv.node import NodeStatus
+
+VERSION = "3.5.16"
+"""The etcd release whose API is served. Kubernetes needs 3.5.13 for all its features, and Patroni allows no suffix."""
+CLUSTER_VERSION = "3.5.0"
+
+
+def local_alarms(context: Context, node: NodeStatus) -> list[str]:
+    """Return the names of etcd's alarms that describe this node."""
+    is_full = not node.log_has_space or context.endpoint.ingress.refuse_writes == Status.NO_SPACE
+    return [name for name, is_raised in (("NOSPACE", is_full), ("CORRUPT", node.alarm)) if is_raised]
+
+
+def list_alarms(context: Context, node: NodeStatus) -> list[Any]:
+    """Return the alarms of this node and of the members that have reported recently."""
+    names = {node.node_id: local_alarms(context, node)}
+    for peer, status in node.peers.items():
+        reported = status.report.get("etcd_alarms")
+        names[peer] = reported if isinstance(reported, list) else [] if status.has_space else ["NOSPACE"]
+    return [
+        pb.AlarmMember(memberID=numeric_id(context.service.config.cluster.name, member), alarm=alarm)
+        for member in sorted(names)
+        for alarm in ("NOSPACE", "CORRUPT")
+        if alarm in names[member]
+    ]
+
+
+def handlers(context: Context) -> dict[str, Handler]:
+    """Return the handlers by method."""
+
+    def status(call: Call, request: Any) -> None:
+        node, store_bytes = context.service.status(), context.backups.store_bytes
+        problems = [] if node.leader else ["etcdserver: no leader"]
+        for each in list_alarms(context, node):
+            problems.append(f"memberID:{each.memberID} alarm:{pb.AlarmType.Enum.Name(each.alarm)} ")
+        response = pb.StatusResponse(
+            header=context.header(),
+            version=VERSION,
+            dbSize=store_bytes,
+            dbSizeInUse=store_bytes,        # so that no tool sees a reason to defragment
+            leader=numeric_id(context.service.config.cluster.name, node.leader) if node.leader else 0,
+            raftIndex=node.commit_index,
+            raftTerm=node.term,
+            raftAppliedIndex=node.applied_index,
+            errors=problems,
+            isLearner=node.node_id in node.membership.learners,
+        )
+        call.respond(response.SerializeToString())
+
+    def alarm(call: Call, request: Any) -> None:
+        if request.action != pb.AlarmAction.GET:
+            call.finish(*unimplemented.CHANGE_ALARM)
+            return
+        alarms = list_alarms(context, context.service.status())
+        wanted = [each for each in alarms if request.alarm in (pb.AlarmType.NONE, each.alarm)]
+        call.respond(pb.AlarmResponse(header=context.header(), alarms=wanted).SerializeToString())
+
+    def defragment(call: Call, request: Any) -> None:
+        call.respond(pb.HeaderResponse().SerializeToString())       # LMDB reuses free pages
+
+    methods = {"Maintenance/Status": status, "Maintenance/Alarm": alarm, "Maintenance/Defragment": defragment}
+    return {name: PythonHandler(name, handle) for name, handle in methods.items()}
