@@ -7,8 +7,8 @@ A checkpoint stores each lease under `L` followed by its ID as a big-endian u64.
 deadline`, followed by `u64 owner` if it has one. The cluster time is a u64 under `T`. The keys' own records say which
 lease they are attached to.
 
-A lease from an etcd snapshot has the deadline 0 until the next time entry starts its TTL. It looks overdue, so the first
-leader proposes that entry immediately.
+A lease from an etcd snapshot has the deadline 0 until the next time entry starts its TTL. It looks overdue, so the
+first leader proposes that entry immediately.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
