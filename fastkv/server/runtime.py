@@ -390,7 +390,7 @@ class Runtime:
                 "peer": self.binary.count(Role.PEER),
                 "redis": len(self.redis.connections),
                 "http": len(self.http.connections),
-                **({} if self.etcd is None else {"etcd": len(self.etcd.connections)}),
+                **({"etcd": len(self.etcd.connections) + len(self.etcd.gateway.connections)} if self.etcd else {}),
             },
             fsync_seconds=Distribution(DISK_BOUNDS_S, *self.log.fsync_seconds),
             checkpoint_seconds=self._checkpoint_seconds,

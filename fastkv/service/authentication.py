@@ -12,6 +12,7 @@ import hashlib
 import hmac
 import logging
 import os
+import time
 from base64 import b64decode
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -83,6 +84,7 @@ class Authenticator:
     def reload(self) -> None:
         """Load the applied users and roles, and update the permissions of all callers."""
         self.access = AuthDocument.decode(self._node.guard.document)
+        self.loaded_at = time.monotonic()
         self._bootstrap_caller.rights = frozenset() if self.access.users else frozenset({"users"})
         for name in self._callers.keys() - self.access.users.keys():
             self._revoke(self._callers.pop(name))

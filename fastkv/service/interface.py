@@ -61,6 +61,10 @@ class Service(Protocol):
     def issue_login_token(self, name: str, password: str) -> str:
         """Return a token that every node accepts for a while. The user must have just authenticated with `password`."""
 
+    @property
+    def auth_changed_at(self) -> float:
+        """When this node last loaded the users and roles, on the monotonic clock."""
+
     def on_revoked(self, callback: Callable[[Caller], object]) -> None:
         """Call `callback(caller)` whenever a caller's user is removed, or its token is no longer valid."""
 

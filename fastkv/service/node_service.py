@@ -133,6 +133,11 @@ class NodeService:
         """Return a token for a user; see `Service.issue_login_token`."""
         return self.authenticator.issue_login_token(name, password)
 
+    @property
+    def auth_changed_at(self) -> float:
+        """When this node last loaded the users and roles, on the monotonic clock."""
+        return self.authenticator.loaded_at
+
     def on_revoked(self, callback: Callable[[Caller], object]) -> None:
         """Register a callback; see `Service.on_revoked`."""
         self.authenticator.on_revoked.append(callback)

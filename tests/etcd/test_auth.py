@@ -70,12 +70,16 @@ def connect(nodes, number=0, certificate=None):
 
 
 def error_of(client, method, token=None, **fields):
-    """Make a call, and return its error or None."""
-    try:
-        client.call(method, [("token", token)] if token else (), **fields)
-    except grpc.RpcError as error:
-        return error.code().value[0], error.details()
-    return None
+    """Make a call, and return its error or None. Like etcd's clients, retry if it crosses a change of permissions."""
+    for _ in range(10):
+        try:
+            client.call(method, [("token", token)] if token else (), **fields)
+        except grpc.RpcError as error:
+            if error.details() != auth.OLD_REVISION.text:
+                return error.code().value[0], error.details()
+        else:
+            return None
+    return auth.OLD_REVISION
 
 
 def log_in(client, name, password=PASSWORD):
@@ -246,3 +250,10 @@ def test_certificates_alone_give_full_access_within_the_address_limit(tmp_path):
             eventually(lambda: not error_of(client, "KV/Range", key=b"k"), within_s=TIMEOUT_S, what="a read")
             calls = [client.stub("KV/Range").future(pb.RangeRequest(key=b"k")) for _ in range(500)]
             assert errors.TOO_MANY_REQUESTS.text in {call.details() for call in calls}
+
+
+@pytest.mark.needs("etcdctl")
+def test_etcdctl_logs_in_over_tls(nodes):
+    command = ["etcdctl", "--endpoints", nodes.urls[1], "--cacert", nodes.ca, "--user", f"admin:{PASSWORD}"]
+    timeouts = [f"--{name}-timeout={TIMEOUT_S}s" for name in ("dial", "command")]
+    assert subprocess.check_output([*command, *timeouts, "put", "greeting", "hello"], text=True) == "OK\n"

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from base64 import b64encode
 from collections.abc import Callable
 from typing import Any
 
+from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
@@ -22,6 +24,20 @@ FAILED = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: authentication failed,
 CERTIFICATE_REQUIRED = errors.Error(Code.GRPC_UNAUTHENTICATED, "fastkv: client certificate required")
 REVOKED = errors.Error(Code.UNAVAILABLE, "fastkv: the stream's token or user is no longer valid; authenticate again")
 """Ends a stream. With this code, unlike UNAUTHENTICATED, etcd's Go client gets a new token and resumes its watches."""
+OLD_REVISION = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
+RECENT_CHANGE_S = 1.0
+
+
+def error_of(service: Service, status: int, message: bytes = b"") -> errors.Error:
+    """Return the error for a fastkv status, like `errors.error_of`, but as etcd reports a change of permissions.
+
+    Such a change rejects the waiting requests as OVERLOADED. Both errors mean "not done", but etcd's clients retry only
+    after OLD_REVISION.
+    """
+    is_overloaded = status == Status.OVERLOADED
+    if is_overloaded and service.config.auth.enabled and time.monotonic() - service.auth_changed_at < RECENT_CHANGE_S:
+        return OLD_REVISION
+    return errors.error_of(status, message)
 
 
 def default_caller(service: Service, get_extra_info: Callable[[str], Any]) -> Caller | None:

@@ -123,7 +123,8 @@ class EtcdServer:
         self.silent: dict[ProtocolDetector, asyncio.Transport] = {}
         """The connections whose protocol is not known yet, oldest first."""
         self._is_stopping = False
-        self.endpoint = Endpoint(ingress, outbox, errors.error_of, message_limit_bytes=config.limits.client_frame_bytes)
+        error_of = partial(auth.error_of, service)
+        self.endpoint = Endpoint(ingress, outbox, error_of, message_limit_bytes=config.limits.client_frame_bytes)
         self.endpoint.cluster_id = numeric_id(config.cluster.name)
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
         self._first_revision = FirstRevision(service.kv, self.endpoint)

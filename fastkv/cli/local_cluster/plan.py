@@ -102,7 +102,7 @@ def make_plan(
     """Build the plan. If there is no configuration file or options override it, write one to the data directory.
 
     The nodes serve etcd clients on the first `etcd_ports`. `postgres` is the connection string of a database for their
-    stores. Raises ConfigError for an invalid configuration, and DataElsewhere if the directory belongs to a single node.
+    stores. Raises ConfigError for an invalid configuration, and DataElsewhere if the directory is a single node's.
     """
     from fastkv.offline.bootstrap_check import check_not_nested  # only `up` needs these imports
 
