@@ -336,6 +336,8 @@ class WatchStream:
     # -- flow control --------------------------------------------------------------------------------------------------
 
     def _attach(self, watch: EtcdWatch) -> None:
+        if self.call.is_finished:
+            return
         after = min(watch.revision, self._table.revision)
         watch.was_closed = False
         # The registry sees no unread bytes, because a watch detaches by itself if its stream is blocked.
@@ -393,7 +395,7 @@ class WatchStream:
     def notify_progress(self, *, only_idle: bool) -> None:
         """Send progress to the watches that asked for it, except those that start in the future."""
         newest = self._table.revision
-        for watch in self._watches.values():
+        for watch in list(self._watches.values()):
             is_due = watch.wants_progress and (watch.is_idle or not only_idle)
             if is_due and (revision := self._progress_of(watch)) <= newest:
                 watch.revision = revision
