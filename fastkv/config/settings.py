@@ -389,7 +389,8 @@ class Limits:
     watches: int = integer(16_384, "watches", 0, 1_000_000, "The maximum number of watches on one node.")
     watch_bytes: int = integer(
         1 * MIB, "bytes", 4 * KIB, 1 * GIB,
-        "The maximum size of changes buffered for a watcher that is not reading. Beyond it, the watch is cancelled.",
+        "The maximum size of changes buffered for a watcher that is not reading. Beyond it, the watch is cancelled; "
+        "an etcd watch pauses instead.",
     )
     subscriber_bytes: int = integer(
         32 * MIB, "bytes", 4 * KIB, 1 * GIB,

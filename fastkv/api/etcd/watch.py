@@ -24,6 +24,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
 from fastkv.node.watches import Watch, WatchFilter
+from fastkv.service.results import Failure
 
 TICK_S = 1.0
 """The interval of progress notifications."""
@@ -242,16 +243,16 @@ class WatchStream:
         needs_revision = needs_revision or any(request.HasField("progress_request") for request in batch)
         needs_permissions = bool(creates) and self._service.config.auth.enabled
 
-        def confirmed(status: int, *_: object) -> None:
+        def confirmed(failure: Failure | None) -> None:
             # Like etcd, fall back to this node's revision. Stale permissions, however, must not admit a watch.
-            self._loop.call_soon(self._run_batch, len(batch), status == Status.OK or not needs_permissions)
+            self._loop.call_soon(self._run_batch, len(batch), failure is None or not needs_permissions)
 
         if needs_permissions:
-            self._service.confirm_permissions(confirmed)
+            self._service.kv.confirm_permissions(confirmed)
         elif needs_revision and self._context.endpoint.has_leader:
-            self._service.confirm(confirmed)
+            self._service.kv.confirm(confirmed)
         else:
-            confirmed(Status.OK)
+            confirmed(None)
 
     def _run_batch(self, count: int, is_permitted: bool) -> None:
         if not is_permitted:
