@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import subprocess
+import sys
+
 import pytest
 
 import fastkv
+from fastkv.client.leases import _write_lease_op
+from fastkv.codec import LeaseOp
+from fastkv.wire.requests import MAX_LEASE_ID
 from tests.console.browser import Page
 from tests.console.test_keys import MARKUP, opened, search
 from tests.e2e.cluster import Node, eventually
@@ -55,3 +63,18 @@ def test_the_list_is_live_and_shows_remaining_ttls(node: Node, page: Page) -> No
         asked = page.js("performance.getEntriesByType('resource').map(e => e.name).filter(e => /[/]kv[?]/.test(e))")
         assert asked == []
     assert page.js("document.querySelectorAll('#keys img').length") == 0
+
+
+def test_the_largest_lease_id_is_not_rounded(node: Node, page: Page) -> None:
+    async def attach() -> None:
+        async with fastkv.AsyncClient(node.endpoint) as kv:
+            await _write_lease_op(kv, LeaseOp.GRANT_WITH_ID, MAX_LEASE_ID, 3_000_000, None)
+            await kv.put("chosen/key", "v", lease=MAX_LEASE_ID)
+
+    asyncio.run(attach())
+    assert node.request("GET", "/kv/chosen/key")[1]["lease"] == MAX_LEASE_ID
+    command = [sys.executable, "-m", "fastkv", "get", "chosen/key", "--json", "--endpoints", node.endpoint]
+    assert json.loads(subprocess.check_output(command))["lease"] == MAX_LEASE_ID
+    opened(page, node)
+    search(page, "chosen/", "1 key")
+    until_state(page, "chosen/key", "lease, 50 min left")

@@ -54,7 +54,7 @@ def test_command_encoding_matches_the_reference(key: bytes, value: bytes, option
     decoded = decode_command(Kind.ENTRY_PUT, body)
     assert decoded == (
         Kind.ENTRY_PUT, key, value, options.get("compare"), options.get("lease"), options.get("session"),
-        options.get("db", 0), options.get("key_type", 0),
+        options.get("db", 0), options.get("key_type", 0), 0,
     )  # fmt: skip
 
 

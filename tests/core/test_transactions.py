@@ -28,6 +28,7 @@ from fastkv._core.state.history import History
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv._core.state.watch_index import WatchGroup
 from tests.core.test_apply import Entries, Stored, apply, delete, put
+from tests.reference.entry import KEEP_LEASE, KEEP_VALUE
 from tests.reference.state_machine import ABSOLUTE_FLAG, TTL_FLAG, Event, Record, State
 from tests.reference.txn_codec import Compare, Step, Transaction, get, scan
 from tests.sim.memory_store import MemoryView
@@ -193,6 +194,42 @@ def test_all_operations_match_the_reference(seed: int) -> None:
         ]
         last = max([event.revision for event in stored.reference.events if event.revision > revision], default=revision)
         assert changes(stored, revision, start, end, with_prev=former) == (b"".join(expected), last)
+
+
+def random_etcd_entry(rng: random.Random, reference: State) -> tuple[int, bytes]:
+    dice, key = rng.random(), rng.choice(KEYS)
+    if dice < 0.2:
+        kind = rng.choice([Kind.ENTRY_COMPACT, Kind.ENTRY_ADVANCE_REVISION])
+        return kind, encode_command(kind, b"", max(0, reference.revision + rng.randint(-2, 1)).to_bytes(8, "little"))
+    if dice < 0.35:
+        lease_id = rng.choice([reference.applied_index + 2, 2**63 - 1, rng.randint(1, 60)])
+        return lease(LeaseOp.GRANT_WITH_ID, lease_id, rng.randint(1, 40))
+    opcode = rng.choice([Opcode.PUT, Opcode.GET_AND_SET])
+    keep = Step(opcode, encode_command(KINDS[opcode], key, flags=rng.choice([KEEP_VALUE, KEEP_LEASE, 0xC0])))
+    if dice < 0.5:
+        return KINDS[opcode], keep.body
+    then, otherwise = (random_steps(rng, [other for other in KEYS if other != key], 1) for _ in range(2))
+    deletes = [do(Opcode.DELETE, key), do(Opcode.GET_AND_DELETE, key), do(Opcode.DELETE_RANGE, key, key + b"\0")]
+    compares = [random_compare(rng) for _ in range(rng.randint(0, 1))]
+    steps = Transaction(compares, [*rng.sample(deletes, rng.randint(0, 3)), *then], [*otherwise, keep], etcd_rules=True)
+    return Kind.ENTRY_TXN, encode_command(Kind.ENTRY_TXN, b"", steps.encode())
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_the_operations_for_etcd_match_the_reference(seed: int) -> None:
+    rng = random.Random(seed)
+    stored = Harness()
+    stored.apply([time(1000)])
+    system_records: dict[bytes, bytes] = {}
+    for _ in range(150):
+        stored.apply([rng.choice([random_entry, random_etcd_entry])(rng, stored.reference)])
+        assert stored.table.compact_revision == stored.reference.compact_revision
+        if rng.random() < 0.1:
+            changed = stored.table.take_system_changes()        # a store applies the deletions last
+            system_records |= {key: record for key, record in changed if record is not None}
+            system_records = {key: record for key, record in system_records.items() if (key, None) not in changed}
+            assert system_records == stored.reference.stored_system_records()
+            stored.restart() if rng.random() < 0.3 else stored.flush()
 
 
 # -- transactions ------------------------------------------------------------------------------------------------------

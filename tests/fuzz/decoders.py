@@ -96,6 +96,8 @@ ARGUMENTS = {
     "append": client.encode_append_argument(b"more"),
     "lease": transactions.encode_lease_argument(LeaseOp.GRANT, ttl_ms=1000),
     "delete_range": b"z",
+    "compact": counter.encode_number(1),
+    "advance_revision": counter.encode_number(0),
     "txn": transactions.encode_transaction(
         [
             transactions.Compare(b"a", CompareTarget.VALUE_OF, Relation.EQUAL, b"1"),
@@ -105,7 +107,7 @@ ARGUMENTS = {
         [transactions.scan_step(ScanRequest(b"a", b"z")), transactions.write_step(Opcode.DELETE, b"c")],
     ),
 }
-NO_KEY = ("lease", "txn")
+NO_KEY = ("lease", "txn", "compact", "advance_revision")
 
 
 def commands() -> list[tuple[int, bytes]]:
@@ -117,6 +119,9 @@ def commands() -> list[tuple[int, bytes]]:
         made.append((operation.kind, encode_command(operation.kind, key, argument)))
         made.append((operation.kind, encode_command(operation.kind, key, argument, session=(2**62, 1))))
     made.append((int(Kind.ENTRY_PUT), encode_command(Kind.ENTRY_PUT, b"a", b"v", compare=1, lease=2**63 + 1000)))
+    made.append((int(Kind.ENTRY_PUT), encode_command(Kind.ENTRY_PUT, b"a", flags=0xC0)))
+    with_etcd_rules = ARGUMENTS["txn"][:6] + b"\1" + ARGUMENTS["txn"][7:]
+    made.append((int(Kind.ENTRY_TXN), encode_command(Kind.ENTRY_TXN, b"", with_etcd_rules)))
     return made
 
 

@@ -158,6 +158,18 @@ def test_every_change_arrives_once_and_in_order_across_resumptions(seed: int, mo
     assert ended == node.watches.dropped_count
 
 
+def test_a_watch_catches_up_over_revisions_without_events() -> None:
+    node = Node()
+    node.put(b"a")
+    node.apply(Kind.ENTRY_ADVANCE_REVISION, encode_command(Kind.ENTRY_ADVANCE_REVISION, b"", (1).to_bytes(8, "little")))
+    watcher = Watcher(node, after=0)
+    node.watches.advance()
+    assert not node.watches.has_backlog
+    node.put(b"b")
+    node.watches.advance()
+    assert [event.revision for event in watcher.events] == [1, 3]
+
+
 def test_a_slow_watcher_loses_only_its_own_watch() -> None:
     node = Node(unread_limit=150)
     slow, quick = Watcher(node), Watcher(node)

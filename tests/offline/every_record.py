@@ -60,5 +60,7 @@ AFTER_UPGRADE = [
     put(b"queue", b"secret", key_type=KeyType.TYPE_LIST),
     put(b"page", b"secret", db=PRIVATE_DB),
     put(LONG_KEY, b"secret", db=PRIVATE_DB),
+    (Kind.ENTRY_ADVANCE_REVISION, encode_command(Kind.ENTRY_ADVANCE_REVISION, b"", struct.pack("<Q", 12))),
+    (Kind.ENTRY_COMPACT, encode_command(Kind.ENTRY_COMPACT, b"", struct.pack("<Q", 13))),
 ]
 USER_KEYS = 10

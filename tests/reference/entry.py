@@ -12,7 +12,13 @@ from tests.reference.internal_key import encode_key
 ENTRY_HEADER = struct.Struct("<IBBH")
 COMMAND_HEADER = struct.Struct("<HBB")
 COMPARE, WITH_LEASE, WITH_SESSION, STRICT, TYPED, LARGE_RESULTS = 1, 2, 4, 8, 16, 32
-OWN_FLAG: dict[int, int] = {Kind.ENTRY_INCR: STRICT, Kind.ENTRY_PUT: TYPED, Kind.ENTRY_TXN: LARGE_RESULTS}
+KEEP_VALUE, KEEP_LEASE = 64, 128
+OWN_FLAG: dict[int, int] = {
+    Kind.ENTRY_INCR: STRICT,
+    Kind.ENTRY_PUT: TYPED | KEEP_VALUE | KEEP_LEASE,
+    Kind.ENTRY_GET_AND_SET: KEEP_VALUE | KEEP_LEASE,
+    Kind.ENTRY_TXN: LARGE_RESULTS,
+}
 
 LAST_SEQUENCE = 2**63 - 1
 TTL_FLAG = 2**63
@@ -30,9 +36,12 @@ ARGUMENT: dict[int, Callable[[int], bool]] = {
     Kind.ENTRY_DELETE_RANGE: lambda nbytes: nbytes <= MAX_KEY_BYTES,
     Kind.ENTRY_TXN: lambda nbytes: True,
     Kind.ENTRY_LEASE: lambda nbytes: nbytes == 24,
+    Kind.ENTRY_COMPACT: lambda nbytes: nbytes == 8,
+    Kind.ENTRY_ADVANCE_REVISION: lambda nbytes: nbytes == 8,
 }
 """For each kind, whether an argument of a given length is valid."""
-KEYLESS = {Kind.ENTRY_TXN, Kind.ENTRY_LEASE}
+ON_REVISIONS = {Kind.ENTRY_COMPACT, Kind.ENTRY_ADVANCE_REVISION}
+KEYLESS = {Kind.ENTRY_TXN, Kind.ENTRY_LEASE, *ON_REVISIONS}
 
 
 class Command(NamedTuple):
@@ -46,6 +55,7 @@ class Command(NamedTuple):
     session: tuple[int, int] | None
     db: int = 0
     key_type: int = 0
+    keeps: int = 0
 
 
 def encode_entry(kind: int, body: bytes) -> bytes:
@@ -121,14 +131,18 @@ def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Stat
         if value[:1] in (b"", b"\0"):
             return Status.INVALID_REQUEST, None
         key_type, value = value[0], value[1:]
-    if kind != Kind.ENTRY_TXN and len(value) - (4 if kind == Kind.ENTRY_APPEND else 0) > value_limit_bytes:
+    is_limited = kind != Kind.ENTRY_TXN and kind not in ON_REVISIONS
+    if is_limited and len(value) - (4 if kind == Kind.ENTRY_APPEND else 0) > value_limit_bytes:
         return Status.VALUE_TOO_LARGE, None
     if not ARGUMENT[kind](len(value)):
+        return Status.INVALID_REQUEST, None
+    keeps = flags & (KEEP_VALUE | KEEP_LEASE)
+    if (keeps and key_type) or (keeps & KEEP_VALUE and value) or (keeps & KEEP_LEASE and flags & WITH_LEASE):
         return Status.INVALID_REQUEST, None
     compare = numbers.pop(0) if flags & COMPARE else None
     lease = numbers.pop(0) if flags & WITH_LEASE else None
     session = (numbers[0], numbers[1]) if flags & WITH_SESSION else None
-    return Status.OK, Command(kind, key, value, compare, lease, session, db, key_type)
+    return Status.OK, Command(kind, key, value, compare, lease, session, db, key_type, keeps)
 
 
 class User(NamedTuple):
@@ -175,14 +189,14 @@ def is_valid_client_entry(kind: int, body: bytes, value_limit_bytes: int) -> boo
 
 def can_succeed(command: Command) -> bool:
     """Return whether a client may send a well-formed command with this database, type, revision and lease."""
-    kind, _, _, compare, lease, _, db, key_type = command
+    kind, _, _, compare, lease, _, db, key_type, _ = command
     if db == PRIVATE_DB or key_type:
         return False
-    if kind == Kind.ENTRY_DELETE_RANGE and compare is not None:
+    if kind in (Kind.ENTRY_DELETE_RANGE, *ON_REVISIONS) and compare is not None:
         return False
     if lease is None:
         return True
-    if kind in (Kind.ENTRY_DELETE, Kind.ENTRY_GET_AND_DELETE, Kind.ENTRY_DELETE_RANGE):
+    if kind in (Kind.ENTRY_DELETE, Kind.ENTRY_GET_AND_DELETE, Kind.ENTRY_DELETE_RANGE, *ON_REVISIONS):
         return False                    # a deleted key cannot expire
     if lease < TTL_FLAG:
         return lease > 0

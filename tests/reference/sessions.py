@@ -139,9 +139,10 @@ class Sessions:
 
 
 def fingerprint_of(
-    kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None, db: int = 0, key_type: int = 0
-) -> int:
+    kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None, db: int = 0, key_type: int = 0,
+    keeps: int = 0,
+) -> int:  # fmt: skip
     """Return a digest of everything in a command except its idempotency key."""
-    flags = (compare is not None) | (lease is not None) << 1 | 1 << 2 | bool(key_type) << 4
+    flags = (compare is not None) | (lease is not None) << 1 | 1 << 2 | bool(key_type) << 4 | keeps
     seed = digest_numbers(kind | flags << 8 | len(key) << 16, compare or 0, lease or 0, db, OF_COMMAND)
     return digest_bytes(value, digest_bytes(key, seed))

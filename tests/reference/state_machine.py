@@ -16,7 +16,16 @@ from fastkv._core.state.history import Cause
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from tests.reference.delete_revisions import DeleteRevisions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
-from tests.reference.entry import ARGUMENT, LARGE_RESULTS, Command, User, decode_as_user, decode_command
+from tests.reference.entry import (
+    ARGUMENT,
+    KEEP_LEASE,
+    KEEP_VALUE,
+    LARGE_RESULTS,
+    Command,
+    User,
+    decode_as_user,
+    decode_command,
+)
 from tests.reference.internal_key import encode_key
 from tests.reference.operations import DECIDE, KEEPS_LEASE, NEEDS_STRING
 from tests.reference.sessions import IdempotencyEntry, Result, Sessions, fingerprint_of
@@ -25,7 +34,8 @@ from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transactio
 NO_LIMIT = 2**32
 TTL_FLAG = 2**63
 ABSOLUTE_FLAG = 2**62
-OF_LEASE, OF_TIME, OF_KEY_COUNT = 6, 7, 10
+OF_LEASE, OF_TIME, OF_KEY_COUNT, OF_COMPACTION = 6, 7, 10, 11
+LEASE_ID_STRIDE = 2**42
 RESULT_LIMIT, OLD_RESULT_LIMIT = 20 << 20, 4 << 20
 RESULT_BYTES = 16
 RECORD_HEADER = struct.Struct("<QQQQ")
@@ -82,7 +92,7 @@ class State:
 
     def __init__(self) -> None:
         self.databases: defaultdict[int, dict[bytes, Record]] = defaultdict(dict)
-        self.revision = 0
+        self.revision = self.compact_revision = 0
         self.applied_index = 0
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
@@ -92,6 +102,8 @@ class State:
         self.deletions = DeleteRevisions()
         self.result_limit = OLD_RESULT_LIMIT
         """The result limit of the entry that is being applied."""
+        self.path: list[bool] | None = None
+        """Under etcd's rules, whether the comparisons hold in each transaction that is still to execute."""
 
     @property
     def records(self) -> dict[bytes, Record]:
@@ -148,7 +160,7 @@ class State:
         return known if isinstance(known, Result) else Result(Status.SESSION_EXPIRED, 0, 0)
 
     def apply_keyed(self, command: Command, user: User | None, high: int, low: int) -> Result:
-        fingerprint = fingerprint_of(*command[:5], command.db, command.key_type)
+        fingerprint = fingerprint_of(*command[:5], command.db, command.key_type, command.keeps)
         known = self.sessions.lookup_key(high, low, fingerprint)
         if known == "new":
             known = self.dispatch_command(command, user)
@@ -160,7 +172,12 @@ class State:
         if user is not None and not self.allows(user, command):
             return Result(Status.PERMISSION_DENIED, 0, self.revision)
         before = len(self.events)
-        if command.kind == Kind.ENTRY_TXN:
+        if command.kind == Kind.ENTRY_ADVANCE_REVISION:
+            self.revision += int.from_bytes(command.value, "little") == self.revision
+            result = Result(Status.OK, 0, self.revision)
+        elif command.kind == Kind.ENTRY_COMPACT:
+            result = Result(self.compact(int.from_bytes(command.value, "little")), 0, self.revision)
+        elif command.kind == Kind.ENTRY_TXN:
             result = self.apply_txn(command.value, command.db)
         elif command.kind == Kind.ENTRY_LEASE:
             result = self.lease(command.value, user.user_id if user else 0)
@@ -171,6 +188,14 @@ class State:
         self.finish_entry(self.events[before:])
         return result
 
+    def compact(self, revision: int) -> Status:
+        if revision <= self.compact_revision:
+            return Status.COMPACTED
+        if revision > self.revision:
+            return Status.FUTURE_REVISION
+        self.compact_revision = revision
+        return Status.OK
+
     def finish_entry(self, events: list[Event]) -> None:
         """Advance the revision if the entry made any changes."""
         self.revision += bool(events)
@@ -179,18 +204,24 @@ class State:
     # -- one key -----------------------------------------------------------------------------------------------------
 
     def apply_command(self, command: Command) -> Result:
-        kind, key, value, compare, lease, _, db, key_type = command
+        kind, key, value, compare, lease, _, db, key_type, keeps = command
         old = self.databases[db].get(key)
         current = old.mod_revision if old else 0
         if compare is not None and compare != current:
             return Result(Status.PRECONDITION_FAILED, 0, current)
         if old and old.key_type and kind in NEEDS_STRING:
             return Result(Status.WRONG_TYPE, 0, self.revision)
+        if keeps and old is None:
+            return Result(Status.KEY_REQUIRED, 0, self.revision)
+        if old and keeps & KEEP_VALUE:
+            if old.key_type:
+                return Result(Status.WRONG_TYPE, 0, self.revision)
+            value = old.value
         change = DECIDE[kind](old.value if old else None, value)
         if not change.changes:
             return Result(change.status, 0, self.revision)
         if change.value is not None:
-            if old is not None and old.lease and kind in KEEPS_LEASE:
+            if old is not None and old.lease and (kind in KEEPS_LEASE or keeps & KEEP_LEASE):
                 lease = old.lease
             elif lease is not None and lease >= TTL_FLAG:
                 lease = lease - ABSOLUTE_FLAG if lease & ABSOLUTE_FLAG else (lease + self.time_ms) % 2**64
@@ -223,29 +254,49 @@ class State:
 
     def apply_txn(self, steps: bytes, db: int) -> Result:
         before, events = {number: dict(records) for number, records in self.databases.items()}, len(self.events)
+        transaction = decode(steps)
+        self.path = self.path_of(transaction, db) if transaction.etcd_rules else None
         try:
-            payload = self.run(decode(steps), db, self.result_limit)
+            payload = self.run(transaction, db, self.result_limit)
         except Failed as failed:
             self.databases = defaultdict(dict, before)
             del self.events[events:]
             return Result(failed.args[0], 0, self.revision)
         return Result(Status.OK, 0, self.revision + (len(self.events) > events), payload)
 
+    def path_of(self, transaction: Transaction, db: int) -> list[bool]:
+        """Return whether the comparisons hold now, for a transaction and for those that it will execute."""
+        path = [all(self.holds(compare, db_of(compare, db), etcd_rules=True) for compare in transaction.compares)]
+        for step in transaction.then if path[0] else transaction.otherwise:
+            if step.opcode == Opcode.TXN:
+                path += self.path_of(decode(command_of(step, db).value), db_of(step, db))
+        return path
+
+    @property
+    def step_revision(self) -> int:
+        """The revision of the state within an entry, as etcd reports it."""
+        return max(self.revision, self.events[-1].revision if self.events else 0)
+
     def run(self, transaction: Transaction, db: int, left_bytes: int) -> bytes:
         """Run a transaction and return its payload. Raise Failed if a step fails or `left_bytes` are exceeded."""
-        held = all(self.holds(compare, db_of(compare, db)) for compare in transaction.compares)
+        if self.path is None:
+            held = all(self.holds(compare, db_of(compare, db)) for compare in transaction.compares)
+        else:
+            held = self.path.pop(0)
         payload = held.to_bytes(8, "little")
         for step in transaction.then if held else transaction.otherwise:
-            payload += self.step(step, db_of(step, db), left_bytes - len(payload) - RESULT_BYTES).encode()
+            result = self.step(step, db_of(step, db), left_bytes - len(payload) - RESULT_BYTES)
+            payload += (result if self.path is None else result._replace(revision=self.step_revision)).encode()
             if len(payload) > left_bytes:
                 raise Failed(Status.TRANSACTION_TOO_LARGE)
         return payload
 
-    def holds(self, compare: Compare, db: int) -> bool:
+    def holds(self, compare: Compare, db: int, etcd_rules: bool = False) -> bool:
         if compare.what == CompareTarget.DELETION_OF:
             return RELATIONS[compare.relation](self.deletions.last(db, compare.key, self.revision), compare.operand)
         found = self.view(db).items(compare.key, compare.key + b"\0" if compare.end is None else compare.end)
-        return all(compare.holds(record.visible()) for _, record in found) if found else compare.holds(None)
+        records = [record.visible() for _, record in found] or [None]
+        return all(compare.holds(record, etcd_rules) for record in records)
 
     def step(self, step: Step, db: int, left_bytes: int) -> Result:
         if step.opcode == Opcode.GET:
@@ -256,7 +307,12 @@ class State:
             bounds = step.body[SCAN.size :][:start], step.body[SCAN.size + start :][:end]
             options = bool(flags & ScanFlag.REVERSE), bool(flags & ScanFlag.KEYS_ONLY)
             limit_bytes = min(limit_bytes or NO_LIMIT, self.result_limit)
-            items, count, _, _ = self.view(db).scan(*bounds, limit or NO_LIMIT, limit_bytes, *options)
+            items, count, _, more = self.view(db).scan(*bounds, limit or NO_LIMIT, limit_bytes, *options)
+            if self.path is not None:
+                if more and count != limit:
+                    raise Failed(Status.TRANSACTION_TOO_LARGE)
+                head = struct.pack("<QII", self.step_revision, count, len(self.view(db).items(*bounds)))
+                return Result(Status.OK, 0, self.revision, head + items)
             return Result(Status.OK, 0, self.revision, struct.pack("<QII", self.revision, count, 0) + items)
         command = command_of(step, db)
         if command.kind == Kind.ENTRY_TXN:
@@ -279,7 +335,7 @@ class State:
         op, lease_id = None, command.lease
         if command.kind == Kind.ENTRY_LEASE:
             op, lease_id, _ = struct.unpack("<QQQ", command.value)
-        if op == LeaseOp.GRANT or lease_id not in self.leases:
+        if op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID) or lease_id not in self.leases:
             return True
         owner = self.leases[lease_id].owner
         keys = self.keys_of(lease_id)
@@ -293,8 +349,12 @@ class State:
     def lease(self, request: bytes, owner: int) -> Result:
         op, lease_id, ttl_ms = struct.unpack("<QQQ", request)
         if op == LeaseOp.GRANT:
-            self.leases[self.applied_index] = Lease(ttl_ms, self.time_ms + ttl_ms, owner)
-            return Result(Status.OK, 0, self.revision, self.applied_index.to_bytes(8, "little"))
+            lease_id = next(one for one in range(self.applied_index, 2**63, LEASE_ID_STRIDE) if one not in self.leases)
+        if op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
+            if lease_id in self.leases:
+                return Result(Status.LEASE_EXISTS, 0, self.revision)
+            self.leases[lease_id] = Lease(ttl_ms, self.time_ms + ttl_ms, owner)
+            return Result(Status.OK, 0, self.revision, lease_id.to_bytes(8, "little"))
         if lease_id not in self.leases:
             return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
         lease = self.leases[lease_id]
@@ -337,6 +397,7 @@ class State:
     def state_hash(self) -> int:
         data = hash_of(self.stored_records())
         data += sum(digest_numbers(db, count, 0, 0, OF_KEY_COUNT) for db, count in self.key_counts().items() if db)
+        data += digest_numbers(self.compact_revision, 0, 0, 0, OF_COMPACTION) if self.compact_revision else 0
         time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
         leases = sum(digest_numbers(lease_id, *lease, OF_LEASE) for lease_id, lease in self.leases.items())
         auth = hash_of(self.stored_auth().items())
@@ -363,7 +424,9 @@ class State:
         time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}
         packed = b"".join(struct.pack("<BQ", db, count) for db, count in self.key_counts().items() if db)
         counts = {b"K": packed} if packed else {}
-        return self.sessions.records() | leases | time | self.stored_auth() | self.deletions.records() | counts
+        compaction = {b"C": self.compact_revision.to_bytes(8, "little")} if self.compact_revision else {}
+        parts = self.sessions.records() | leases | time | self.stored_auth() | self.deletions.records()
+        return parts | counts | compaction
 
     def view(self, db: int = 0) -> StateCopy:
         return StateCopy(dict(self.databases[db]), self.revision)

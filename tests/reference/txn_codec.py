@@ -49,10 +49,14 @@ class Compare(NamedTuple):
         )
         return header + self.key + end + operand
 
-    def holds(self, record: tuple[int, int, int, int, bytes, int] | None) -> bool:
+    def holds(self, record: tuple[int, int, int, int, bytes, int] | None, etcd_rules: bool = False) -> bool:
         if self.what == CompareTarget.VALUE_OF:
             return record is not None and RELATIONS[self.relation](record[4], self.operand)
         number = record[self.what - CompareTarget.MOD_REVISION_OF] if record else 0
+        if etcd_rules:
+            assert isinstance(self.operand, int)
+            signed = self.operand - 2**64 if self.operand >= 2**63 else self.operand
+            return RELATIONS[self.relation](number if number < 2**63 else 0, signed)
         return RELATIONS[self.relation](number, self.operand)
 
 
@@ -73,9 +77,10 @@ class Transaction(NamedTuple):
     compares: Sequence[Compare]
     then: Sequence[Step]
     otherwise: Sequence[Step] = ()
+    etcd_rules: bool = False
 
     def encode(self) -> bytes:
-        parts = [OUTLINE.pack(len(self.compares), len(self.then), len(self.otherwise), 0)]
+        parts = [OUTLINE.pack(len(self.compares), len(self.then), len(self.otherwise), self.etcd_rules)]
         return b"".join([*parts, *(part.encode() for part in (*self.compares, *self.then, *self.otherwise))])
 
 
@@ -108,4 +113,4 @@ def decode(data: bytes) -> Transaction:
         steps.append(Step(opcode, data[at : at + nbytes], decode_db(db)))
         at += nbytes
     assert at == len(data)
-    return Transaction(compares, steps[: counts[1]], steps[counts[1] :])
+    return Transaction(compares, steps[: counts[1]], steps[counts[1] :], bool(counts[3]))

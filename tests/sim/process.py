@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
+from fastkv._core.log.command import decode_command
 from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.busy_signal import BUSY_FRAME
@@ -119,7 +121,11 @@ class Process:
     def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object, db: int) -> None:
         ingress = self.node.ingress
         sink = self._sink if caller is None else CallbackSink(self.node.outbox, _raise, caller)
-        ingress.submit_frame(sink, sink.expect(deliver), opcode, body, db)
+        if opcode == Opcode.ADVANCE_REVISION:       # it has no frame
+            command = decode_command(Kind.ENTRY_ADVANCE_REVISION, body)
+            ingress.submit(sink, sink.expect(deliver), opcode, b"", command.value, session=command.session)
+        else:
+            ingress.submit_frame(sink, sink.expect(deliver), opcode, body, db)
         ingress.request_wake()
 
     def watch(

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from fastkv._core.codes import FrameFlag, Kind, ScanFlag, Status
 from fastkv._core.log.command import decode_command
 from fastkv.wire.transactions import TTL_FLAG
+from tests.reference.entry import KEYLESS
 from tests.reference.sessions import Result
 from tests.reference.state_machine import Event, State
 from tests.sim.events import MS
@@ -42,7 +43,7 @@ def check_replay(world: World) -> State:
         if entry.kind == Kind.ENTRY_TIME and not has_deadlines(model):
             world.oracle.without_deadlines.add(index)
         result = Result(*_split(model.apply_one(entry.kind, bytes(entry.body))))
-        if Kind.ENTRY_PUT <= entry.kind < Kind.ENTRY_CONFIG or entry.kind in (Kind.ENTRY_TXN, Kind.ENTRY_LEASE):
+        if Kind.ENTRY_PUT <= entry.kind < Kind.ENTRY_CONFIG or entry.kind in KEYLESS:
             session = decode_command(entry.kind, entry.body).session
             if session is not None and session[0] >= CLIENT:
                 results[session].append((index, result))

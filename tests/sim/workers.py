@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from fastkv._core.codes import CompareTarget, LeaseOp, Opcode, Relation, Status
+from fastkv._core.codes import CommandFlag, CompareTarget, LeaseOp, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.wire.client import encode_get, encode_get_as_of
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, kind_of
@@ -95,7 +95,9 @@ class Worker:
         rng, key = self._rng, self._rng.choice(self._keys)
         self._db = self._pick_db() or 0
         what = rng.random()
-        if what < 0.2:
+        if self._plan.extended_keys and rng.random() < 0.15:
+            self._write_as_etcd(key)
+        elif what < 0.2:
             self._read(encode_get(key))
         elif what < 0.3:
             self._read(encode_get_as_of(key, max(0, self._revision - rng.randint(0, 40))))
@@ -109,6 +111,24 @@ class Worker:
             self._write(Opcode.DELETE, key, b"")
         else:
             self._write(Opcode.LEASE, b"", self._lease_request())
+
+    def _write_as_etcd(self, key: bytes) -> None:
+        """Send one of the commands that the etcd API adds."""
+        rng = self._rng
+        what, revision = rng.random(), (self._revision + rng.randint(0, 8)).to_bytes(8, "little")
+        if what < 0.2:
+            self._write(Opcode.COMPACT, b"", revision)
+        elif what < 0.5:
+            self._write(Opcode.ADVANCE_REVISION, b"", revision)
+        elif what < 0.7:
+            lease_id = rng.choice([2**63 - 1, 2**62, rng.randint(1, 3000)])
+            self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT_WITH_ID, lease_id, self._ttl_ms()))
+        else:
+            flags = rng.choice([CommandFlag.KEEP_VALUE, CommandFlag.KEEP_LEASE])
+            keep = Step(Opcode.PUT, encode_command(kind_of(Opcode.PUT), key, flags=flags))
+            delete = write_step(Opcode.DELETE, rng.choice([other for other in self._keys if other != key]))
+            nested = write_step(Opcode.TXN, b"", Transaction([self._compare()], [delete], [get(key)]).encode())
+            self._write(Opcode.TXN, b"", Transaction([], [delete, keep, nested], etcd_rules=True).encode())
 
     def _pick_db(self) -> int | None:
         """Return a database, or None for the default one."""
@@ -220,7 +240,7 @@ class Worker:
             return
         if request.opcode == Opcode.GET:
             revision = int.from_bytes(payload[RECORD_REVISION], "little")
-        elif request.opcode == Opcode.LEASE and request.body[-24] == LeaseOp.GRANT:
+        elif request.opcode == Opcode.LEASE and request.body[-24] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
             self._leases.append(int.from_bytes(payload, "little"))
         self._revision = max(self._revision, revision)
 

@@ -11,6 +11,7 @@ class DecodedCommand(NamedTuple):
     session: tuple[int, int] | None
     db: int = 0
     key_type: int = 0
+    keeps: int = 0
 
 class InvalidCommand(ValueError):
     """The bytes are not a valid command; `status` (a `Status`) gives the reason."""

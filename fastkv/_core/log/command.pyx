@@ -45,6 +45,7 @@ class DecodedCommand(NamedTuple):
     session: tuple[int, int] | None
     db: int = 0
     key_type: int = 0
+    keeps: int = 0          # CommandFlag.KEEP_VALUE and KEEP_LEASE
 
 
 class InvalidCommand(ValueError):
@@ -260,7 +261,7 @@ def decode_command(uint8_t kind, bytes body not None, *, size_t value_limit_byte
         command.compare if command.flags & CommandFlag.COMPARE else None,
         command.lease if command.flags & CommandFlag.WITH_LEASE else None,
         (command.client_id, command.sequence) if command.flags & CommandFlag.WITH_SESSION else None,
-        command.db, command.key_type)
+        command.db, command.key_type, command.flags & KEEP_FLAGS)
 
 
 def prefix_end(bytes prefix not None):

@@ -20,6 +20,9 @@ export class ApiError extends Error {
   }
 }
 
+/** Parse a response. A lease ID that may be too large for a Number becomes a string. */
+const parse = (text) => JSON.parse(text.replace(/"lease":(\d{16,})/g, '"lease":"$1"'));
+
 async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   const signals = [AbortSignal.timeout(timeoutMs), ...(options.signal ? [options.signal] : [])];
   let response;
@@ -27,7 +30,7 @@ async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   try {
     const init = { cache: 'no-store', credentials: 'same-origin', ...options, signal: AbortSignal.any(signals) };
     response = await fetch(new URL(path, document.baseURI), init);
-    body = await response.json();
+    body = parse(await response.text());
   } catch (error) {
     if (options.signal?.aborted) throw error;
     throw new ApiError('The node is not responding.');
@@ -84,7 +87,7 @@ export function watch({ db, prefix, end }, after, { onChange, onClose, onConnect
   const source = new EventSource(new URL(path, document.baseURI));
   // Not `open`, which also fires if the node is unavailable and ends the stream immediately.
   source.addEventListener('progress', () => onConnection(true));
-  source.onmessage = (event) => onChange(JSON.parse(event.data), Number(event.lastEventId));
+  source.onmessage = (event) => onChange(parse(event.data), Number(event.lastEventId));
   source.onerror = () => (source.readyState === EventSource.CLOSED ? onClose() : onConnection(false));
   return source;
 }
