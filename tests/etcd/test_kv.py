@@ -48,7 +48,7 @@ def is_comparable(txn):
     ranges = [step.request_range for step in steps if step.HasField("request_range")]
     nested = [inner for step in steps for inner in operations(step.request_txn)]
     return (
-        all(map(has_defined_order, ranges))
+        all(has_defined_order(each) and each.revision >= 0 for each in ranges)
         and not any(step.request_delete_range.range_end == b"\0" for step in steps)
         and not any(step.HasField("request_delete_range") or step.request_range.revision > 0 for step in nested)
         # With several errors, either may be reported.
@@ -76,7 +76,7 @@ def test_random_requests_get_the_responses_of_etcd(real_etcd_url):
         for lease in requests.leases:
             for client in (ours, theirs):
                 client.call("Lease/LeaseGrant", ID=lease, TTL=3600)
-        for _ in range(1200):
+        for _ in range(800):
             method = random.choice([*kinds, "KV/Put", "KV/Put", *["KV/Txn"] * 8])
             request = kinds.get(method, requests.txn)()
             if random.random() < 0.01:

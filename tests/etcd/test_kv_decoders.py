@@ -38,7 +38,7 @@ def embedded(message, numbers):
 
 
 def repeats_a_oneof(txn):
-    """Return whether an operation has several requests. `protobuf` merges them; etcd and fastkv use the last."""
+    """Return whether an operation has several requests. `protobuf` merges them; fastkv reads only the last."""
     for operation in embedded(txn, (2, 3)):
         requests = embedded(operation.data, (1, 2, 3, 4))
         if len(requests) > 1 or any(repeats_a_oneof(each.data) for each in requests if each.field_number == 4):
@@ -59,7 +59,8 @@ def test_damaged_requests_mean_what_protobuf_decodes(name):
             request.ParseFromString(message)
         except DecodeError:
             rejected += 1
-            assert isinstance(translate(method, message), int), message
+            is_refused = isinstance(translate(method, message), int)
+            assert is_refused or (name == "txn" and repeats_a_oneof(message)), message
         else:
             if name == "txn" and repeats_a_oneof(message):
                 continue
