@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import socket
+import ssl
 from base64 import b64decode, b64encode
 from contextlib import closing, contextmanager
-from http.client import HTTPConnection
+from functools import partial
+from http.client import HTTPConnection, HTTPSConnection
 from urllib.parse import urlsplit
 
 import pytest
@@ -16,15 +18,17 @@ from fastkv.api.etcd.json_codec import MAX_ITEMS, encode_message, fill_message, 
 from fastkv.api.etcd.schema import pb
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
+from tests.etcd.test_auth import PASSWORD, secure_nodes
 
 
 def b64(data):
     return b64encode(data).decode()
 
 
-def fetch(url, path, body=None, headers=None):
+def fetch(url, path, body=None, headers=None, tls=None):
     """Return the status and the body of a GET or, with a body, a POST."""
-    with closing(HTTPConnection(urlsplit(url).netloc, timeout=TIMEOUT_S)) as connection:
+    connect = HTTPConnection if tls is None else partial(HTTPSConnection, context=tls)
+    with closing(connect(urlsplit(url).netloc, timeout=TIMEOUT_S)) as connection:
         data = json.dumps(body) if isinstance(body, dict) else body
         connection.request("GET" if body is None else "POST", path, data, headers or {})
         response = connection.getresponse()
@@ -197,3 +201,27 @@ def test_a_disconnect_cancels_a_waiting_lock(url):
         connection.request("POST", "/v3/lock/lock", json.dumps(second))
         eventually(lambda: contenders() == "2", within_s=TIMEOUT_S, what="the second contender")
     eventually(lambda: contenders() == "1", within_s=TIMEOUT_S, what="its removal")
+
+
+@pytest.mark.e2e
+def test_tokens_certificates_and_plaintext_probes(tmp_path):
+    (tmp_path / "admin").write_text(f"admin:{PASSWORD}")
+    with secure_nodes(tmp_path, 1, auth={"enabled": True, "admin_file": str(tmp_path / "admin")}) as nodes:
+        (url,) = nodes.urls
+        nodes.authority.client("admin", 30)
+        anonymous, certified = (ssl.create_default_context(cafile=nodes.ca) for _ in range(2))
+        certified.load_cert_chain(tmp_path / "admin.crt", tmp_path / "admin.key")
+
+        def call(route, body, tls=anonymous, **headers):
+            status, text = fetch(url, f"/v3/{route}", body, headers, tls)
+            return json.loads(text) | {"status": status}
+
+        login, read = {"name": "admin", "password": PASSWORD}, {"key": b64(b"k")}
+        token = eventually(lambda: call("auth/authenticate", login).get("token"), within_s=TIMEOUT_S, what="a token")
+        assert call("kv/range", read, Authorization=token)["status"] == 200
+        assert call("kv/range", read, certified)["status"] == 200
+        assert call("kv/range", read, Authorization="wrong")["status"] == 401
+        assert call("maintenance/snapshot", {})["message"] == "etcdserver: user name is empty"
+        assert call("cluster/member/list", {})["members"][0]["clientURLs"] == [url]
+        assert fetch(url, "/livez") == (200, b"ok\n")
+        assert b"requires TLS" in fetch(url, "/v3/cluster/member/list", {})[1]

@@ -52,7 +52,7 @@ class Ranges:
         config = replace(config, limits=replace(config.limits, **limits))
         endpoint = Endpoint(bench.node.ingress, bench.node.outbox, errors.error_of, message_limit_bytes=1 << 20)
         self.bench = bench
-        self.context = Context(NodeService(config, bench.node, lambda: b"", dict, dict), endpoint)
+        self.context = Context(NodeService(config, bench.node, lambda: b"", dict, dict), None, endpoint)
 
     def start(self, caller=UNRESTRICTED, key=b"\0", range_end=b"\0", **fields):
         call = RecordedCall(self.context.endpoint, Handler())
