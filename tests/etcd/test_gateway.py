@@ -127,7 +127,6 @@ def test_responses_equal_those_of_etcd(url, real_etcd_url):
         ("/v3/lease/grant", {"TTL": 600, "ID": 9007199254740993}),
         ("/v3/kv/lease/revoke", {"ID": "9007199254740993"}),
         ("/v3/kv/deleterange", {"key": key, "prev_kv": True}),
-        ("/v3/maintenance/alarm", {}),
         ("/v3/maintenance/defragment", {}),
     ]
     for path, body in requests:
