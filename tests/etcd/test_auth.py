@@ -257,3 +257,28 @@ def test_etcdctl_logs_in_over_tls(nodes):
     command = ["etcdctl", "--endpoints", nodes.urls[1], "--cacert", nodes.ca, "--user", f"admin:{PASSWORD}"]
     timeouts = [f"--{name}-timeout={TIMEOUT_S}s" for name in ("dial", "command")]
     assert subprocess.check_output([*command, *timeouts, "put", "greeting", "hello"], text=True) == "OK\n"
+
+
+def test_only_its_owner_may_use_a_lease_or_its_lock(change, client):
+    change(set="role", name="other", read=["other/*"], write=["other/*"])
+    change(set="user", name="holder", roles=["app"], password=PASSWORD)
+    change(set="user", name="stranger", roles=["other"], password=PASSWORD)
+    holder, stranger = [("token", log_in(client, "holder"))], log_in(client, "stranger")
+    lease = client.call("Lease/LeaseGrant", holder, TTL=600).ID
+    key = client.call("Lock/Lock", holder, name=b"app/lock", lease=lease).key
+    for method, fields in [
+        ("Lease/LeaseRevoke", {"ID": lease}),
+        ("Lease/LeaseTimeToLive", {"ID": lease}),
+        ("Lease/LeaseLeases", {}),
+        ("Lock/Lock", {"name": b"other/lock", "lease": lease}),
+        ("Lock/Lock", {"name": b"app/lock"}),
+        ("Lock/Unlock", {"key": key}),
+        ("Election/Leader", {"name": b"app/lock"}),
+    ]:
+        assert error_of(client, method, stranger, **fields) == errors.PERMISSION_DENIED, method
+
+    def renew(metadata):
+        return client.stub("Lease/LeaseKeepAlive")(iter([pb.LeaseID(ID=lease)]), TIMEOUT_S, metadata)
+
+    assert renew([("token", stranger)]).details() == errors.PERMISSION_DENIED.text
+    assert next(renew(holder)).TTL == 600

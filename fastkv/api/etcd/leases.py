@@ -118,7 +118,6 @@ class KeepAliveStream:
         self._queue: deque[int] = deque()
         self._is_running = self._is_half_closed = False
         call.on_close, call.on_half_close = self._on_close, self._on_half_close
-        call.requires_leader = False        # a brief election must not end the stream; `requests` limits the wait
 
     def add(self, lease_id: int) -> None:
         """Queue a renewal."""
