@@ -733,6 +733,8 @@ cdef int set_up_library() except -1:
     loaded.set_on_data_chunk_recv(callbacks, on_data)
     loaded.set_on_stream_close(callbacks, on_stream_close)
     loaded.option_set_no_closed_streams(options, 1)
+    # Some etcd clients send a whole URL as `:authority`, which etcd accepts. `open_call` checks the headers we use.
+    loaded.option_set_no_http_messaging(options, 1)
     if loaded.option_set_stream_reset_rate_limit != NULL:
         loaded.option_set_stream_reset_rate_limit(options, RESETS_PER_S, RESETS_PER_S)
     h2 = loaded

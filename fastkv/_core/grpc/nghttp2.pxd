@@ -68,6 +68,7 @@ cdef struct Library:
     void (*set_on_stream_close)(void* callbacks, OnStreamClose callback) noexcept
     int (*option_new)(void** options) noexcept
     void (*option_set_no_closed_streams)(void* options, int enabled) noexcept
+    void (*option_set_no_http_messaging)(void* options, int enabled) noexcept
     # NULL in releases that do not limit resets.
     void (*option_set_stream_reset_rate_limit)(void* options, uint64_t burst, uint64_t per_s) noexcept
     int (*session_server_new2)(void** session, const void* callbacks, void* user, const void* options) noexcept

@@ -37,6 +37,7 @@ cdef const Library* library() except NULL:
     bind_setter(handle, &functions.set_on_stream_close, b"on_stream_close")
     bind(handle, &functions.option_new, b"option_new")
     bind(handle, &functions.option_set_no_closed_streams, b"option_set_no_closed_streams")
+    bind(handle, &functions.option_set_no_http_messaging, b"option_set_no_http_messaging")
     if dlsym(handle, b"nghttp2_option_set_stream_reset_rate_limit") != NULL:
         bind(handle, &functions.option_set_stream_reset_rate_limit, b"option_set_stream_reset_rate_limit")
     bind(handle, &functions.session_server_new2, b"session_server_new2")
