@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Handler
 from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
 from fastkv.api.etcd.schema import pb
@@ -51,7 +50,7 @@ def handlers(context: Context) -> dict[str, Handler]:
 
     def member_list(call: Call, request: Any) -> None:
         if request.linearizable:
-            service.confirm(lambda status, *_: respond(call) if status == Status.OK else call.fail(status))
+            service.kv.confirm(lambda failure: respond(call) if failure is None else call.fail(failure.status))
         else:
             respond(call)
 

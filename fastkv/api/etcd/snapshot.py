@@ -16,12 +16,12 @@ from typing import Any
 
 from xxhash import xxh3_64
 
-from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv.api.binary.backup_sender import STALLED_S
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
+from fastkv.service.results import Failure
 from fastkv.storage.backup_format import TRAILER_BYTES, describe_state, encode_trailer
 from fastkv.storage.lmdb.backup_stream import LmdbStream
 
@@ -64,9 +64,9 @@ def handlers(context: Context) -> dict[str, Handler]:
     """Return the handlers by method."""
 
     def snapshot(call: Call, request: Any) -> None:
-        def confirmed(status: int, *_: object) -> None:
-            if status != Status.OK:
-                call.fail(status)
+        def confirmed(failure: Failure | None) -> None:
+            if failure is not None:
+                call.fail(failure.status, failure.message)
             elif not call.caller.has_permission("backup"):
                 call.finish(*errors.PERMISSION_DENIED)
             elif not call.is_finished:
@@ -88,6 +88,6 @@ def handlers(context: Context) -> dict[str, Handler]:
             task.add_done_callback(done)
             call.on_close = task.cancel
 
-        context.service.confirm_permissions(confirmed)
+        context.service.kv.confirm_permissions(confirmed)
 
     return {"Maintenance/Snapshot": PythonHandler("Maintenance/Snapshot", snapshot)}
