@@ -95,12 +95,13 @@ def test_every_variable_has_its_effect() -> None:
     environ = {
         "RAFT_NODE_ID": "solo", "KV_DATA_DIR": "/tmp/x", "KV_HTTP_PORT": "8000", "KV_RAFT_PORT": "9000",
         "KV_HOST": "127.0.0.2", "KV_LOG_LEVEL": "debug", "KV_LOG_FORMAT": "json", "KV_JOIN": "true",
-        "KV_PROTOCOL_VERSION": "1",
+        "KV_PROTOCOL_VERSION": "1", "KV_ETCD_PORT": "2379",
     }
     assert {*environ, "KV_CONFIG"} == set(ENVIRONMENT.values())
     config = load_config(None, environ, {})
     assert config.data_dir == Path("/tmp/x/solo")
     assert (config.server.host, config.server.raft_port, config.server.http_port) == ("127.0.0.2", 9000, 8000)
+    assert config.server.etcd_port == 2379
     assert (config.logging.level, config.logging.format) == ("debug", "json")
     assert config.cluster.bootstrap_id == "solo"
     assert config.cluster.join
