@@ -157,6 +157,9 @@ class TlsListener:
                 await self._loop.connect_accepted_socket(self._plaintext, accepted)
             else:
                 self._refuse(accepted, first)
+        except ConnectionResetError:        # routine for gRPC clients, which cancel the dials that they no longer need
+            log.debug("a client disconnected before its connection was set up")
+            accepted.close()
         except (OSError, TimeoutError) as error:
             log.info("incoming connection failed: %s", str(error) or "timed out waiting for the first byte")
             accepted.close()

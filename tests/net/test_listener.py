@@ -101,6 +101,19 @@ def test_a_foreign_certificate_is_refused(serve, tmp_path, authority):
         assert serve(lambda port: ask(port, b"hello", context)) == b""
 
 
+def test_an_abandoned_handshake_is_not_logged_as_a_timeout(serve, caplog):
+    """kube-apiserver abandons dozens as it starts."""
+    caplog.set_level("DEBUG", "fastkv.net.listener")
+
+    async def abandon(port):
+        with socket.create_connection(("127.0.0.1", port)) as client:
+            client.sendall(b"\x16")
+        return await asyncio.to_thread(eventually, lambda: caplog.records, within_s=60, what="a log record")
+
+    (record,) = serve(abandon)
+    assert (record.levelname, record.message) == ("DEBUG", "a client disconnected before its connection was set up")
+
+
 def test_a_new_certificate_is_used_without_a_restart(serve, tmp_path, authority, monkeypatch):
     monkeypatch.setattr("fastkv.net.certificates.RELOAD_INTERVAL_S", 0)
 
