@@ -22,6 +22,7 @@ from typing import Any, TypeVar
 
 from fastkv.chaos.http_client import HttpClient, HttpClientError
 from fastkv.chaos.network import Network
+from fastkv.config.settings import HistorySettings
 from fastkv.errors import FastKVError
 
 KIB = 1024
@@ -52,6 +53,8 @@ def settings(log_bytes: int) -> dict[str, dict[str, Any]]:
             "segment_bytes": 1024 * KIB, "memtable_bytes": 64 * KIB, "checkpoint_age_s": 1,
             "checkpoint_wal_bytes": 1024 * KIB,
         },
+        # An etcd port raises these defaults, and a history that is still filling up would look like a leak.
+        "history": {"bytes": HistorySettings().bytes, "age_s": HistorySettings().age_s},
         "logging": {"level": "info"},
     }  # fmt: skip
 
@@ -167,9 +170,10 @@ class Node:
 class Cluster:
     """The nodes of a run, with operations to start, stop, add and remove them."""
 
-    def __init__(self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES) -> None:
+    def __init__(self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES, etcd: bool = False) -> None:
         self.directory = directory
         self.network = network
+        self.serves_etcd = etcd
         self._settings = settings(log_bytes)
         self.nodes = {name: Node(name, network, directory) for name in network.addresses}
         self.unexpected_exits: list[str] = []
@@ -187,12 +191,13 @@ class Cluster:
 
     def _write_config(self, name: str) -> None:
         addresses = self.network.addresses
+        etcd = {"etcd_port": addresses[name].etcd_port} if self.serves_etcd else {}
         document = {
             "cluster": {
                 "name": "chaos", "bootstrap_id": self.names[0], "data_dir": str(self.directory / "data"),
                 "nodes": {each: {"raft": address.raft, "http": address.http} for each, address in addresses.items()},
             },
-            "server": {"raft_port": addresses[name].raft_port},
+            "server": {"raft_port": addresses[name].raft_port, **etcd},
             "security": {"insecure": not addresses[name].host.startswith("127.")},
             **self._settings,
         }  # fmt: skip

@@ -87,7 +87,10 @@ class HttpClient:
         head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
         status = int(head[0].split()[1])
         fields = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in head[1:])}
-        body = await reader.readexactly(int(fields["content-length"]))
+        if fields.get("transfer-encoding") == "chunked":
+            body = await _read_chunks(reader)
+        else:
+            body = await reader.readexactly(int(fields["content-length"]))
         if fields.get("connection", "").lower() == "close":
             self.close()
         return Response(status, body)
@@ -97,3 +100,12 @@ class HttpClient:
         if self._writer is not None:
             self._writer.transport.abort()
         self._reader = self._writer = None
+
+
+async def _read_chunks(reader: asyncio.StreamReader) -> bytes:
+    body = bytearray()
+    while True:
+        size = int(await reader.readuntil(b"\r\n"), 16)
+        body += (await reader.readexactly(size + 2))[:size]
+        if not size:
+            return bytes(body)

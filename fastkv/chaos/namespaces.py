@@ -24,7 +24,7 @@ from fastkv.chaos.proxy import CLIENT, PASS, Rule
 CLONE_NEWNET = 0x40000000
 BRIDGE = "hub"
 CLIENTS_ADDRESS = "10.0.0.1"
-RAFT_PORT, HTTP_PORT = 9001, 8081
+RAFT_PORT, HTTP_PORT, ETCD_PORT = 9001, 8081, 2379
 TOOLS = {"ip": "iproute2", "nft": "nftables", "nsenter": "util-linux", "unshare": "util-linux"}
 """The required commands and their Debian packages."""
 HOLDER = ("unshare", "--net", "--", "sh", "-c", "echo; exec cat")
@@ -66,7 +66,7 @@ class NamespaceNetwork:
 
     def __init__(self, names: Sequence[str]) -> None:
         self.addresses = {
-            name: NodeAddress(f"10.0.0.{10 + number}", RAFT_PORT, HTTP_PORT, RAFT_PORT)
+            name: NodeAddress(f"10.0.0.{10 + number}", RAFT_PORT, HTTP_PORT, RAFT_PORT, ETCD_PORT)
             for number, name in enumerate(names)
         }
         self._holders: dict[str, subprocess.Popen[bytes]] = {}

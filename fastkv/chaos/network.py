@@ -31,6 +31,7 @@ class NodeAddress:
     raft_port: int
     http_port: int
     advertised_port: int
+    etcd_port: int
 
     @property
     def raft(self) -> str:
@@ -41,6 +42,11 @@ class NodeAddress:
     def http(self) -> str:
         """The HTTP address, which is never proxied."""
         return f"{self.host}:{self.http_port}"
+
+    @property
+    def etcd(self) -> str:
+        """The address of etcd's API, which is never proxied."""
+        return f"{self.host}:{self.etcd_port}"
 
 
 class Network(Protocol):
@@ -78,9 +84,9 @@ class ProxyNetwork:
     capabilities = frozenset({DELAY, LOSS, HALF_OPEN})
 
     def __init__(self, names: Sequence[str], *, seed: int = 0) -> None:
-        ports = free_ports(3 * len(names))
+        ports = free_ports(4 * len(names))
         self.addresses = {
-            name: NodeAddress("127.0.0.1", *ports[3 * number : 3 * number + 3]) for number, name in enumerate(names)
+            name: NodeAddress("127.0.0.1", *ports[4 * number : 4 * number + 4]) for number, name in enumerate(names)
         }
         routes = {name: (address.advertised_port, address.raft_port) for name, address in self.addresses.items()}
         self.links = Links(routes, seed=seed)

@@ -18,6 +18,7 @@ from pathlib import Path
 from fastkv.chaos.chart import draw
 from fastkv.chaos.cluster import Cluster, ClusterError
 from fastkv.chaos.convergence import check_convergence
+from fastkv.chaos.etcd_adapter import why_unavailable
 from fastkv.chaos.faults import FAULTS, FaultContext, FaultStep
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.keys import name_of
@@ -65,7 +66,9 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     names = [f"node-{number}" for number in range(1, plan.nodes + 1)]
     network: Network = NamespaceNetwork(names) if plan.network == "namespaces" else ProxyNetwork(names, seed=plan.seed)
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
-    cluster = Cluster(plan.directory, network, log_bytes=MODES[plan.mode].log_bytes)
+    if (no_etcd := why_unavailable()) is not None:
+        progress.log(f"running without etcd clients: {no_etcd}")
+    cluster = Cluster(plan.directory, network, log_bytes=MODES[plan.mode].log_bytes, etcd=no_etcd is None)
     watch_logs = [WatchLog(name_of(db, HOT_PREFIX)) for db in HOT_DATABASES]
     try:
         await network.start()

@@ -37,6 +37,8 @@ class WorkloadSpec:
     pause_s: float
     """The mean pause between two operations of a client."""
     value_bytes: tuple[int, int]
+    etcd_clients: int = 0
+    """Clients of etcd's API, if the nodes serve it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +82,12 @@ MODES = {
     mode.name: mode
     for mode in (
         Mode("random-failures", ("kill-leader", "pause-leader"), PROCESSES, (0.8, 2.0),
-             WorkloadSpec(6, 1, 3, 0.03, (16, 512)), 512 * KIB, required=("kill-leader",)),
+             WorkloadSpec(6, 1, 3, 0.03, (16, 512), 3), 512 * KIB, required=("kill-leader",)),
         Mode("network-partition", ("isolate-leader", "one-way"), PARTITIONS, (0.6, 1.5),
-             WorkloadSpec(6, 1, 3, 0.03, (16, 512)), 512 * KIB, required=("isolate-leader",)),
+             WorkloadSpec(6, 1, 3, 0.03, (16, 512), 3), 512 * KIB, required=("isolate-leader",)),
         Mode("load-test-with-failures", ("kill-leader", "isolate-leader"), (*PROCESSES, *PARTITIONS), (2.0, 4.0),
-             WorkloadSpec(32, 4, 8, 0.03, (256, 16_384)), 16 * 1024 * KIB, required=("kill-leader", "isolate-leader")),
+             WorkloadSpec(32, 4, 8, 0.03, (256, 16_384), 8), 16 * 1024 * KIB,
+             required=("kill-leader", "isolate-leader")),
     )
 }  # fmt: skip
 """The modes by name."""

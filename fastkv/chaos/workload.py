@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from fastkv.chaos.client_adapters import ClientAdapter, HttpAdapter, LibraryAdapter, Read
 from fastkv.chaos.cluster import Cluster
+from fastkv.chaos.etcd_adapter import EtcdAdapter
 from fastkv.chaos.history import Output, Recorder
 from fastkv.chaos.keys import DATABASES, LONG, locate, name_of
 from fastkv.chaos.scenarios import WorkloadSpec
@@ -81,6 +82,7 @@ class Workload:
         self._once_begun = 0
         self._stopping = False
         clients = spec.cluster_clients + spec.pinned_clients * len(cluster.names) + spec.http_clients
+        clients += spec.etcd_clients if cluster.serves_etcd else 0
         self._pause_s = max(spec.pause_s, clients * seconds / MAX_OPERATIONS)
         self._tasks: list[asyncio.Task[None]] = []
         self.samples: list[OperationSample] = []
@@ -138,6 +140,7 @@ class Workload:
 
     async def _run_client(self, client: str, adapter: ClientAdapter, rng: random.Random) -> None:
         own = 0
+        databases, hot_databases = ((0,), (0,)) if isinstance(adapter, EtcdAdapter) else (DATABASES, HOT_DATABASES)
         while not self._stopping:
             f = rng.choices(list(OPERATIONS), list(OPERATIONS.values()))[0]
             now = time.monotonic() - self._began
@@ -148,10 +151,10 @@ class Workload:
             if f == "once":
                 self._once_begun += 1
                 padding = LONG if rng.random() < ONCE_LONG_SHARE else ""
-                key = name_of(rng.choice(DATABASES), f"once/{padding}{client}/{own}")
+                key = name_of(rng.choice(databases), f"once/{padding}{client}/{own}")
                 client = await self._put(client, adapter, key, token, None)
             else:
-                db, ends = rng.choice(HOT_DATABASES), rng.sample(HOT_KEYS, 3 if f == "txn" else 1)
+                db, ends = rng.choice(hot_databases), rng.sample(HOT_KEYS, 3 if f == "txn" else 1)
                 keys = [name_of(db, f"{HOT_PREFIX}{int(now / HOT_FOR_S)}/{end}") for end in ends]
                 client = await self._hot(client, adapter, f, keys, token, rng)
             await asyncio.sleep(rng.uniform(0, 2 * self._pause_s))
@@ -260,4 +263,7 @@ def _adapters(cluster: Cluster, spec: WorkloadSpec, seed: int) -> list[tuple[Cli
         adapters += [LibraryAdapter(name, address.raft, name) for _ in range(spec.pinned_clients)]
     http_addresses = [address.http for address in addresses.values()]
     adapters += [HttpAdapter(http_addresses, random.Random(f"web {seed} {n}")) for n in range(spec.http_clients)]
+    if cluster.serves_etcd:
+        gateways = [address.etcd for address in addresses.values()]
+        adapters += [EtcdAdapter(gateways, random.Random(f"etcd {seed} {n}")) for n in range(spec.etcd_clients)]
     return [(adapter, random.Random(f"client {seed} {number}")) for number, adapter in enumerate(adapters)]

@@ -81,6 +81,12 @@ def test_random_failures(random_failures: tuple[dict[str, Any], Path]) -> None:
     assert verdict["directory"] == str(directory)
 
 
+def test_etcd_clients_take_part(random_failures: tuple[dict[str, Any], Path]) -> None:
+    events = map(json.loads, (random_failures[1] / "history.jsonl").read_text().splitlines())
+    done = {event["f"] for event in events if event["client"].startswith("etcd-") and event["ev"] == "ok"}
+    assert done == {"get", "put", "cas", "del", "ttl", "txn"}
+
+
 def test_a_run_leaves_its_files(random_failures: tuple[dict[str, Any], Path]) -> None:
     verdict, directory = random_failures
     written = json.loads((directory / "verdict.json").read_text())

@@ -34,6 +34,7 @@ class FakeCluster:
 
     names = ("node-1",)
     endpoints = "127.0.0.1:1"
+    serves_etcd = False
 
     class network:  # noqa: N801
         addresses: dict[str, object] = {}  # noqa: RUF012
