@@ -44,13 +44,15 @@ def secure_nodes(directory, count, *, tls=(), **settings):
     cluster = {"name": "secure", "bootstrap_id": "node-0", "data_dir": str(directory / "data"), "nodes": nodes}
     content = {**SETTINGS, "storage": {"segment_bytes": 1 << 20}, "cluster": cluster, "tls": files | dict(tls)}
     (directory / "cluster.yaml").write_text(yaml.safe_dump(content | settings))
+    processes = []
     with contextlib.ExitStack() as stack:
         for name, (_, _, port) in ports.items():
             options = ["--config", directory / "cluster.yaml", "--node-id", name, "--etcd-port", str(port)]
             process = stack.enter_context(subprocess.Popen([sys.executable, "-m", "fastkv", "serve", *options]))
             stack.callback(process.kill)
+            processes.append(process)
         running = SimpleNamespace(
-            directory=directory, authority=authority, ca=files["ca"], ports=list(ports.values()),
+            directory=directory, authority=authority, ca=files["ca"], ports=list(ports.values()), processes=processes,
             urls=[f"https://{HOST}:{each[2]}" for each in ports.values()],
         )  # fmt: skip
         for _, _, port in running.ports:
