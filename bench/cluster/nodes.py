@@ -26,7 +26,7 @@ class Nodes:
 
     The nodes run the code in `checkout`. `settings` are additional sections of the configuration file. `delay_ms`
     delays all traffic between nodes, but not that of clients. `credentials` is the `Authorization` header of HTTP
-    requests.
+    requests. With `etcd`, the nodes also serve etcd's API.
     """
 
     def __init__(
@@ -39,12 +39,14 @@ class Nodes:
         delay_ms: float = 0.0,
         checkout: Path = CHECKOUT,
         credentials: bytes = b"",
+        etcd: bool = False,
     ) -> None:
         ports = free_ports(3 * count)
         self.names = tuple(f"node-{number}" for number in range(1, count + 1))
         self.raft_ports = dict(zip(self.names, ports[:count], strict=True))
         self._http_ports = dict(zip(self.names, ports[count : 2 * count], strict=True))
         self._link_ports = dict(zip(self.names, ports[2 * count :], strict=True)) if delay_ms else self.raft_ports
+        self._etcd_ports = dict(zip(self.names, free_ports(count), strict=True)) if etcd else {}
         self._delay_ms = delay_ms
         self._checkout = checkout
         self._headers = {"Authorization": credentials.decode()} if credentials else {}
@@ -61,9 +63,10 @@ class Nodes:
             for each in self.names
         }
         cluster = {"name": "bench", "bootstrap_id": self.names[0], "data_dir": str(self._data), "nodes": nodes}
+        etcd = {"etcd_port": self._etcd_ports[name]} if self._etcd_ports else {}
         document = {
             "cluster": cluster,
-            "server": {"raft_port": self.raft_ports[name]},
+            "server": {"raft_port": self.raft_ports[name], **etcd},
             "logging": {"level": "warning"},
             **self._settings,
         }
@@ -138,6 +141,10 @@ class Nodes:
         """Return a node's HTTP address."""
         return f"127.0.0.1:{self._http_ports[name]}"
 
+    def etcd_url(self, name: str) -> str:
+        """Return the URL of a node's etcd port."""
+        return f"http://127.0.0.1:{self._etcd_ports[name]}"
+
     @property
     def endpoints(self) -> str:
         """The binary protocol addresses of all nodes, comma-separated."""
@@ -192,6 +199,7 @@ def running(
     delay_ms: float = 0.0,
     checkout: Path = CHECKOUT,
     credentials: bytes = b"",
+    etcd: bool = False,
 ) -> Iterator[Nodes]:
     """Start a cluster in a temporary directory under `parent` and wait for a leader. Remove both on exit."""
     parent.mkdir(parents=True, exist_ok=True)
@@ -202,7 +210,7 @@ def running(
     ):
         nodes = Nodes(
             Path(directory), servers, count=count, settings=settings, delay_ms=delay_ms, checkout=checkout,
-            credentials=credentials,
+            credentials=credentials, etcd=etcd,
         )  # fmt: skip
         after_stop.callback(nodes.discard_rows)
         nodes.start()

@@ -85,6 +85,11 @@ class Etcd:
                 return True
         return False
 
+    @property
+    def client_urls(self) -> list[str]:
+        """The URLs of all members."""
+        return self._clients
+
     def leader(self) -> str:
         """Return the name of the leader's process."""
         self._servers.until(self._find_leader)
@@ -105,7 +110,7 @@ class Etcd:
         return True
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
-        self._flush_write_buffer()
+        flush_write_buffer(self._leader)
         return self._run_http(load, data, seconds) if load.over_http else self._run_grpc(load, data, seconds)
 
     def _run_grpc(self, load: Load, data: Data, seconds: float) -> Measurement:
@@ -141,23 +146,23 @@ class Etcd:
         self._check(load, data, result.succeeded, result.response_bytes, self._revision() - revision)
         return result.measurement(server_cpu)
 
-    def _flush_write_buffer(self) -> None:
-        """Make etcd shrink its write buffer after a burst of writes. Without this, reads in etcd 3.4 are half as fast.
-
-        etcd copies the buffer of uncommitted writes for every read, at the largest size that the buffer has reached. It
-        drops the buffer only at a commit without key writes since the previous one. A lease grant triggers such a
-        commit.
-        """
-        for _ in range(FLUSH_COMMITS):
-            post(self._leader, "/v3/lease/grant", {"TTL": "3600"})
-            time.sleep(COMMIT_INTERVAL_S)
-
     def _check(self, load: Load, data: Data, succeeded: int, response_bytes: int, writes: int) -> None:
         """Verify that etcd did the counted work. gRPC reports errors in a trailer, with HTTP status 200."""
         if load.reads and response_bytes < succeeded * data.value_bytes:
             raise BenchmarkError("etcd responded to reads without their values")
         if not load.reads and writes < succeeded:
             raise BenchmarkError(f"etcd applied {writes} writes, but the load generator counted {succeeded}")
+
+
+def flush_write_buffer(url: str) -> None:
+    """Make etcd shrink its write buffer after a burst of writes. Without this, reads in etcd 3.4 are half as fast.
+
+    etcd copies the buffer of uncommitted writes for every read, at the largest size that the buffer has reached. It
+    drops the buffer only at a commit without key writes since the previous one. A lease grant triggers such a commit.
+    """
+    for _ in range(FLUSH_COMMITS):
+        post(url, "/v3/lease/grant", {"TTL": "3600"})
+        time.sleep(COMMIT_INTERVAL_S)
 
 
 def _call(load: Load, data: Data) -> tuple[str, bytes]:

@@ -1,0 +1,76 @@
+"""Three nodes of fastkv or of etcd, as an etcd client sees them."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from bench.cluster.nodes import running
+from bench.compare.etcd import Etcd, flush_write_buffer, post
+from bench.compare.system import BenchmarkError
+from bench.processes import Servers
+from tests.etcd.client import EtcdClient
+
+VALUE = b"v" * 128
+FILL_BATCH = 128
+"""The most operations that a Txn may have by default."""
+
+
+@dataclass(frozen=True)
+class Store:
+    """A running cluster. `directory` is for temporary files."""
+
+    name: str
+    urls: Sequence[str]
+    servers: Servers
+    directory: Path
+
+    def leader_url(self) -> str:
+        """Wait for a leader, and return its URL."""
+        return self.servers.until(lambda: next(filter(_is_leader, self.urls), ""))
+
+    def cpu_seconds(self) -> float:
+        """Return the CPU time of all nodes so far."""
+        return sum(self.servers.cpu_seconds().values())
+
+    def connect(self) -> Any:
+        """Return a gRPC client of the leader, as a context manager."""
+        return EtcdClient(self.leader_url())
+
+    def fill(self, keys: Sequence[bytes]) -> None:
+        """Write every key once. Raises BenchmarkError if a write fails."""
+        with self.connect() as client:
+            for start in range(0, len(keys), FILL_BATCH):
+                puts = [{"request_put": {"key": key, "value": VALUE}} for key in keys[start : start + FILL_BATCH]]
+                if not client.call("KV/Txn", success=puts).succeeded:
+                    raise BenchmarkError(f"{self.name} failed to store the initial keys")
+        flush_write_buffer(self.leader_url())
+
+
+def _is_leader(url: str) -> bool:
+    status = post(url, "/v3/maintenance/status", {})
+    return bool(status.get("leader") == status["header"]["member_id"])
+
+
+@contextmanager
+def fastkv_store(parent: Path) -> Iterator[Store]:
+    """Run fastkv in a temporary directory under `parent`."""
+    with running("fastkv", parent, etcd=True) as nodes, tempfile.TemporaryDirectory(dir=parent.resolve()) as directory:
+        yield Store("fastkv", [nodes.etcd_url(name) for name in nodes.names], nodes.servers, Path(directory))
+
+
+@contextmanager
+def etcd_store(parent: Path) -> Iterator[Store]:
+    """Run etcd in a temporary directory under `parent`."""
+    with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
+        etcd = Etcd()
+        etcd.start(Path(directory), servers)
+        try:
+            yield Store("etcd", etcd.client_urls, servers, Path(directory))
+        finally:
+            for name in servers.pids:       # after SIGTERM, the leader would spend seconds on a leadership transfer
+                servers.kill(name)
