@@ -38,7 +38,7 @@ def embedded(message, numbers):
 
 
 def repeats_a_oneof(txn):
-    """Return whether an operation has several requests. `protobuf` merges them; fastkv reads only the last."""
+    """Return whether an operation has several requests. `protobuf` merges them; fastkv refuses them."""
     for operation in embedded(txn, (2, 3)):
         requests = embedded(operation.data, (1, 2, 3, 4))
         if len(requests) > 1 or any(repeats_a_oneof(each.data) for each in requests if each.field_number == 4):
@@ -59,10 +59,10 @@ def test_damaged_requests_mean_what_protobuf_decodes(name):
             request.ParseFromString(message)
         except DecodeError:
             rejected += 1
-            is_refused = isinstance(translate(method, message), int)
-            assert is_refused or (name == "txn" and repeats_a_oneof(message)), message
+            assert isinstance(translate(method, message), int), message
         else:
             if name == "txn" and repeats_a_oneof(message):
+                assert isinstance(translate(method, message), int), message
                 continue
             accepted += 1
             request.DiscardUnknownFields()
@@ -80,6 +80,14 @@ def test_unknown_fields_are_skipped(name):
 
 def field(number, contents):
     return bytes([number << 3 | 2]) + pb.PutRequest(key=contents).SerializeToString()[1:]
+
+
+def test_an_operation_cannot_hide_a_request_from_validation():
+    unchecked = pb.TxnRequest(success=[{"request_put": {"key": b"k"}}] * 1000).SerializeToString()
+    sorting = pb.TxnRequest(success=[{"request_range": {"key": b"k", "sort_target": "MOD"}}]).SerializeToString()
+    message = field(2, field(4, unchecked) + field(4, sorting))
+    assert len(pb.TxnRequest.FromString(message).success[0].request_txn.success) == 1001
+    assert translate(Method.TXN_OP, message) == Problem.MALFORMED
 
 
 def test_nesting_is_bounded():

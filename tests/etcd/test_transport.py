@@ -17,6 +17,7 @@ from h2.settings import SettingCodes
 
 from fastkv._core.grpc.call import Code
 from fastkv._core.grpc.connection import MAX_STREAMS
+from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
@@ -121,6 +122,17 @@ def test_calls_wait_while_responses_are_unread_and_continue_once_the_window_is_r
             assert pb.RangeResponse.FromString(client.data[stream][5:]).kvs[0].value == bytes(VALUE_BYTES)
         else:
             assert client.statuses[stream] == (Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+
+
+@pytest.mark.parametrize("sort_target", ["KEY", "MOD"])
+def test_unread_results_of_writes_are_bounded_and_reported_as_outcome_unknown(client, sort_target):
+    read = {"request_range": {"key": b"large", "sort_target": sort_target}}
+    txn = pb.TxnRequest(success=[{"request_put": {"key": b"written"}}, *[read] * 100])
+    for _ in range(20):     # 10 MB each, and all are dispatched before the first result
+        client.start("KV/Txn", framed(txn.SerializeToString()))
+    client.sync()
+    client.read_until(lambda: client.statuses)
+    assert set(client.statuses.values()) == {errors.TIMEOUT}
 
 
 def test_connections_beyond_the_limit_are_told_why(node):

@@ -119,6 +119,12 @@ def test_a_watch_sees_expiry_as_deletion_and_no_other_database(stream, cluster, 
     assert (put.kv.value, put.kv.lease, delete.type) == (b"value", 0, pb.EventType.DELETE)
 
 
+def test_a_watch_with_too_many_filters_is_refused(stream):
+    refusal = stream.create(b"filtered", filters=[9] * 1000)     # scanning millions would stall the node for seconds
+    assert (refusal.canceled, "too many filters" in refusal.cancel_reason) == (True, True)
+    assert not stream.create(b"filtered", filters=[0, 1, 0, 9]).canceled
+
+
 def test_a_bound_may_be_longer_than_any_key(stream, kv):
     assert not stream.create(b"long" * 20_000, range_end=b"long" * 19_999 + b"lonh").canceled
     stream.create(b"long", range_end=b"long" + b"\xff" * 80_000)

@@ -167,6 +167,11 @@ cdef class Call(Sink):
         """Whether reads must be rejected because the client has too many unread responses."""
         return False
 
+    @property
+    def overflowing(self):
+        """Whether the client has so many unread responses that even the large results of writes must be dropped."""
+        return False
+
     # -- the transport's part ------------------------------------------------------------------------------------------
 
     cpdef int write_message(self, bytes message) except -1:

@@ -47,6 +47,7 @@ cdef enum:
     RESETS_PER_S = 100_000              # clients cancel calls by resetting their streams
     MESSAGES_PER_TURN = 512             # dispatched without returning to the event loop
     BYTES_PER_TURN = 4 << 20            # dispatched, or framed, without returning to the event loop
+    UNREAD_RESULTS_BYTES = 128 << 20    # of writes that were in flight when the connection became congested
     SEND_BYTES = 256 << 10
     MAX_CACHED_TOKENS = 16
     NO_ERROR = 0
@@ -128,6 +129,11 @@ cdef class GrpcCall(Call):
     def congested(self):
         """Whether reads must be rejected because the client has too many unread responses."""
         return self.connection.is_congested(self.connection.output_bytes)
+
+    @property
+    def overflowing(self):
+        """Whether the client has so many unread responses that even the large results of writes must be dropped."""
+        return self.connection.is_congested(self.connection.output_bytes - UNREAD_RESULTS_BYTES)
 
     cdef inline void count_output(self, Py_ssize_t nbytes) noexcept:
         self.output_bytes += nbytes

@@ -57,6 +57,8 @@ cdef class KvHandler(Handler):
         cdef bytes response
         if status != Status.OK and status != Status.KEY_NOT_FOUND:
             return finish_with_error(call, status, (<const char*>body)[:body_bytes] if body_bytes else b"")
+        if body_bytes > SMALL_RECORD_BYTES and isinstance(self, CommandHandler) and call.overflowing:
+            return finish_with_error(call, Status.OUTCOME_UNKNOWN, b"")
         try:
             response = self.encode(call, request_id, status == Status.OK, head, Key(body, body_bytes))
         except Exception:           # it must not interrupt the apply, and a write has been done
@@ -175,6 +177,10 @@ cdef class InnerCall(Call):
     @property
     def congested(self):
         return self.outer.congested
+
+    @property
+    def overflowing(self):
+        return self.outer.overflowing
 
     cpdef int write_message(self, bytes message) except -1:
         self.response = message

@@ -281,6 +281,8 @@ cdef class Translator:
         cursor_init(&cursor, message.at, message.nbytes)
         while next_field(&cursor, &field):
             if field.tag & 7 == WIRE_BYTES and field.tag >> 3 <= <uint32_t>TXN_OP:
+                if chosen.tag:      # the fallback's decoder would merge the two, and execute what is not checked here
+                    refuse(MALFORMED)
                 chosen = field
         if is_bytes(&chosen, RANGE_OP):
             return self.add_range(contents(&chosen))

@@ -42,7 +42,7 @@ def handlers(context: Context) -> dict[str, Handler]:
         context.service.kv.compact(call.caller, request.revision, done)
 
     other_ranges = PythonHandler("KV/Range", partial(serve_range, context))
-    other_txns = PythonHandler("KV/Txn", partial(txn_ranges.serve_txn, context))
+    other_txns = PythonHandler("KV/Txn", partial(txn_ranges.serve_txn, context, txn_ranges.HeldResults()))
     return {
         "KV/Range": RangeHandler(PROBLEMS, other_ranges.on_message),
         "KV/Put": CommandHandler(Method.PUT_OP, PROBLEMS),

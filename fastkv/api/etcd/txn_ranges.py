@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from fastkv._core.codes import MAX_TXN_RESULT_BYTES, Status
@@ -22,6 +23,10 @@ from fastkv.api.etcd.schema import pb
 
 log = logging.getLogger(__name__)
 
+MAX_HELD_BYTES = 128 << 20
+SMALL_RESULT_BYTES = 4096
+"""Results up to this size are exempt from the limits on memory."""
+
 Path = tuple[int, ...]
 """The position of a branch or an operation: at each level, whether it is in the success branch, then its index."""
 
@@ -30,15 +35,24 @@ class _FailedError(Exception):
     """The call fails. The arguments are the code and the text."""
 
 
-def serve_txn(context: Context, call: Call, request: Any) -> None:
+@dataclass(slots=True)
+class HeldResults:
+    """The size of the results that a node's unfinished transactions hold. Beyond MAX_HELD_BYTES, more are dropped."""
+
+    nbytes: int = 0
+
+
+def serve_txn(context: Context, held: HeldResults, call: Call, request: Any) -> None:
     """Serve a `pb.TxnRequest` that the compiled handler has validated."""
-    task = asyncio.get_running_loop().create_task(_Transaction(context, call).run(request))
+    task = asyncio.get_running_loop().create_task(_Transaction(context, held, call).run(request))
     call.on_close = task.cancel
 
 
 class _Transaction:
-    def __init__(self, context: Context, call: Call) -> None:
+    def __init__(self, context: Context, held: HeldResults, call: Call) -> None:
         self._context = context
+        self._held, self._held_bytes = held, 0
+        self._drop_status = Status.OVERLOADED  # until a write may have been done
         self._call = call
         self._selections: dict[Path, Any] = {}
         self._past: dict[Path, bytes] = {}
@@ -54,14 +68,22 @@ class _Transaction:
                 await self._execute(pb.TxnRequest(failure=request.failure))
             for operations in self._removed:
                 del operations[:]
+            if any(map(_writes, [*request.success, *request.failure])):
+                self._drop_status = Status.OUTCOME_UNKNOWN
             response = await self._execute(request)
             await self._complete(response, ())
-            self._call.respond(response.SerializeToString())
+            message = response.SerializeToString()
+            if len(message) > SMALL_RESULT_BYTES and self._call.overflowing:
+                self._call.fail(self._drop_status)
+            else:
+                self._call.respond(message)
         except _FailedError as failed:
             self._call.finish(*failed.args)
         except Exception:
             log.exception("an etcd transaction failed unexpectedly")
             self._call.fail(Status.OUTCOME_UNKNOWN)
+        finally:
+            self._held.nbytes -= self._held_bytes
 
     async def _execute(self, plain: Any) -> Any:
         return pb.TxnResponse.FromString(await self._ask(lambda inner: inner.receive(plain.SerializeToString())))
@@ -69,7 +91,15 @@ class _Transaction:
     async def _ask(self, start: Callable[[Call], None]) -> bytes:
         """Return the response to a call that `start` begins."""
         results: asyncio.Queue[tuple[int, str, bytes]] = asyncio.Queue()
-        inner = InnerCall(self._call, lambda *result: results.put_nowait(result))
+
+        def done(code: int, text: str, response: bytes) -> None:
+            if len(response) > SMALL_RESULT_BYTES and self._held.nbytes > MAX_HELD_BYTES:
+                (code, text), response = errors.error_of(self._drop_status), b""
+            self._held.nbytes += len(response)
+            self._held_bytes += len(response)
+            results.put_nowait((code, text, response))
+
+        inner = InnerCall(self._call, done)
         try:
             start(inner)
             code, text, response = await results.get()

@@ -39,12 +39,14 @@ REQUEST_OVERHEAD_BYTES = 512
 MIN_LEADERLESS_S = 5.0
 LEADERLESS_ELECTIONS = 4
 """A stream that requires a leader ends after this many election timeouts without one, or after MIN_LEADERLESS_S."""
+MAX_FILTERS = 64
 NO_WATCH = -1
 """The watch ID of a refusal, and of progress for all watches of a stream."""
 
 PERMISSION_DENIED = f"rpc error: code = PermissionDenied desc = {errors.PERMISSION_DENIED.text}"
 EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
+TOO_MANY_FILTERS = f"fastkv: too many filters; a watch may have {MAX_FILTERS}"
 TOO_MANY_WATCHES = "fastkv: too many watches on this node; raise limits.watches"
 
 
@@ -257,7 +259,7 @@ class WatchStream:
     def _run_batch(self, count: int, is_permitted: bool) -> None:
         if not is_permitted:
             self._interrupt("this node cannot confirm the user's permissions")
-        for _ in range(count):
+        for remaining in reversed(range(count)):
             if self.call.is_finished:
                 return
             request = self._take_request()
@@ -269,6 +271,9 @@ class WatchStream:
             elif request.HasField("progress_request"):
                 self._progress_revision = self._table.revision
                 self._answer_progress()
+                if remaining:       # it has visited every watch of the stream, so let the event loop run
+                    self._loop.call_soon(self._run_batch, remaining, True)
+                    return
         if self._requests:
             self._start_batch()
 
@@ -292,6 +297,8 @@ class WatchStream:
 
     def _refusal(self, request: Any) -> str:
         """Return why a watch cannot be created, or an empty string."""
+        if len(request.filters) > MAX_FILTERS:
+            return TOO_MANY_FILTERS
         if not self._may_read(filter_of(request)):
             return PERMISSION_DENIED
         if request.range_end not in (b"", b"\0") and (request.key or b"\0") >= request.range_end:
@@ -317,7 +324,7 @@ class WatchStream:
 
     def _cancel_compacted(self, watch: EtcdWatch) -> None:
         revision = self._table.revision
-        self._cancel(watch, compact_revision=self._oldest_start())
+        self._cancel(watch, revision=0, compact_revision=self._oldest_start())      # as in etcd, the header has none
         if self._table.history.compacted >= revision and watch.revision + 1 == revision:
             self._shared.advance_revision(revision)
 
