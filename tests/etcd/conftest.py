@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 
 import grpc
@@ -31,8 +32,14 @@ def etcd(cluster):
 @pytest.fixture(scope="module")
 def real_etcd_url(tmp_path_factory):
     """The URL of a new single-node etcd. Mark the test with `needs("etcd")`."""
+    with running_etcd(tmp_path_factory.mktemp("etcd")) as url:
+        yield url
+
+
+@contextlib.contextmanager
+def running_etcd(directory):
+    """Run a new single-node etcd, and yield its URL."""
     client_url, peer_url = (f"http://{HOST}:{port}" for port in free_ports(2))
-    directory = tmp_path_factory.mktemp("etcd")
     command = [
         "etcd", "--data-dir", directory / "data", "--initial-cluster", f"default={peer_url}",
         "--listen-client-urls", client_url, "--advertise-client-urls", client_url,

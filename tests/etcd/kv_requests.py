@@ -1,10 +1,11 @@
-"""Random requests of etcd's KV service, on a few keys so that they interact."""
+"""Random requests of etcd's KV, Lease and Watch services, on a few keys so that they interact."""
 
 from __future__ import annotations
 
 from fastkv.api.etcd.schema import pb
 
-NAMES = (b"a", b"b", b"b/1", b"b/2", b"c", b"d", b"\xff", b"\xff\xff")
+NAMES = (b"\0", b"a", b"a\0", b"b", b"b/1", b"b/2", b"b" * 600, b"c", b"\xff", b"\xff\xff")
+"""Few enough that Go's sort keeps equal items in order."""
 
 
 class Requests:
@@ -29,14 +30,14 @@ class Requests:
     def range(self):
         request = pb.RangeRequest(
             **self.keys(), limit=self.random.choice((0, 0, 1, 2, -1, 1 << 40)), keys_only=self.chance(0.2),
-            count_only=self.chance(0.1),
+            count_only=self.chance(0.1), serializable=self.chance(0.1),
         )  # fmt: skip
-        if self.chance(0.15):
+        if self.chance(0.3):
             request.sort_order, request.sort_target = self.random.randrange(3), self.random.randrange(5)
         for name in ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"):
             if self.chance(0.04):
                 setattr(request, name, self.some_revision())
-        if self.chance(0.1):
+        if self.chance(0.2):
             request.revision = self.some_revision()
         return request
 
@@ -78,3 +79,20 @@ class Requests:
             success=[self.operation(depth) for _ in range(self.random.randrange(4))],
             failure=[self.operation(depth) for _ in range(self.random.randrange(4))],
         )
+
+    def lease(self):
+        return pb.LeaseID(ID=self.random.choice((*self.leases, 0, 404)))
+
+    def grant(self):
+        return pb.LeaseGrantRequest(ID=self.random.choice(self.leases), TTL=self.random.choice((3600, 7200, 1 << 40)))
+
+    def time_to_live(self):
+        return pb.LeaseTimeToLiveRequest(ID=self.lease().ID, keys=self.chance(0.8))
+
+    def watch(self):
+        start = self.random.choice((0, self.revision, max(1, self.revision + self.random.randrange(-30, 9))))
+        return pb.WatchCreateRequest(
+            **self.keys(), start_revision=start, prev_kv=self.chance(0.5), fragment=self.chance(0.2),
+            filters=self.random.choice(([], [], [pb.FilterType.NOPUT], [pb.FilterType.NODELETE])),
+            watch_id=self.random.choice((0, 5)),
+        )  # fmt: skip

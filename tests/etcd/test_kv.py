@@ -1,18 +1,14 @@
-"""etcd's KV service on a follower of a real cluster, with a real etcd as the reference."""
+"""etcd's KV service on a follower of a real cluster."""
 
 from __future__ import annotations
 
 from random import Random
 
 import grpc
-import pytest
 
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import pb
-from fastkv.testing import TemporaryCluster
-from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.conftest import SETTINGS
-from tests.etcd.kv_requests import Requests
+from tests.etcd.client import TIMEOUT_S
 
 
 def outcome(client, method, request):
@@ -33,62 +29,6 @@ def put(key, **fields):
 
 def get(key, **fields):
     return pb.RequestOp(request_range=pb.RangeRequest(key=key, **fields))
-
-
-def operations(txn):
-    for operation in (*txn.success, *txn.failure):
-        yield operation
-        if operation.HasField("request_txn"):
-            yield from operations(operation.request_txn)
-
-
-def is_comparable(txn):
-    """Return False if the outcome may differ by design (docs/etcd.md), or is undefined in etcd."""
-    steps = list(operations(txn))
-    ranges = [step.request_range for step in steps if step.HasField("request_range")]
-    nested = [inner for step in steps for inner in operations(step.request_txn)]
-    return (
-        all(has_defined_order(each) and each.revision >= 0 for each in ranges)
-        and not any(step.request_delete_range.range_end == b"\0" for step in steps)
-        and not any(step.HasField("request_delete_range") or step.request_range.revision > 0 for step in nested)
-        # With several errors, either may be reported.
-        and sum(
-            step.request_range.revision > 0 or step.request_put.ignore_value or step.request_put.ignore_lease
-            for step in steps
-        ) < 2
-    )  # fmt: skip
-
-
-def has_defined_order(request):
-    return request.sort_target == pb.SortTarget.KEY  # etcd's sort is not stable
-
-
-@pytest.mark.needs("etcd")
-def test_random_requests_get_the_responses_of_etcd(real_etcd_url):
-    random = Random(35)
-    requests = Requests(random)
-    kinds = {"KV/Range": requests.range, "KV/Put": requests.put, "KV/DeleteRange": requests.delete}
-    with (
-        TemporaryCluster(1, etcd=True, settings=SETTINGS) as cluster,
-        EtcdClient(cluster.nodes[0].etcd_url) as ours,
-        EtcdClient(real_etcd_url) as theirs,
-    ):
-        for lease in requests.leases:
-            for client in (ours, theirs):
-                client.call("Lease/LeaseGrant", ID=lease, TTL=3600)
-        for _ in range(800):
-            method = random.choice([*kinds, "KV/Put", "KV/Put", *["KV/Txn"] * 8])
-            request = kinds.get(method, requests.txn)()
-            if random.random() < 0.01:
-                method, request = "KV/Compact", pb.CompactionRequest(revision=max(1, requests.some_revision()))
-            if (method == "KV/Txn" and not is_comparable(request)) or (
-                method == "KV/Range" and not has_defined_order(request)
-            ):
-                continue
-            expected = outcome(theirs, method, request)
-            assert outcome(ours, method, request) == expected, f"{method} at {requests.revision}: {request}"
-            if not isinstance(expected, tuple):
-                requests.revision = expected.header.revision
 
 
 def test_a_transaction_finds_the_oldest_key_as_a_lock_does(etcd):

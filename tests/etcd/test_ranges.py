@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import random
 
 import grpc
 import pytest
 
-from fastkv.api.etcd.ranges import select
 from fastkv.api.etcd.schema import pb
 from fastkv.testing import TemporaryCluster
 from tests.etcd.client import EtcdClient
 
 LIMIT_BYTES = 256 << 10
-KEYS = [b"\0", b"a", b"a\0", b"ab", b"b", b"b" * 600, b"c", b"d", b"\xff", b"\xff\xff"]
-"""Few enough that Go's sort keeps equal items in order."""
 
 
 @pytest.fixture(scope="module")
@@ -38,47 +34,6 @@ def put_all(client, keys, value=b"v"):
     for at in range(0, len(keys), 100):
         puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=value)) for key in keys[at : at + 100]]
         client.call("KV/Txn", success=puts)
-
-
-def random_request(rng, revision):
-    fields = {"key": rng.choice([b"\0", b"\0", b"a", b"", *KEYS]), "range_end": rng.choice([b"\0"] * 9 + [b"", *KEYS])}
-    for name, chance, values in [
-        ("limit", 0.6, [-1, 1, 2, 3, 9, 1000]),
-        ("revision", 0.4, range(-1, revision + 3)),
-        ("sort_order", 0.5, range(3)),
-        ("sort_target", 0.5, range(5)),
-        *((name, 0.15, [True]) for name in ("keys_only", "count_only", "serializable")),
-        *((f"{side}_{of}_revision", 0.1, range(-1, revision)) for side in ("min", "max") for of in ("mod", "create")),
-    ]:
-        if rng.random() < chance:
-            fields[name] = rng.choice(values)
-    return fields
-
-
-@pytest.mark.needs("etcd")
-def test_random_requests_get_the_responses_of_etcd(real_etcd_url):
-    rng = random.Random(1)
-    with (
-        TemporaryCluster(etcd=True) as cluster,
-        EtcdClient(cluster.nodes[0].etcd_url) as ours,
-        EtcdClient(real_etcd_url) as real,
-    ):
-        for _ in range(60):
-            key, value, deletes = rng.choice(KEYS), rng.randbytes(rng.randrange(3)), rng.random() < 0.15
-            for client in (ours, real):
-                if deletes:
-                    client.call("KV/DeleteRange", key=key)
-                else:
-                    done = client.call("KV/Put", key=key, value=value)
-        for client in (ours, real):
-            client.call("KV/Compact", revision=10)
-        for _ in range(600):
-            fields = random_request(rng, done.header.revision)
-            expected = outcome(real, **fields)
-            assert outcome(ours, **fields) == expected, fields
-            if isinstance(expected[0], int):
-                whole = real.call("KV/Range", **{name: fields.get(name) for name in ("key", "range_end", "revision")})
-                assert select(list(whole.kvs), pb.RangeRequest(**fields)) == expected[1:3], fields
 
 
 def test_pages_from_all_nodes_show_one_revision_while_writes_continue(cluster, etcd):
