@@ -186,6 +186,25 @@ def test_roles_apply_to_every_method(change, client):
             next(client.stub(method)(request, metadata=[("token", token)], timeout=TIMEOUT_S))
 
 
+def test_a_user_who_may_only_write_cannot_read_through_any_option(change, client):
+    change(set="role", name="drop", read=[], write=["drop/*"])
+    change(set="user", name="writer", password=PASSWORD, roles=["drop"])
+    token = log_in(client, "writer")
+    revision = client.call("KV/Put", [("token", token)], key=b"drop/a").header.revision
+    one, both = {"key": b"drop/a"}, {"key": b"drop/", "range_end": b"drop0"}
+    options = [{"count_only": True}, {"revision": revision}, {"sort_target": "MOD"}, {"serializable": True}]
+    reads = [{**keys, **option} for keys in (one, both) for option in options]
+    denied = [
+        ("KV/Put", {**one, "prev_kv": True}),
+        *(("KV/DeleteRange", {**keys, "prev_kv": True}) for keys in (one, both)),
+        *(("KV/Txn", {"compare": [keys]}) for keys in (one, both)),
+        *(("KV/Range", read) for read in reads),
+        *(("KV/Txn", {"success": [{"request_txn": {"success": [{"request_range": read}]}}]}) for read in reads),
+    ]
+    for method, fields in denied:
+        assert error_of(client, method, token, **fields) == errors.PERMISSION_DENIED, (method, fields)
+
+
 def test_a_stream_ends_with_its_token(change, client):
     change(set="user", name="watcher", password=PASSWORD, roles=["app"])
     requests = queue.Queue()
