@@ -64,6 +64,7 @@ def transcript(client):
     first = client.call("KV/Put", key=b"same/a", value=b"1").header.revision
     client.call("KV/Txn", success=[{"request_put": {"key": key, "value": b"2"}} for key in (b"same/b", b"same/a")])
     client.call("KV/DeleteRange", key=b"same/", range_end=b"same0")
+    client.call("KV/Range", key=b"same/a")      # a follower may acknowledge a write before it has applied it
     everything = {"range_end": b"same0", "start_revision": first}
     with WatchStream(client) as stream:
         responses = []
@@ -228,6 +229,11 @@ def test_a_node_without_history_lets_the_next_watch_start_and_reports_progress_b
         assert (responses[-1].header.revision, error) == (newest, errors.STOPPED)
 
 
+def has_administrator(client):
+    login = pb.AuthenticateRequest(name="root", password="password")
+    return client.stub("Auth/Authenticate").future(login, timeout=TIMEOUT_S).exception() is None
+
+
 @pytest.fixture
 def auth_node(tmp_path):
     """An etcd client and an administrator's fastkv client, of a node that requires authentication."""
@@ -243,6 +249,7 @@ def auth_node(tmp_path):
         try:
             with EtcdClient(f"http://{HOST}:{etcd_port}") as client:
                 grpc.channel_ready_future(client.channel).result(TIMEOUT_S)
+                wait_until(lambda: has_administrator(client))
                 with connect(f"{HOST}:{raft_port}", user="root", password="password", timeout=TIMEOUT_S) as kv:
                     yield client, kv
         finally:
