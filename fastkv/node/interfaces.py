@@ -101,6 +101,8 @@ class NodeParameters:
     """The nodes' binary protocol addresses from this node's configuration."""
     watches: int = 16_384
     """The maximum number of open watches."""
+    prompt_watches: bool = False
+    """Whether a follower with watches asks for the commit index instead of waiting for it."""
     databases: int = 16
     """Clients may use the databases with lower numbers."""
     watch_unread_bytes: int = 1 << 20

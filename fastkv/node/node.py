@@ -100,6 +100,7 @@ class Node:
         self.ingress = Ingress(
             machine.table, wake, value_limit_bytes=value_limit_bytes, open_limit_bytes=open_limit_bytes
         )
+        self._prompt_watches = parameters.prompt_watches
         self.ingress.databases = parameters.databases
         self.ingress.clock, self.ingress.random_bits = clock, raft.rng.getrandbits
         self.watches = WatchRegistry(
@@ -341,6 +342,8 @@ class Node:
                 self._wake()
                 break
         self._reads.serve_by_lease(self.now)
+        if self._prompt_watches and len(self.watches):
+            self._reads.poll_commit()
         if installing := self._installer.busy:
             self._installer.advance()
         self._staleness.publish()

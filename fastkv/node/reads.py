@@ -25,7 +25,10 @@ from fastkv._core.frontend.read_batch import ReadBatch
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters
-from fastkv.raft import Raft
+from fastkv.raft import LEADER, Raft
+
+MAX_COMMIT_POLLS = 3
+"""Requests for the commit of the same entries. After these, a follower waits for the next heartbeat."""
 
 
 class _ReadIndexRequest:
@@ -67,6 +70,7 @@ class ReadPath:
         self._last_context = raft.rng.getrandbits(62)
         self._confirmed: list[tuple[int, ReadBatch, int, int]] = []
         """(read index, batch, deadline, ticket of the awaited disk read or 0) for each confirmed batch."""
+        self._polled_index = self._polls = 0
 
     @property
     def waiting(self) -> bool:
@@ -89,6 +93,21 @@ class ReadPath:
                 batch, now + parameters.leader_wait_ticks, now + parameters.request_timeout_ticks
             )
             self._send_request(now)
+
+    def poll_commit(self) -> None:
+        """Start a read if this follower has durable entries that it does not know to be committed.
+
+        The response has the leader's commit index, which otherwise arrives only with the next entries or heartbeat.
+        """
+        raft = self._raft
+        durable_index = raft.log.durable_index
+        if durable_index <= raft.commit_index or raft.role == LEADER or not raft.leader:
+            return
+        if durable_index != self._polled_index:
+            self._polled_index, self._polls = durable_index, 0
+        if self._polls < MAX_COMMIT_POLLS and self._request is None and not self._ingress.reads_waiting:
+            self._polls += 1
+            self._ingress.add_read_task(lambda: None, lambda status: None)
 
     def _send_request(self, now: int) -> None:
         request = self._request

@@ -279,6 +279,7 @@ class NodeBuilder:
             max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
             databases=limits.databases,
+            prompt_watches=bool(self._config.server.etcd_port),
             watch_unread_bytes=limits.watch_bytes,
             watch_progress_ticks=self._ticks(WATCH_PROGRESS_MS),
             lease_reads=raft.reads == "lease",

@@ -82,6 +82,7 @@ class Bench:
         open_limit_bytes: int = 8192,
         member_update_ticks: int = 1,
         memtable_bytes: int = 1 << 20,
+        prompt_watches: bool = False,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -126,6 +127,7 @@ class Bench:
             snapshot_window_bytes=4096,
             snapshot_timeout_ticks=30,
             lease_reads=lease_reads,
+            prompt_watches=prompt_watches,
             protocol_version=protocol_version,
         )
         self.clock_ns = 0
