@@ -90,7 +90,7 @@ def test_special_bytes_among_plain_ones_are_escaped() -> None:
 def test_an_item_is_formatted_as_one_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
     page = encode_scan_page(1, len(found), b"cursor", b"".join(map(encoded, found)))
     wanted = [
-        escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n"
+        escape_bytes(key) + ("" if keys_only or record.version >> 56 else f"\t{escape_bytes(record.value)}") + "\n"
         for key, record in found[:count]
     ]
     assert format_page(page, len(wanted), keys_only).decode() == "".join(wanted)
