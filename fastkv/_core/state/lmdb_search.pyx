@@ -189,7 +189,7 @@ cdef class LmdbSearch(StoreLookup):
                 raise WouldBlock(span)
             if result == CORRUPT:
                 raise AssertionError("a page of the store is corrupt")
-            end = span.end if walk.left > 0 else internal_key(0, key_bytes(walk.found[-2])) + b"\0"
+            end = span.end if walk.left > 0 else internal_key(0, key_bytes((walk.found - 2)[0])) + b"\0"
             if self.may_have_extended_keys(span.start, end):
                 return None
             return pack_short_keys(found, walk.found), walk.left > 0
