@@ -215,8 +215,13 @@ class Node:
         """Send the messages that waited for newly durable log writes. On a follower, that usually needs no pump."""
         self._persistence.release()
         self.transport.flush()
+        self._poll_commit()
         if self._checkpoint_due or self._installer.busy or self._needs_pump():
             self._wake()
+
+    def _poll_commit(self) -> None:
+        if self._prompt_watches and len(self.watches):
+            self._reads.poll_commit()
 
     def _needs_pump(self) -> bool:
         return self.raft.has_ready() or self._persistence.request_notification()
@@ -342,8 +347,7 @@ class Node:
                 self._wake()
                 break
         self._reads.serve_by_lease(self.now)
-        if self._prompt_watches and len(self.watches):
-            self._reads.poll_commit()
+        self._poll_commit()
         if installing := self._installer.busy:
             self._installer.advance()
         self._staleness.publish()

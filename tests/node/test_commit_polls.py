@@ -25,7 +25,9 @@ def follower_with_uncommitted_put(*, prompt=True, watched=True):
     batch = BatchBuilder()
     batch.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"v"))
     bench.receive(Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, batch.take())]))
-    bench.sync()
+    bench.log.complete(bench.log.submitted_ticket)
+    bench.wakes = 0
+    bench.node.durable()
     return bench, revisions
 
 
@@ -44,7 +46,7 @@ def answer_polls(bench, commit):
 
 def test_an_event_arrives_without_a_heartbeat():
     bench, revisions = follower_with_uncommitted_put()
-    assert revisions == []
+    assert (revisions, bench.wakes) == ([], 1)
     assert answer_polls(bench, commit=1) == 1
     assert revisions == [1]
 
