@@ -60,7 +60,7 @@ TICK_S = 0.25
 REPLACEABLE_AFTER_S = 5.0
 """When a connection that has made no authenticated call may be closed to admit a new one."""
 SHUTDOWN_NOTICE_S = 0.25
-"""How long calls are still accepted after clients were told to start no more: more than a round trip."""
+"""How long calls are still accepted after the first GOAWAY: more than a round trip."""
 DRAIN_CHECK_S = 0.01
 WAITING_METHODS = frozenset(METHODS[name].path.encode() for name in ("Lock/Lock", "Election/Campaign"))
 """The methods that, like streams, may take any time."""

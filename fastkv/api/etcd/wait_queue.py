@@ -165,7 +165,7 @@ class WaitQueue:
             raise
 
     async def _leave(self, key: bytes, joined: WriteResult) -> None:
-        """Delete the key, unless another call with the same lease may have told its client that it is first."""
+        """Delete the key, unless another call with the same lease may have reported that it is first."""
         requests = self._requests
         compares = [Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, joined.revision)]
         while True:
