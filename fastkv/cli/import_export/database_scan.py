@@ -65,7 +65,7 @@ class DatabaseScan:
 
     def _nonempty_from(self, first: int) -> list[int]:
         try:
-            counts = self._kv.status().get("databases", {})
+            counts = self._kv.status()["health"]["databases"]
         except (RequestError, NotDone):     # exporting does not require the permission to read the status
             return []
         return [db for db in map(int, counts) if db >= first]

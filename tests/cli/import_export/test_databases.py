@@ -13,9 +13,10 @@ from click.testing import CliRunner, Result
 
 from fastkv.cli import cli
 from fastkv.cli.import_export.database_scan import DatabaseScan
-from fastkv.client import Item, SyncScan
+from fastkv.client import Client, Item, SyncScan
 from fastkv.testing import TemporaryCluster
 from tests.api.redis.real_redis import RealRedis, installed
+from tests.e2e.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-databases")]
 
@@ -134,6 +135,18 @@ def test_a_cluster_without_databases_exports_and_refuses_other_databases() -> No
         assert run(cluster, "import", "-", stdin=lines).stdout == "1 new, 0 replaced, 0 unchanged, 1 refused\n"
         exported = run(cluster, "export")
         assert (json.loads(exported.stdout), exported.stderr) == ({"key": "a", "value": "0"}, "")
+
+
+def test_an_export_warns_about_databases_beyond_a_lowered_limit(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster
+        with Client(cluster.endpoints, db=4, timeout=60) as kv:
+            kv.put("a", "4")
+        node.stop()
+        cluster.config.write_text(cluster.config.read_text() + "limits: {databases: 4}\n")
+        cluster.start()
+        result = CliRunner().invoke(cli, ["export", "--endpoints", cluster.endpoints, "--timeout", "60"])
+    assert "warning: database 4: not exported, because limits.databases is too low" in result.stderr
 
 
 def test_a_collection_is_reported_instead_of_exported(
