@@ -199,6 +199,9 @@ class NodeService:
         db: int = 0,
     ) -> Callable[[], None]:
         """Watch for changes; see `EncodedService.watch`."""
+        if db >= self._node.ingress.databases:
+            notify(Status.INVALID_DATABASE, 0, b"")
+            return lambda: None
         watch: Watch | None = None
         ended = False
         keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
@@ -255,6 +258,8 @@ class NodeService:
                 text = action_denied(caller, f"inspect lease {lease_id}", f"owning it, or {READ_EVERYTHING}")
                 deliver(Status.PERMISSION_DENIED, 0, 0, text)
 
+        if self._reject_invalid_db(db, deliver):
+            return
         if lease_id or _may_read_everything(caller):
             self._after_read_index(serve, deliver)
         else:
@@ -278,6 +283,13 @@ class NodeService:
         else:
             deliver(Status.OK, 0, 0, b"")
 
+    def _reject_invalid_db(self, db: int, deliver: Deliver) -> bool:
+        """Deliver INVALID_DATABASE and return True unless clients may use `db`. For reads that bypass the ingress."""
+        if db < self._node.ingress.databases:
+            return False
+        deliver(Status.INVALID_DATABASE, 0, 0, status_message(Status.INVALID_DATABASE))
+        return True
+
     def _after_read_index(self, serve: Callable[[], None], deliver: Deliver) -> None:
         """Call `serve` once a read round has confirmed this node's state, or deliver the error."""
         ingress = self._node.ingress
@@ -293,6 +305,8 @@ class NodeService:
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver, db: int = 0) -> None:
         """Read keys from this node's local state; see `EncodedService.read_stale`."""
+        if self._reject_invalid_db(db, deliver):
+            return
         for key in keys:
             if not _may_read(caller, key, key + b"\0", db):
                 deliver(Status.PERMISSION_DENIED, 0, 0, key_denied(caller, KeyAccess.READS, key, db=db))
@@ -315,6 +329,8 @@ class NodeService:
 
     def scan(self, caller: Caller, body: bytes, deliver: Deliver, db: int = 0) -> None:
         """Read one page of a range; see `EncodedService.scan`."""
+        if self._reject_invalid_db(db, deliver):
+            return
         try:
             request = decode_scan_request(body)
         except ValueError as error:
