@@ -46,6 +46,7 @@ GRANTS: dict[str, list[object]] = {
     "one": [{"keys": "*", "db": 1}],
     "some": [{"keys": "p/*", "db": 1}, {"keys": "p/*", "db": 2}],
     "all": ["*"],
+    "copier": [{"keys": "from/*", "db": 0}, {"keys": "to/*", "db": 1}],
     "long": [{"keys": f"{LONG}{number:02}", "db": 3} for number in range(64)],
 }
 DATABASES = {"prefix": {0}, "zero": {0}, "one": {1}, "some": {1, 2}, "all": {0, 1, 2, 15}}
@@ -220,6 +221,15 @@ def test_channels_need_permission_in_database_0(node: Node) -> None:
         assert zero.publish("p/news", "hello") == 0
         with pytest.raises(redis.exceptions.NoPermissionError):
             one.publish("p/news", "hello")
+
+
+def test_copy_needs_permission_on_the_target_only_in_its_database(node: Node) -> None:
+    with as_redis(node, "copier") as client:
+        client.set("from/k", "v")
+        assert client.copy("from/k", "to/k", destination_db="1")
+        for db in ("0", "2"):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.copy("from/k", "to/k", destination_db=db)
 
 
 def fastkv_command(node: Node, *arguments: str) -> str:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from fastkv.api.redis.replies import CommandError, Reply, printable
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
 
 KeyHandler = Callable[[TxnBuffer, Sequence[bytes]], Reply]
 """Executes a command on keys and may be retried; see `txn_buffer`. Receives the arguments after the command name."""
@@ -65,6 +65,10 @@ class Command(NamedTuple):
     while_subscribed: bool = False
     """Whether the command is allowed for a RESP2 client in subscriber mode."""
     group: bool = False
+    locate: Callable[[Sequence[bytes], int, int], Sequence[DbKey]] | None = None
+    """For a command that can name another database, returns the keys to load instead of `keys`. Receives the arguments
+    after the command name, the selected database and the number of databases.
+    """
 
     def accepts_count(self, count: int) -> bool:
         """Return whether the command accepts `count` arguments, including its name."""

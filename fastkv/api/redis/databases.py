@@ -17,7 +17,7 @@ from fastkv.api.redis.scans import FIRST_KEY, read_page
 from fastkv.api.redis.server_commands import is_flush_mode
 from fastkv.api.redis.service_call import try_service
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
 from fastkv.service.results import TxnResult, WriteResult
 from fastkv.wire.requests import DeleteRange, Range, Txn
 
@@ -52,6 +52,10 @@ def move(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
             return 0
         keys.put_all({key: value})
     return int(keys.delete(key))
+
+
+def _locate_move(arguments: Sequence[bytes], db: int, databases: int) -> list[DbKey]:
+    return [(db, arguments[0]), (parse_db(arguments[1], databases), arguments[0])]
 
 
 async def swap(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -131,7 +135,7 @@ COMMANDS = (
     Command("dbsize", 1, on_session=size, no_multi=True),
     Command("flushall", -1, on_session=flush_all, writes=True, no_multi=True),
     Command("flushdb", -1, on_session=flush_db, writes=True, no_multi=True),
-    Command("move", 3, move, keys=ONE_KEY, reads=True, writes=True),
+    Command("move", 3, move, keys=ONE_KEY, reads=True, writes=True, locate=_locate_move),
     Command("select", 2, on_session=select),
     Command("swapdb", 3, on_session=swap, no_multi=True),
 )

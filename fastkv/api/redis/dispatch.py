@@ -7,6 +7,7 @@ reply. While `Session.fast_path_allowed` is true, the compiled connection execut
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from fastkv.api.redis import (
     bitops,
@@ -32,7 +33,7 @@ from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.session import BoundCommand, Session
-from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
 from fastkv.service.principal import ANONYMOUS
 
 KEY_MODULES = (strings, bitops, lcs, counters, expiry, keys, multi)
@@ -128,5 +129,8 @@ def _bind(session: Session, command: Command, arguments: Sequence[bytes]) -> Bou
         keys.db = db        # commands in other databases may share the buffer
         return on_keys(keys, rest)
 
-    read_keys = [(db, key) for key in command.keys.of(arguments)] if command.reads else ()
+    read_keys: Sequence[DbKey] = [(db, key) for key in command.keys.of(arguments)] if command.reads else ()
+    if command.locate is not None:
+        with suppress(CommandError):        # the handler reports an invalid argument
+            read_keys = command.locate(rest, db, session.service.config.limits.databases)
     return BoundCommand(run, keys=read_keys, writes=command.writes)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from fastkv.api.redis.command_table import ALL_KEYS, ONE_KEY, TWO_KEYS, Command
 from fastkv.api.redis.databases import SAME_OBJECT, parse_db
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString
-from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
 
 
 def delete(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
@@ -52,16 +52,7 @@ def renamenx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 def copy(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """COPY source destination [DB index] [REPLACE]: copy a key. Return 1 if it was copied, otherwise 0."""
     source, target, *options = arguments
-    replace, db = False, keys.db
-    rest = iter(options)
-    for option in rest:
-        database = next(rest, None) if option.lower() == b"db" else None
-        if option.lower() == b"replace":
-            replace = True
-        elif database is None:
-            raise CommandError(SYNTAX_ERROR)
-        else:
-            db = parse_db(database, keys.databases)
+    replace, db = _copy_options(options, keys.db, keys.databases)
     if source == target and db == keys.db:
         raise CommandError(SAME_OBJECT)
     value = keys.get(source)
@@ -72,6 +63,26 @@ def copy(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     return 1
 
 
+def _copy_options(options: Sequence[bytes], db: int, databases: int) -> tuple[bool, int]:
+    """Return whether to replace the destination, and its database, which defaults to `db`."""
+    replace = False
+    rest = iter(options)
+    for option in rest:
+        database = next(rest, None) if option.lower() == b"db" else None
+        if option.lower() == b"replace":
+            replace = True
+        elif database is None:
+            raise CommandError(SYNTAX_ERROR)
+        else:
+            db = parse_db(database, databases)
+    return replace, db
+
+
+def _locate_copy(arguments: Sequence[bytes], db: int, databases: int) -> list[DbKey]:
+    _, target_db = _copy_options(arguments[2:], db, databases)
+    return [(db, arguments[0]), (target_db, arguments[1])]
+
+
 COMMANDS = (
     Command("del", -2, delete, keys=ALL_KEYS, reads=True, writes=True),
     Command("unlink", -2, delete, keys=ALL_KEYS, reads=True, writes=True),
@@ -79,6 +90,6 @@ COMMANDS = (
     Command("touch", -2, exists, keys=ALL_KEYS, reads=True),
     Command("rename", 3, rename, keys=TWO_KEYS, reads=True, writes=True),
     Command("renamenx", 3, renamenx, keys=TWO_KEYS, reads=True, writes=True),
-    Command("copy", -3, copy, keys=TWO_KEYS, reads=True, writes=True),
+    Command("copy", -3, copy, keys=TWO_KEYS, reads=True, writes=True, locate=_locate_copy),
     Command("type", 2, type_of, keys=ONE_KEY, reads=True),
 )
