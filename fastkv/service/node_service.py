@@ -14,6 +14,7 @@ from fastkv._core.frontend.denials import action_denied, admin_denied, key_denie
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.operations import KeyAccess
+from fastkv._core.state.leases import LISTED_LEASE
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
@@ -237,9 +238,11 @@ class NodeService:
         def serve() -> None:
             leases, now_ms = self._node.leases, self._node.time.now_ms
             if not lease_id:
-                listed = leases.list_leases()
+                packed = leases.pack_leases()
+                listed = range(0, len(packed), LISTED_LEASE.size)
 
-                def encoded(some: Sequence[tuple[int, int, int, int]]) -> bytes:
+                def encoded(offsets: Sequence[int]) -> bytes:
+                    some = (LISTED_LEASE.unpack_from(packed, offset) for offset in offsets)
                     return encode_lease_list(
                         [Lease(one, ttl, max(0, deadline - now_ms), count) for one, ttl, deadline, count in some]
                     )

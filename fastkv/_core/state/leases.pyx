@@ -11,9 +11,11 @@ A lease from an etcd snapshot has the deadline 0 until the next time entry start
 first leader proposes that entry immediately.
 """
 
-from cpython.bytes cimport PyBytes_FromStringAndSize
+from struct import Struct
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
-from libc.stdlib cimport calloc, free, malloc, realloc
+from libc.stdlib cimport calloc, free, malloc, qsort, realloc
 from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -25,6 +27,14 @@ from fastkv._core.state.prefetch cimport prefetch
 
 cdef enum:
     FIRST_BUCKETS = 64
+
+cdef struct ListedLease:
+    uint64_t lease_id
+    uint64_t ttl_ms
+    uint64_t deadline
+    uint64_t count
+
+LISTED_LEASE = Struct("=4Q")
 
 
 cdef bint is_valid_ttl(uint64_t ttl_ms) noexcept nogil:
@@ -61,6 +71,11 @@ cdef bint precedes(const Expiry* a, const Expiry* b) noexcept nogil:
     return compare_keys(
         entry_key(<ExpiringKey*>a), (<const ExpiringKey*>a).key_len,
         entry_key(<ExpiringKey*>b), (<const ExpiringKey*>b).key_len) < 0
+
+
+cdef int compare_ids(const void* a, const void* b) noexcept nogil:
+    cdef uint64_t first = (<const ListedLease*>a).lease_id, second = (<const ListedLease*>b).lease_id
+    return (first > second) - (first < second)
 
 
 cdef void sift_up(Expiry** heap, uint32_t* positions, uint32_t hole, uint32_t position) noexcept nogil:
@@ -382,15 +397,21 @@ cdef class Leases:
 
     def list_leases(self):
         """Return (ID, TTL in ms, deadline, key count) for every lease, sorted by ID."""
+        return list(LISTED_LEASE.iter_unpack(self.pack_leases()))
+
+    def pack_leases(self):
+        """Return the same as consecutive `LISTED_LEASE`s. Creating and sorting a million tuples takes seconds."""
         cdef Lease* lease
-        cdef size_t bucket
-        cdef list found = []
+        cdef size_t bucket, count = 0
+        cdef bytes packed = PyBytes_FromStringAndSize(NULL, self.count * sizeof(ListedLease))
+        cdef ListedLease* found = <ListedLease*>PyBytes_AS_STRING(packed)
         for bucket in range(self.lease_buckets):
             lease = self.leases[bucket]
             while lease != NULL:
-                found.append((lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count))
-                lease = lease.chained
-        return sorted(found)
+                found[count] = ListedLease(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count)
+                lease, count = lease.chained, count + 1
+        qsort(found, count, sizeof(ListedLease), compare_ids)
+        return packed
 
     def describe_lease(self, uint64_t lease_id):
         """Return (TTL in ms, deadline, sorted keys) for a lease, or None if it does not exist."""
