@@ -303,3 +303,20 @@ def test_only_its_owner_may_use_a_lease_or_its_lock(change, client):
 
     assert renew([("token", stranger)]).details() == errors.PERMISSION_DENIED.text
     assert next(renew(holder)).TTL == 600
+
+
+def test_a_waiter_whose_token_ends_leaves_the_queue(change, client):
+    change(set="user", name="standby", roles=["app"], password=PASSWORD)
+    admin, standby = ([("token", log_in(client, name))] for name in ("admin", "standby"))
+    client.call("Election/Campaign", admin, name=b"app/primary")
+    request = pb.CampaignRequest(name=b"app/primary", lease=client.call("Lease/LeaseGrant", standby, TTL=600).ID)
+    waiter = client.stub("Election/Campaign").future(request, TIMEOUT_S, standby)
+
+    def candidates():
+        return client.call("KV/Range", admin, key=b"app/primary/", range_end=b"app/primary0").count
+
+    eventually(lambda: candidates() == 2, within_s=TIMEOUT_S, what="the waiter's key")
+    change(set="user", name="standby", password="new")
+    error = waiter.code().value[0], waiter.details()
+    eventually(lambda: candidates() == 1, within_s=TIMEOUT_S, what="its removal")
+    assert error == errors.INVALID_TOKEN

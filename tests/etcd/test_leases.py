@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import queue
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
+from fastkv._core.codes import Status
+from fastkv.api.etcd.retries import Requests
 from fastkv.api.etcd.schema import pb
+from fastkv.service.results import Failure
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S, EtcdClient
@@ -162,6 +166,16 @@ def test_an_election(server):
     server.call("Election/Resign", leader=leader)
     for method in ("Election/Proclaim", "Election/Resign"):
         assert error_of(server.call, method) == ("UNKNOWN", '"leader" field must be provided')
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("status", [Status.PERMISSION_DENIED, Status.CORRUPT_STATE])
+async def test_a_rejected_retry_does_not_hide_an_unknown_outcome(status):
+    results = iter([Failure(Status.OUTCOME_UNKNOWN), Failure(status)])
+    service = SimpleNamespace(kv=None, config=SimpleNamespace(raft=SimpleNamespace(election_timeout_ms=60_000)))
+    call = SimpleNamespace(caller=None, requires_leader=False, is_finished=False)
+    result = await Requests(SimpleNamespace(service=service), call).once(lambda done, once: done(next(results)))
+    assert result.status == Status.OUTCOME_UNKNOWN
 
 
 def test_streams_and_waiters_outlive_the_leader():

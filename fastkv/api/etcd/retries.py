@@ -33,6 +33,8 @@ MAX_TASKS = 50_000
 """The coroutines of one service on one node."""
 
 _TRANSIENT = frozenset({Status.NO_LEADER, Status.TIMEOUT, Status.OUTCOME_UNKNOWN, Status.OVERLOADED})
+_REFUSED = frozenset({Status.SHUTTING_DOWN, Status.NO_SPACE, Status.CORRUPT_STATE, Status.PERMISSION_DENIED})
+"""Final failures that say nothing about an earlier attempt."""
 _IDEMPOTENCY_KEY_FLAG = 1 << 63
 
 
@@ -90,7 +92,7 @@ class Requests:
             may_be_applied |= result.status == Status.OUTCOME_UNKNOWN
             is_wanted = cleanup_s or may_be_applied or not self.call.is_finished
             if result.status not in _TRANSIENT or not is_wanted or loop.time() >= deadline:
-                is_rejected = result.status in _TRANSIENT or result.status in (Status.SHUTTING_DOWN, Status.NO_SPACE)
+                is_rejected = result.status in _TRANSIENT or result.status in _REFUSED
                 return Failure(Status.OUTCOME_UNKNOWN) if may_be_applied and is_rejected else result
             await asyncio.sleep(RETRY_DELAY_S)
 

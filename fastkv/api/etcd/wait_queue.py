@@ -18,6 +18,7 @@ from fastkv._core.codes import CompareTarget, Relation, Status
 from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.retries import RETRY_DELAY_S, CallError, Requests, checked, has_status, resolve
+from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Event, Events, Failure, Page, Record, WriteResult
 from fastkv.wire.requests import Compare, Delete, Expiry, GrantLease, Put, Range, Txn, Watch
 
@@ -156,7 +157,8 @@ class WaitQueue:
                     return view.own, joined.revision, view.revision
             raise CallError(errors.Error(Code.CANCELLED, "context canceled"))
         except CallError as failed:
-            requests.call.finish(*failed.error)
+            is_token_invalid = requests.caller.revoked and failed.error == errors.PERMISSION_DENIED
+            requests.call.finish(*(errors.INVALID_TOKEN if is_token_invalid else failed.error))
             if failed.error != lost:
                 try:
                     await self._leave(key, joined)
@@ -167,6 +169,7 @@ class WaitQueue:
     async def _leave(self, key: bytes, joined: WriteResult) -> None:
         """Delete the key, unless another call with the same lease may have reported that it is first."""
         requests = self._requests
+        requests.caller = UNRESTRICTED      # the waiter's token may have expired, while its lease is still renewed
         compares = [Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, joined.revision)]
         while True:
             if not joined.created:      # an earlier call shares the key, so delete it only while it is waiting
