@@ -42,11 +42,12 @@ def post(url, route, **fields):
 
 
 @contextmanager
-def open_stream(url, route, *messages):
+def open_stream(url, route, *messages, token=""):
     """Yield a function that returns the next HTTP chunk as JSON, or None after the last one."""
     address, body = urlsplit(url), "\n".join(map(json.dumps, messages)).encode()
     with socket.create_connection((address.hostname, address.port), TIMEOUT_S) as sock, sock.makefile("rb") as file:
-        sock.sendall(b"POST /v3/%b HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % (route, len(body)) + body)
+        head = b"POST /v3/%b HTTP/1.1\r\nHost: x\r\nAuthorization: %b\r\n" % (route, token.encode())
+        sock.sendall(head + b"Content-Length: %d\r\n\r\n" % len(body) + body)
         assert file.readline().startswith(b"HTTP/1.1 200")
         while file.readline().strip():
             pass
@@ -98,6 +99,13 @@ def test_the_codec_agrees_with_the_protobuf_package():
 def test_the_codec_rejects_an_invalid_body(body, problem):
     with pytest.raises(ValueError, match=problem):
         decode(body)
+
+
+def test_the_codec_does_not_convert_numbers_that_no_field_accepts():
+    (numbers,) = split_documents(b"[%b, -%b, 2.47032822920623272e-324, 1e400]" % (b"9" * 4000, b"9" * 4000))
+    assert 2**64 < numbers[0] < 2**80
+    assert -(2**80) < numbers[1] < -(2**64)
+    assert numbers[2:] == [0.0, 0.0]
 
 
 def normalized(value):

@@ -34,6 +34,7 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.system_records import load_system_state
+from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
 from fastkv.api.etcd.schema import pb
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.parser import BodyBudget, RequestParser
@@ -79,6 +80,11 @@ def etcd_transaction() -> bytes:
     compare = pb.Compare(key=b"a", range_end=b"b", target=pb.CompareTarget.VALUE, value=b"blue")
     nested = pb.RequestOp(request_txn=pb.TxnRequest(compare=[compare], failure=steps))
     return pb.TxnRequest(compare=[compare], success=steps, failure=[nested]).SerializeToString()
+
+
+def read_etcd_json(data: bytes) -> None:
+    for document in split_documents(data):
+        list(fill_message(pb.TxnRequest(), document))
 
 
 class Decoder(NamedTuple):
@@ -363,6 +369,7 @@ DECODERS: dict[str, Decoder] = {
     "etcd txn": Decoder(
         functools.partial(Translator().translated, Method.TXN_OP), [etcd_transaction()], (InvalidRequest,)
     ),
+    "etcd json": Decoder(read_etcd_json, [b"".join(encode_message(pb.TxnRequest.FromString(etcd_transaction())))]),
     # peer messages
     "append": Decoder(
         lambda data: peer.decode_append("node-1", "node-2", data, Message), [body_of(peer.encode_message(APPEND))]

@@ -6,6 +6,7 @@ import asyncio
 from weakref import WeakSet
 
 from fastkv._core.grpc.call import Code
+from fastkv._core.grpc.connection import MAX_UNTRUSTED_BYTES
 from fastkv.api.etcd import auth, errors, probes, unimplemented
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.json_call import HTTP_STATUSES, JsonCall, error_body
@@ -15,7 +16,7 @@ from fastkv.api.http.request import SERIAL_OP, Request
 from fastkv.api.http.responses import JSON, HttpError, head
 from fastkv.api.http.routes import reject_cross_origin
 from fastkv.api.http.server import HttpServer
-from fastkv.service.principal import Caller
+from fastkv.service.principal import ANONYMOUS, Caller
 
 PREFIXES = (b"/v3/", b"/v3beta/")
 ROUTES = {method.route: method for method in METHODS.values() if method.route}
@@ -104,8 +105,13 @@ class Gateway(HttpServer):
         service, connection = self._etcd.service, request.connection
 
         def on_caller(caller: Caller) -> None:
-            if call.admit(caller, service.addresses.of(connection.network)):
-                call.begin()
+            address = service.addresses.of(connection.network)
+            if not call.admit(caller, address):
+                return
+            if caller is ANONYMOUS and len(request.body) > MAX_UNTRUSTED_BYTES:
+                call.finish(*errors.REQUEST_TOO_LARGE)      # a login holds its password until that is checked
+            else:
+                call.begin(address)
 
         if self._is_stopping:
             call.finish(*errors.STOPPED)

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
 
+from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
@@ -19,6 +20,8 @@ SLICE_S = 0.002
 """How long a call converts messages before it yields to the event loop."""
 SLICE_BYTES = 256 << 10
 """How much a call sends before it waits for the connection. With more unsent, it dispatches no further request."""
+THROTTLE_S = 0.25
+"""How long a stream waits when its next message exceeds a rate limit."""
 
 HTTP_STATUSES = {
     0: 200, 1: 408, 3: 400, 4: 504, 5: 404, 6: 409, 7: 403, 8: 429, 9: 400, 10: 409, 11: 400, 12: 501, 14: 503, 16: 401,
@@ -36,6 +39,12 @@ def _stream_error(code: int, text: str) -> bytes:
     status = HTTPStatus(HTTP_STATUSES.get(code, 500))
     error = {"grpc_code": int(code), "http_code": status.value, "message": text, "http_status": status.phrase}
     return json_body({"error": error})
+
+
+def _allows_one(limiter: RateLimiter) -> bool:
+    allowed = limiter.acquire()
+    limiter.release()
+    return allowed
 
 
 class JsonCall(Call):
@@ -62,12 +71,12 @@ class JsonCall(Call):
         self._text = bytearray()
         """Its JSON so far, as far as that is not sent."""
         self._status: errors.Error | None = None
-        self._is_scheduled = False
+        self._is_scheduled = self._is_throttled = False
         request.long_lived = self
 
-    def begin(self) -> None:
+    def begin(self, address: RateLimiter | None) -> None:
         """Start passing the request messages to the handler. The call must have been admitted."""
-        self._input = self._read_body()
+        self._input = self._read_body([each for each in (self.caller.rate_limiter, address) if each is not None])
         self._continue_input()
 
     # -- called by the HTTP connection ---------------------------------------------------------------------------------
@@ -104,7 +113,7 @@ class JsonCall(Call):
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
-    def _read_body(self) -> Iterator[None]:
+    def _read_body(self, limiters: list[RateLimiter]) -> Iterator[None]:
         body, self._request.body = self._request.body, b""
         count = 0
         for document in split_documents(body):
@@ -114,6 +123,10 @@ class JsonCall(Call):
             if len(encoded) > self.endpoint.message_limit_bytes:
                 self.finish(*errors.REQUEST_TOO_LARGE)
                 return
+            while count and not all(map(_allows_one, limiters)):        # `admit` has counted the first message
+                self._is_throttled = True
+                asyncio.get_running_loop().call_later(THROTTLE_S, self._end_throttling)
+                yield
             self.receive(encoded)
             count += 1
             if not self._method.streams_requests:
@@ -127,10 +140,16 @@ class JsonCall(Call):
             self.on_half_close = None
             on_half_close()
 
+    def _end_throttling(self) -> None:
+        self._is_throttled = False
+        self._schedule()
+
     def _continue_input(self) -> None:
         deadline = time.perf_counter() + SLICE_S
         try:
             while self._input is not None and not self.is_finished and self._message_bytes < SLICE_BYTES:
+                if self._is_throttled:
+                    break
                 next(self._input)
                 if time.perf_counter() > deadline:
                     self._schedule()

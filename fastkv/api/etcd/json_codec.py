@@ -23,7 +23,8 @@ MAX_DEPTH = 90
 
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _NOT_SPACE = re.compile(r"[^ \t\r\n]")
-_DECODER = json.JSONDecoder()
+_DECODER = json.JSONDecoder(parse_int=lambda text: int(text[:22]), parse_float=lambda text: 0.0)
+"""No field accepts a longer integer or a fraction, and converting a body full of them takes a second."""
 _URL_SAFE = bytes.maketrans(b"-_", b"+/")
 
 
