@@ -170,7 +170,7 @@ def test_django_s_own_tests_of_its_cache(cluster: Cluster, tmp_path: Path) -> No
     django = tmp_path / f"django-{DJANGO}"
     environment = {
         **os.environ,
-        "REDIS_URL": f"redis://127.0.0.1:{next(iter(cluster)).raft_port}/1",
+        "REDIS_URL": f"redis://127.0.0.1:{next(iter(cluster)).raft_port}",      # one test sets its own database
         "PYTHONPATH": f"{tmp_path}:{django}:{django}/tests",
     }
     command = [sys.executable, "runtests.py", "cache.tests.RedisCacheTests"]
