@@ -14,6 +14,7 @@ from click.testing import CliRunner, Result
 from fastkv.cli import cli
 from fastkv.cli.import_export.database_scan import DatabaseScan
 from fastkv.client import Client, Item, SyncScan
+from fastkv.errors import Compacted
 from fastkv.testing import TemporaryCluster
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.e2e.cluster import running_cluster
@@ -116,8 +117,11 @@ def test_an_export_without_history_fails_only_if_it_would_be_inconsistent(monkey
 
         def write_after_each_page(scan: SyncScan) -> list[Item]:
             page = next_page(scan)
-            for _ in range(3):
-                kv.put("a", "0")
+            revision = kv.put("a", "0")
+            with pytest.raises(Compacted):      # the history is trimmed at the next tick
+                while True:
+                    kv.put("a", "0")
+                    kv.get("a", revision=revision)
             return page
 
         kv.put("a", "0")
