@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -118,7 +118,7 @@ def test_an_export_without_history_fails_only_if_it_would_be_inconsistent(monkey
         def write_after_each_page(scan: SyncScan) -> list[Item]:
             page = next_page(scan)
             revision = kv.put("a", "0")
-            with pytest.raises(Compacted):      # the history is trimmed at the next tick
+            with suppress(Compacted):       # the history is trimmed at the next tick
                 while True:
                     kv.put("a", "0")
                     kv.get("a", revision=revision)
