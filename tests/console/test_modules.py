@@ -120,7 +120,7 @@ def test_a_period_without_samples_is_a_gap(modules: Page) -> None:
 def test_an_error_response_is_not_treated_as_silence(modules: Page) -> None:
     caught = run(
         modules, "api.js",
-        "return m.get(new TextEncoder().encode('none')).catch((e) => [e.status, e.code, e.isUnknown])",
+        "return m.get(0, new TextEncoder().encode('none')).catch((e) => [e.status, e.code, e.isUnknown])",
     )  # fmt: skip
     assert caught == [404, "KEY_NOT_FOUND", False]
     silent = "window.fetch = () => Promise.reject(new TypeError('cut')); "
