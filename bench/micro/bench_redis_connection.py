@@ -66,5 +66,7 @@ def bench_set(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
 
 def bench_get(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
     """Execute a pipeline of GETs. Time per command."""
+    for number in range(DEPTH):         # a new connection expects large values, and reads only a few at a time
+        pipeline(request(b"GET", key(number)))
     stream = b"".join(request(b"GET", key(number)) for number in range(DEPTH))
     assert measure.repeat(lambda: pipeline(stream), operations=DEPTH).count(b"$") >= DEPTH

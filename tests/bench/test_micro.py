@@ -45,6 +45,11 @@ NOT_MEASURED = {
     "txn_codec": "no Python entry point, covered by bench_apply",
     "unbatched_reads": "delegates to the state machine, covered by bench_history and bench_apply",
     "write_batches": "splits a checkpoint into batches, covered by bench.cluster.scaling",
+    "stall_timer": "acts only while the event loop is stalled",
+    **dict.fromkeys(
+        ("call", "connection", "events", "kv", "kv_requests", "kv_responses", "nghttp2", "range_encoder", "range_view"),
+        "part of the etcd API, covered by bench.etcd_api",
+    ),
 }
 MODULES = {path.stem: ".".join(path.relative_to(ROOT).with_suffix("").parts) for path in sorted(CORE.rglob("*.pyx"))}
 
