@@ -91,8 +91,9 @@ def test_a_node_that_exits_is_reported_with_its_restart_command(fastkv: Fastkv) 
 
 def test_the_printed_command_is_the_real_one_in_a_real_start() -> None:
     from fastkv.cli.local_cluster.plan import ClusterPlan
+    from fastkv.config import load_config
 
-    plan = ClusterPlan(Path("/c/o n.yaml"), Path("/d"), {}, ("--log-level", "debug"))
+    plan = ClusterPlan(Path("/c/o n.yaml"), Path("/d"), {"node-2": load_config(None, {}, {})}, ("--log-level", "debug"))
     assert plan.command("node-2") == [
         sys.executable, "-m", "fastkv", "serve", "--config", "/c/o n.yaml", "--node-id", "node-2", "--data-dir", "/d",
         "--log-level", "debug",

@@ -25,7 +25,7 @@ MAX_TTL_S = 9_000_000_000
 RENEWALS_IN_FLIGHT = 128
 """Of one stream."""
 MAX_QUEUED_PER_STREAM = 1 << 17
-"""A client sends the keep-alives of all its leases in one burst, so many may wait."""
+"""A client sends the keep-alives of all its leases in one burst."""
 MAX_QUEUED_PER_NODE = 1 << 20
 
 

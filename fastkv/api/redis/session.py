@@ -172,7 +172,7 @@ class Session:
         self.protocol = 2
         self.db = 0
         self.db_unknown = False
-        """Whether the client may believe that another database is selected. Commands on keys then fail."""
+        """Whether the client may assume that another database is selected. Commands on keys then fail."""
         self.connection.used_db = False
         self.name = b""
         self.stale = self.service.config.server.redis_reads == "stale"

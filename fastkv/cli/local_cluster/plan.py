@@ -69,7 +69,7 @@ class ClusterPlan:
 
     def command(self, node_id: str) -> list[str]:
         """Return the command that runs one node. It does not depend on the working directory or environment."""
-        etcd_port = self.nodes[node_id].server.etcd_port if node_id in self.nodes else 0
+        etcd_port = self.nodes[node_id].server.etcd_port
         return [
             sys.executable, "-m", "fastkv", "serve",
             "--config", str(self.config), "--node-id", node_id, "--data-dir", str(self.data_dir),
