@@ -6,7 +6,7 @@ describes the versions and the compatibility guarantees.
 
 __version__ = "0.2.0"
 
-PROTOCOL_VERSION = 7
+PROTOCOL_VERSION = 8
 """The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
 """The oldest supported protocol version, which is that of the previous release."""

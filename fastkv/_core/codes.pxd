@@ -38,6 +38,8 @@ cpdef enum Opcode:
     ADMIN_REPLY = 0x47
     TRACE = 0x48           # trace context of the next FORWARD, if tracing is enabled
     PUBLISH = 0x49         # a Redis pub/sub message
+    EXECUTE = 0x4A         # Redis commands for the leader to execute
+    EXECUTE_REPLY = 0x4B
 
 cpdef enum Status:
     OK = 0
@@ -106,6 +108,7 @@ cpdef enum Kind:
     ENTRY_AS_USER = 22     # wraps a command that grants or uses a lease, with its user
     ENTRY_COMPACT = 23
     ENTRY_ADVANCE_REVISION = 24
+    ENTRY_EFFECTS = 25     # the writes and replies of Redis commands that the leader has executed
 
 cpdef enum FrameFlag:
     RESPONSE = 0x80
@@ -209,3 +212,4 @@ cpdef enum:
     TYPED_MIN_VERSION = 7                 # CommandFlag.TYPED
     LARGE_RESULTS_MIN_VERSION = 7         # CommandFlag.LARGE_RESULTS
     ETCD_MIN_VERSION = 7                  # COMPACT, ADVANCE_REVISION, GRANT_WITH_ID, TXN_ETCD_RULES and the KEEP flags
+    EFFECTS_MIN_VERSION = 8               # EXECUTE, ENTRY_EFFECTS and Redis collections

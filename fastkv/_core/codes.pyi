@@ -44,6 +44,7 @@ DATABASE_MIN_VERSION: int
 TYPED_MIN_VERSION: int
 LARGE_RESULTS_MIN_VERSION: int
 ETCD_MIN_VERSION: int
+EFFECTS_MIN_VERSION: int
 
 class Opcode(IntEnum):
     HELLO = 0x01
@@ -80,6 +81,8 @@ class Opcode(IntEnum):
     ADMIN_REPLY = 0x47
     TRACE = 0x48
     PUBLISH = 0x49
+    EXECUTE = 0x4A
+    EXECUTE_REPLY = 0x4B
 
 class Status(IntEnum):
     OK = 0
@@ -144,6 +147,7 @@ class Kind(IntEnum):
     ENTRY_AS_USER = 22
     ENTRY_COMPACT = 23
     ENTRY_ADVANCE_REVISION = 24
+    ENTRY_EFFECTS = 25
 
 class FrameFlag(IntEnum):
     RESPONSE = 0x80

@@ -69,6 +69,8 @@ class Opcode(_Code):
     ADMIN_REPLY = 0x47
     TRACE = 0x48
     PUBLISH = 0x49
+    EXECUTE = 0x4A
+    EXECUTE_REPLY = 0x4B
 
 
 class Status(_Code):
@@ -139,6 +141,7 @@ class Kind(_Code):
     ENTRY_AS_USER = 22
     ENTRY_COMPACT = 23
     ENTRY_ADVANCE_REVISION = 24
+    ENTRY_EFFECTS = 25
 
 
 class FrameFlag(_Code):

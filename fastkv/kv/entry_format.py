@@ -20,6 +20,7 @@ NAMES: dict[int, str] = {
     Kind.ENTRY_SESSION: "session",
     Kind.ENTRY_TIME: "time",
     Kind.ENTRY_RULES: "rules",
+    Kind.ENTRY_EFFECTS: "effects",
 }
 
 

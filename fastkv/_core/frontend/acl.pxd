@@ -33,6 +33,7 @@ cdef class Grants:
     cdef tuple merged_ranges    # keeps alive the bytes that the ranges point to
     cdef readonly uint64_t user_id
     cdef bytes user             # the user id and write ranges, encoded for ENTRY_AS_USER
+    cdef bytes encoded          # all ranges, for the leader that executes the user's Redis commands
 
     cdef bint may_read(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Check every key and range that a command touches, in both branches of a transaction. The command must have passed
@@ -42,3 +43,8 @@ cdef class Grants:
     cdef bint allow_range(self, int access, uint8_t db, KeyRange keys, Denial* denial) noexcept nogil
     cdef bint allow_key(
         self, int access, uint8_t db, const uint8_t* key, Py_ssize_t key_len, Denial* denial) noexcept nogil
+    cdef int store(self, tuple merged_ranges) except -1
+
+
+# Rebuild the ranges of a user from `Grants.encoded`. Raises ValueError if it is invalid.
+cdef Grants decode_grants(bytes encoded)

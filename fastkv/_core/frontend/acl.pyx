@@ -9,7 +9,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t
 
 from fastkv._core.codes cimport Opcode
-from fastkv._core.cursor cimport Cursor, cursor_init
+from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u16
 from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal, to_internal_end
 from fastkv._core.log.txn_codec cimport (
     Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
@@ -83,6 +83,34 @@ cdef list merge_ranges(ranges):
     return merged
 
 
+cdef bytes encode_ranges(list ranges):
+    """Encode `u16 count`, and then each bound with a u16 length."""
+    cdef list bounds = [len(bound).to_bytes(2, "little") + bound for span in ranges for bound in span]
+    return len(ranges).to_bytes(2, "little") + b"".join(bounds)
+
+
+cdef list read_ranges(Cursor* cursor):
+    cdef uint16_t count = 0, nbytes = 0
+    cdef const uint8_t* bound = NULL
+    cdef list bounds = []
+    if read_u16(cursor, &count) < 0:
+        raise ValueError("invalid permissions: truncated count of ranges")
+    while len(bounds) < 2 * count:
+        if read_u16(cursor, &nbytes) < 0 or read_span(cursor, nbytes, &bound) < 0:
+            raise ValueError("invalid permissions: truncated range")
+        bounds.append((<const char*>bound)[:nbytes])
+    return list(zip(bounds[::2], bounds[1::2]))
+
+
+cdef Grants decode_grants(bytes encoded):
+    cdef Grants grants = Grants()
+    cdef Cursor cursor
+    cursor_init(&cursor, <const uint8_t*><char*>encoded, len(encoded))
+    reads = read_ranges(&cursor)
+    grants.store((reads, read_ranges(&cursor)))
+    return grants
+
+
 cdef class Grants:
     """A user's permissions, initially empty. `replace` takes effect on every connection that shares this object."""
 
@@ -99,10 +127,15 @@ cdef class Grants:
         cdef tuple merged_ranges = (merge_ranges(reads), merge_ranges(writes))
         if max(map(len, merged_ranges)) > MAX_RANGES:
             raise ValueError(f"at most {MAX_RANGES} separate key ranges can be granted to one user")
+        self.store(merged_ranges)
+
+    cdef int store(self, tuple merged_ranges) except -1:
         self.read_count = store_ranges(self.reads, merged_ranges[0])
         self.write_count = store_ranges(self.writes, merged_ranges[1])
         self.merged_ranges = merged_ranges
         self.user = encode_user(self.user_id, merged_ranges[1])
+        self.encoded = b"".join([encode_ranges(ranges) for ranges in merged_ranges])
+        return 0
 
     def covers(self, int access, bytes start not None, bytes end not None, uint8_t db=0):
         """Return whether `access` (`KeyAccess` flags) is allowed for every key in [start, end) of a database."""

@@ -15,16 +15,16 @@ cdef extern from *:
 cdef enum:
     BOUNDS = 16             # number of finite histogram bounds
     BUCKETS = 17            # including the overflow bucket
-    OPCODES = 64            # client opcodes are below this; others are counted as opcode 0
+    OPCODES = 256           # client opcodes are below 64; the higher numbers stand for Redis commands
     STATUSES = 64           # statuses are below this; others are counted as the last one
 
 
 # The clock is cached in `now_us`: it is read once per event-loop iteration and once per batch of replies, never per
 # operation. It has 32 bits, to fit in a `Waiter`, and so wraps every 71 minutes.
 cdef struct Counts:
-    uint64_t[64][64] replies            # by opcode and status
-    uint64_t[64][17] latency_buckets    # by opcode and bucket
-    uint64_t[64] latency_sum_us         # by opcode
+    uint64_t[256][64] replies           # by opcode and status
+    uint64_t[256][17] latency_buckets   # by opcode and bucket
+    uint64_t[256] latency_sum_us        # by opcode
     uint32_t now_us
     uint32_t last_us                    # the last latency and its bucket: those of a batch are often equal
     uint32_t last_bucket
@@ -43,8 +43,6 @@ cdef inline void record_reply(Counts* counts, uint8_t opcode, uint16_t status, u
     cdef uint32_t bucket = 0
     if <int32_t>took_us < 0:
         took_us = 0                     # the request is newer than the cached clock
-    if opcode >= OPCODES:
-        opcode = 0
     if status >= STATUSES:
         status = STATUSES - 1
     if took_us == counts.last_us:

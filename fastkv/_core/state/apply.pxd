@@ -8,6 +8,7 @@ from fastkv._core.log.as_user cimport User
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
 from fastkv._core.state.compaction cimport Compaction
+from fastkv._core.state.effects cimport EffectsReader
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.idempotency cimport IdempotencyKeys
 from fastkv._core.state.keyspace cimport Keyspace
@@ -38,6 +39,7 @@ cdef class Table(Keyspace):
     cdef TreePosition warm_position       # next key of the flushed memtable to copy into the cache
     cdef bint is_stored                   # whether the frozen memtable is in the store
     cdef WriteBuffer txn_payload          # payload of the last transaction
+    cdef readonly EffectsReader effects   # applies ENTRY_EFFECTS, and keeps their replies and messages
     cdef readonly uint64_t expired_count  # keys expired since this object was created
 
     # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.

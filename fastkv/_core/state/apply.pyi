@@ -4,6 +4,7 @@ from typing import Any
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.auth_state import AuthState
+from fastkv._core.state.effects import EffectsReader
 from fastkv._core.state.keyspace import Keyspace
 from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.read_view import TableView
@@ -14,6 +15,8 @@ class CorruptEntry(AssertionError): ...
 class Table(Keyspace):
     expired_count: int
     auth: AuthState
+    effects: EffectsReader
+    has_garbage: bool
     def __init__(
         self,
         store_get: Callable[[bytes], bytes | None],

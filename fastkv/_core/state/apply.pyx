@@ -1,7 +1,8 @@
 """The apply loop. It uses no clock or randomness, and allocates no Python object per operation.
 
 A command changes one key (`keyspace.pyx`) or a range, executes a transaction (`transaction.pyx`), or grants, renews or
-revokes a lease (`leases.pyx`). `result.pxd` defines the encoding of results.
+revokes a lease (`leases.pyx`). Redis commands are logged as their effects (`effects.pyx`). `result.pxd`
+defines the encoding of results.
 
 A command with a session or an idempotency key is applied once, even if it appears in the log several times.
 `sessions.pyx` and `idempotency.pyx` save the results.
@@ -26,6 +27,7 @@ from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.store_lookup cimport StoreLookup
+from fastkv._core.state.effects cimport EffectsReader
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace
@@ -78,6 +80,8 @@ cdef class Table(Keyspace):
         self.views = []
         self.newest_view = 0
         self.payload = WriteBuffer()
+        self.dropped = WriteBuffer()
+        self.effects = EffectsReader()
         self.restart(revision, key_count, state_hash, system_records)
 
     def restart(self, uint64_t revision, uint64_t key_count, uint64_t state_hash, system_records):
@@ -93,6 +97,7 @@ cdef class Table(Keyspace):
         self.borrowed = None
         self.revision = revision
         self.key_count = key_count
+        self.has_garbage = True
         self.history = History(revision)
         self.system_state = load_system_state(system_records)
         (self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts,
@@ -235,6 +240,8 @@ cdef class Table(Keyspace):
                 if command.flags & CommandFlag.WITH_SESSION:
                     return self.apply_once(operation, &command, user, index, result)
                 return self.dispatch_command(operation, &command, user, index, result)
+        elif kind == Kind.ENTRY_EFFECTS:
+            status = self.effects.apply(self, body, nbytes, &self.expired_count)
         elif kind == Kind.ENTRY_SESSION:
             status = parse_session(body, nbytes, &limit, &number)
             if status == Status.OK:

@@ -47,6 +47,9 @@ cdef class Keyspace:
     cdef WriteBuffer payload         # payload of the last command
     cdef list views                  # revisions of the open views, in opening order
     cdef uint64_t newest_view
+    cdef WriteBuffer dropped         # the collections that the current entry has deleted or overwritten
+    cdef bint applying_effects       # the leader has already marked such collections
+    cdef public bint has_garbage     # whether a garbage marker may exist; see `pages.pxd`
 
     # Return the internal key for a user key, valid until the next call. All other methods take internal keys.
     cdef inline Key internal(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
@@ -97,3 +100,6 @@ cdef class Keyspace:
     cdef int restore(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1
     cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1
+    cdef int note_dropped(self, const KeyState* old) except -1
+    # Write a record of the private key space, or delete it if `value` is NULL. No revision or history is involved.
+    cdef int store_private(self, Key key, const uint8_t* value, Py_ssize_t value_len) except -1

@@ -26,10 +26,14 @@ from fastkv._core.state.store_lookup cimport ON_DISK
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.leases cimport TTL_FLAG, ABSOLUTE_FLAG, Lease
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, hash_key, record_bytes
+from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
 from fastkv._core.state.result cimport Result
 
 from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv._core.state.read_view import TableView
+
+cdef enum:
+    PAGE_GROWTH_BYTES = 512             # a private record gets room to grow in place
 
 
 class EmptyView:
@@ -258,6 +262,8 @@ cdef class Keyspace:
         cdef bint old_lease = load_u64(old.record + 24) != 0
         self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0)
         self.deletions.add_pending(key, key_len)
+        if record_type(old.record):
+            self.note_dropped(old)
         self.data_hash -= old.digest
         self.count_key(key, key_len, -1)
         if old.slot == NULL:
@@ -286,6 +292,8 @@ cdef class Keyspace:
             created = load_u64(old.record + 8)
             version = record_version(old.record) + 1
             old_lease = load_u64(old.record + 24)
+            if record_type(old.record):
+                self.note_dropped(old)
         else:
             self.count_key(key.at, key.nbytes, 1)
         # Copy the old record into the history first, because it may be overwritten in place.
@@ -311,6 +319,45 @@ cdef class Keyspace:
                 self.leases.detach(key.at, key.nbytes)
             if lease:
                 self.leases.attach(key.at, key.nbytes, lease)
+        return 0
+
+    # -- the private key space -----------------------------------------------------------------------------------------
+
+    cdef int note_dropped(self, const KeyState* old) except -1:
+        """Remember a collection that loses its key, so that `finish_entry` marks its pages as garbage."""
+        cdef const uint8_t* head = old.record + RECORD_HEADER_BYTES
+        if not self.applying_effects and collection_id(head, old.nbytes - RECORD_HEADER_BYTES):
+            self.dropped.put(head, HEAD_BYTES)
+        return 0
+
+    cdef int store_private(self, Key key, const uint8_t* value, Py_ssize_t value_len) except -1:
+        cdef KeyState old
+        cdef Record* record
+        cdef uint8_t* data
+        cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + value_len
+        self.load_key_state(key.at, key.nbytes, &old)
+        if old.record == NULL and value == NULL:
+            return 0
+        self.count_key(key.at, key.nbytes, (value != NULL) - (old.record != NULL))
+        self.data_hash -= old.digest
+        if old.slot == NULL:
+            old.slot = self.active.add_slot(key.at, key.nbytes)
+        # No view outlives an entry and reads this key space, so records are overwritten in place.
+        if value == NULL:
+            record = self.active.put(old.slot, RECORD_HEADER_BYTES, True, 0)
+        else:
+            record = self.active.put(old.slot, nbytes + PAGE_GROWTH_BYTES - nbytes % PAGE_GROWTH_BYTES, False, 0)
+            record.nbytes = <uint32_t>nbytes
+        data = record_bytes(record)
+        memset(data, 0, RECORD_HEADER_BYTES)
+        store_u64(data, max(self.revision, 1))
+        record.digest = 0
+        if value != NULL:
+            store_u64(data + 8, 1)
+            store_u64(data + 16, 1)
+            memcpy(data + RECORD_HEADER_BYTES, value, value_len)
+            record.digest = digest_record(key.at, key.nbytes, data, nbytes)
+            self.data_hash += record.digest
         return 0
 
     # -- ranges and rollback -------------------------------------------------------------------------------------------
@@ -349,6 +396,7 @@ cdef class Keyspace:
             self.restore(event.key, event.key_len, event.prev, event.prev_len)
         self.history.truncate(begin, self.revision)
         self.deletions.rollback()
+        self.dropped.length = 0
         return 0
 
     cdef int finish_entry(self, bint changed) except -1:
@@ -356,6 +404,8 @@ cdef class Keyspace:
             self.revision += 1
         if self.deletions.needs_commit:
             self.deletions.commit(self.revision)
+        if self.dropped.length:
+            mark_garbage(self)
         return 0
 
     cdef int restore(
@@ -380,6 +430,22 @@ cdef class Keyspace:
         if load_u64(record + 24):
             self.leases.attach(key, key_len, load_u64(record + 24))
         return 0
+
+
+cdef int mark_garbage(Keyspace keys) except -1:
+    """Store a garbage marker for each collection in `keys.dropped`."""
+    cdef const uint8_t* head
+    cdef Py_ssize_t at
+    cdef bytes key
+    cdef bint blocking = keys.blocking
+    keys.blocking = True            # the entry cannot be rolled back any more
+    for at in range(0, keys.dropped.length, HEAD_BYTES):
+        head = keys.dropped.data + at
+        key = garbage_key(collection_id(head, HEAD_BYTES))
+        keys.store_private(Key(<const uint8_t*><char*>key, len(key)), head, HEAD_BYTES)
+    keys.blocking, keys.has_garbage = blocking, True
+    keys.dropped.clear()
+    return 0
 
 
 def ignore_revision(revision):

@@ -1,0 +1,28 @@
+# A node's entry point for the requests of the Redis engine. See command_ingress.pyx.
+
+cimport cython
+
+from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.redis.engine cimport Engine
+from fastkv._core.redis.requests cimport CommandBatch
+
+
+@cython.final
+cdef class CommandIngress:
+    cdef readonly Ingress ingress
+    cdef readonly Engine engine
+    cdef CommandBatch writes            # the open batch for the leader
+    cdef CommandBatch reads             # the open batch of `read_round`
+    cdef object read_round
+    cdef object read_time
+    cdef public bint wakes              # whether a request for the leader wakes the node
+
+    # Return the open batch to which to add a request, or None if requests are refused; `refusal` then has the Status.
+    # Writes need a cluster at EFFECTS_MIN_VERSION. Reads may join them, to keep their order.
+    cpdef CommandBatch open_writes(self)
+    cpdef CommandBatch open_reads(self)
+    cpdef int refusal(self, bint writes) noexcept
+    # Return whether a batch is still open.
+    cdef bint is_open(self, CommandBatch batch) noexcept
+    # Serve a batch from this node's local state: now, or once its records are in memory.
+    cpdef object serve_stale(self, CommandBatch batch)

@@ -1,0 +1,52 @@
+# A list, hash, set, sorted set or stream, opened by one command. See collection.pyx.
+#
+# | Type | Tree 0: key → value | Further trees |
+# |---|---|---|
+# | list | empty → element | |
+# | hash | `hashed(field)` → value | |
+# | set | `hashed(member)` → empty | |
+# | sorted set | `encode_score(score)` + member → empty | 1: `hashed(member)` → `encode_score(score)` |
+# | stream | ID → fields | see `commands/stream_state.pyx` |
+
+from libc.stdint cimport uint8_t, uint64_t
+
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.tree cimport Tree
+
+
+cdef enum:
+    MAX_TREES = 4
+    HASH_BYTES = 6                  # so that a cursor is exact as a double
+    SCORE_BYTES = 8
+
+
+cdef class Collection:
+    cdef readonly bytes key
+    cdef readonly uint8_t key_type
+    cdef readonly Tree items        # tree 0
+    cdef readonly bytes meta        # a few bytes of the type's own state, stored in the head; initially empty
+    cdef uint64_t lease             # the key's lease field, which `save` keeps
+
+    cdef Tree tree(self, int number)
+    # Write the head. A command that has changed the collection must call this, and may not have opened it twice.
+    # If tree 0 is empty and the type is not a stream, delete the key instead, with EVENT_DEL if it existed. So call
+    # `Context.notify` for the command's own event first.
+    cdef int save(self) except -1
+
+
+# Return the collection at a key, or None. Raises WRONGTYPE if the key holds something else.
+cdef Collection open_collection(Context c, bytes key, uint8_t key_type)
+# Like `open_collection`, but return a new, empty collection instead of None.
+cdef Collection open_or_create(Context c, bytes key, uint8_t key_type)
+# Return a new, empty collection without an expiry. Saving it replaces whatever the key holds.
+cdef Collection create_collection(Context c, bytes key, uint8_t key_type)
+# Return a copy of a collection, with its own pages and the same expiry, for a key of the selected database.
+cdef Collection copy_collection(Context c, Collection source, bytes key)
+
+# Return a name prefixed with HASH_BYTES of its hash. `key[HASH_BYTES:]` is the name again.
+cdef bytes hashed(bytes name)
+# Return the flat items of a tree with hashed keys, about `count` from `cursor`, and advance that. It is 0 at both ends.
+cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count)
+# Encode a score in SCORE_BYTES that sort as the numbers do. Negative zero becomes zero.
+cdef bytes encode_score(double score)
+cdef double decode_score(const uint8_t* encoded) noexcept

@@ -1,0 +1,49 @@
+# The execution of single requests. See engine.pyx.
+
+cimport cython
+from libc.stdint cimport uint8_t
+
+from fastkv._core.cursor cimport Cursor
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.requests cimport Client
+from fastkv._core.redis.workspace cimport Workspace
+
+
+cdef enum:
+    SLICE_WORK = 40_000             # about 4 ms; then the event loop runs before the next request
+    SLICE_BYTES = 4 << 20           # the same for the size of the changes and replies
+
+
+# A position in a batch of requests. It borrows the batch's bytes.
+cdef struct Position:
+    Cursor cursor
+    Client client
+    Py_ssize_t index                # of the next request
+    Py_ssize_t client_bytes         # the size of this client's replies so far
+    int fetches                     # how often the next request has waited for the disk
+
+
+@cython.final
+cdef class Engine:
+    cdef Context context
+    cdef Workspace workspace
+    cdef Reply reply
+    cdef readonly object scripts
+    cdef Py_ssize_t client_limit_bytes
+    cdef dict known_grants
+
+    # Execute the request at `position`, append its reply to `reply`, and advance. Return False instead if the command
+    # has blocked. Raises WouldBlock or KeyExpired after rolling the request back.
+    cdef bint execute(self, Position* position) except -1
+    cdef int set_client(self, const Client* client) except -1
+    cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF
+    cdef bint run_command(self, list arguments, bint nested) except -1
+    cdef bint is_unchanged(self, list watches) except -1
+    # Prefetch the first keys of the next requests into the CPU's cache, or queue them if they are only on disk.
+    cdef int read_ahead(self, Position position, int count, bint from_disk) except -1
+
+
+cdef void start_position(Position* position, const uint8_t* data, Py_ssize_t nbytes) noexcept
+# Advance past a request without executing it.
+cdef int skip_position(Position* position) except -1

@@ -1,0 +1,20 @@
+from collections.abc import Callable
+
+from fastkv._core.redis.commands.scripting import Scripts
+from fastkv._core.state.keyspace import Keyspace
+
+MAX_REPLY_BYTES: int
+
+class Engine:
+    scripts: Scripts
+    count_subscribers: Callable[[bytes], int] | None
+    def __init__(
+        self,
+        table: Keyspace,
+        *,
+        value_limit_bytes: int,
+        write_limit_bytes: int,
+        client_limit_bytes: int,
+        databases: int,
+        seed: int,
+    ) -> None: ...

@@ -1,0 +1,228 @@
+"""Executes one request, a command or a transaction, on a workspace. Reads and writes on every node come through here.
+"""
+
+cimport cython
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32
+from fastkv._core.frontend.acl cimport decode_grants
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.context cimport Command, Context
+from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.requests cimport (
+    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, peek_argument, read_arguments, read_count, read_kind,
+    skip_request,
+)
+from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
+from fastkv._core.state.apply cimport READAHEAD_ENTRIES
+from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
+
+import logging
+
+from fastkv._core.redis import commands
+from fastkv._core.redis.commands.scripting import Scripts
+from fastkv._core.redis.errors import Abort, KeyExpired
+from fastkv._core.state.store_lookup import WouldBlock
+
+log = logging.getLogger(__name__)
+
+MAX_REPLY_BYTES = 64 << 20
+
+cdef enum:
+    MAX_FETCHES = 8                 # after this many, a request reads from the disk on the event loop
+    MAX_KNOWN_GRANTS = 1024
+    WATCH_HEADER_BYTES = 9
+
+commands.load()
+
+
+cdef void start_position(Position* position, const uint8_t* data, Py_ssize_t nbytes) noexcept:
+    cursor_init(&position.cursor, data, nbytes)
+    position.index = position.client_bytes = position.fetches = 0
+
+
+cdef int skip_position(Position* position) except -1:
+    cdef bint new_client = False
+    skip_request(&position.cursor, read_kind(&position.cursor, &position.client, &new_client))
+    position.index += 1
+    position.fetches = 0
+    return 0
+
+
+@cython.final
+cdef class Engine:
+    """The engine of one node.
+
+    A request may write and return `write_limit_bytes` together. Once the replies to consecutive requests of a client
+    exceed `client_limit_bytes`, the rest are refused. `seed` starts the sequence of random numbers.
+    """
+
+    def __init__(
+        self, Keyspace table not None, *, Py_ssize_t value_limit_bytes, Py_ssize_t write_limit_bytes,
+        Py_ssize_t client_limit_bytes, int databases, uint64_t seed,
+    ):
+        self.workspace, self.reply = Workspace(table, write_limit_bytes), Reply(MAX_REPLY_BYTES)
+        self.scripts, self.known_grants, self.client_limit_bytes = Scripts(), {}, client_limit_bytes
+        self.context = Context.__new__(Context)
+        self.context.workspace, self.context.reply, self.context.scripts = self.workspace, self.reply, self.scripts
+        self.context.value_limit_bytes, self.context.databases = value_limit_bytes, databases
+        self.context.random_state = seed
+
+    @property
+    def count_subscribers(self):
+        """The function that returns how many subscribers a channel has on this node, or None."""
+        return self.context.count_subscribers
+
+    @count_subscribers.setter
+    def count_subscribers(self, function):
+        self.context.count_subscribers = function
+
+    cdef bint execute(self, Position* position) except -1:
+        cdef Position after = position[0]
+        cdef Py_ssize_t start = self.reply.length
+        cdef Keyspace table = self.workspace.table
+        cdef bint new_client = False, blocking = table.blocking
+        cdef int kind = read_kind(&after.cursor, &after.client, &new_client)
+        cdef uint8_t status = Status.OVERLOADED
+        if new_client:
+            after.client_bytes = 0
+        self.reply.extend(REPLY_HEADER_BYTES)
+        self.reply.start = self.reply.length
+        if after.client_bytes > self.client_limit_bytes:
+            skip_request(&after.cursor, kind)
+        else:
+            self.set_client(&after.client)
+            table.blocking = position.fetches >= MAX_FETCHES
+            try:
+                status = self.run_request(&after.cursor, kind)
+            except (WouldBlock, KeyExpired) as cause:
+                self.workspace.rollback_request()
+                self.reply.length = start
+                if isinstance(cause, WouldBlock):
+                    position.fetches += 1
+                    self.read_ahead(position[0], READAHEAD_ENTRIES, True)
+                raise
+            finally:
+                table.blocking = blocking
+        if self.context.blocked is not None:
+            self.reply.length = start
+            return False
+        store_u32(self.reply.data + start, <uint32_t>(self.reply.length - start - REPLY_HEADER_BYTES))
+        self.reply.data[start + 4] = status
+        position[0] = Position(
+            after.cursor, after.client, after.index + 1, after.client_bytes + self.reply.length - start, 0)
+        return True
+
+    cdef int set_client(self, const Client* client) except -1:
+        cdef Context c = self.context
+        cdef bytes encoded
+        c.db, c.may_block, c.grants, c.blocked = client.db, client.flags & MAY_BLOCK, None, None
+        self.reply.protocol = client.protocol
+        if client.grants_len:
+            encoded = (<const char*>client.grants)[:client.grants_len]
+            c.grants = self.known_grants.get(encoded)
+            if c.grants is None:
+                if len(self.known_grants) >= MAX_KNOWN_GRANTS:
+                    self.known_grants.clear()
+                c.grants = self.known_grants[encoded] = decode_grants(encoded)
+        return 0
+
+    cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF:
+        """Execute a request, write its payload and return its status."""
+        cdef Reply reply = self.reply
+        cdef Py_ssize_t start = reply.length, begin
+        cdef Cursor whole = cursor[0]
+        cdef uint32_t _, count
+        cdef uint8_t status = Status.OK
+        self.workspace.begin_request()
+        self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
+        reply.limit_bytes = MAX_REPLY_BYTES if self.context.read_only else self.workspace.limit_bytes
+        try:
+            if kind == RECORD_COMMAND:
+                status = Status.OK if self.run_command(read_arguments(cursor), False) else Status.INVALID_REQUEST
+            elif self.is_unchanged(read_arguments(cursor)):
+                count = read_count(cursor)
+                reply.put_u32(count)
+                for _ in range(count):
+                    begin = reply.length
+                    reply.extend(4)
+                    self.run_command(read_arguments(cursor), True)
+                    store_u32(reply.data + begin, <uint32_t>(reply.length - begin - 4))
+            else:
+                cursor[0] = whole
+                skip_request(cursor, kind)
+                status = Status.PRECONDITION_FAILED
+            self.workspace.finish_request(reply.length - start)
+            return status
+        except (WouldBlock, KeyExpired):
+            raise
+        except Abort as abort:
+            status, text = abort.status, abort.text
+        except Exception:           # a fault in one handler must not stop the leader
+            log.exception("internal error while executing a Redis command")
+            status, text = Status.INVALID_REQUEST, b"ERR internal error; nothing was changed, see the server's log"
+        self.workspace.rollback_request()
+        reply.length = reply.start = start
+        self.context.blocked = None
+        if status == Status.PERMISSION_DENIED:
+            reply.write(text)
+        else:
+            reply.error(text)
+        cursor[0] = whole
+        skip_request(cursor, kind)
+        return status
+
+    cdef bint run_command(self, list arguments, bint nested) except -1:
+        cdef bytes name = arguments[0]
+        cdef Command command = find_command(name, len(name))
+        if command is None or not command.accepts(len(arguments)):      # the client's node has a newer release
+            raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
+        if self.context.db >= self.context.databases:
+            raise Abort(b"ERR DB index is out of range", Status.INVALID_DATABASE)
+        return self.context.run_nested(command, arguments) if nested else self.context.run(command, arguments)
+
+    cdef bint is_unchanged(self, list watches) except -1:
+        """Return whether no watched key has changed. Only the history knows whether a missing key has existed."""
+        cdef Keyspace table = self.workspace.table
+        cdef dict missing = {}
+        cdef const uint8_t* at
+        cdef bytes watch, key
+        cdef Value value
+        for watch in watches:
+            if len(watch) <= WATCH_HEADER_BYTES:
+                continue            # the empty key never exists
+            at = watch
+            key = key_bytes(table.internal(at[8], at + WATCH_HEADER_BYTES, len(watch) - WATCH_HEADER_BYTES))
+            value = self.workspace.find(key, False)
+            if key in self.workspace.changes or value is not None and value.revision > load_u64(at):
+                return False
+            if value is None:
+                missing[key] = load_u64(at)
+        return not missing or not table.history.may_have_changed(missing)
+
+    cdef int read_ahead(self, Position position, int count, bint from_disk) except -1:
+        cdef Keyspace table = self.workspace.table
+        cdef uint32_t[PREFETCH_BATCH] hashes
+        cdef uint32_t nbytes = 0
+        cdef const uint8_t* argument
+        cdef bint new_client = False
+        cdef int kind, found = 0
+        cdef Key key
+        while count and cursor_left(&position.cursor):
+            count -= 1
+            kind = read_kind(&position.cursor, &position.client, &new_client)
+            argument = peek_argument(position.cursor, &nbytes) if kind == RECORD_COMMAND else NULL
+            if argument != NULL and 0 < nbytes <= MAX_KEY_BYTES:
+                key = table.internal(position.client.db, argument, nbytes)
+                if from_disk:
+                    table.queue_if_cold(key.at, key.nbytes)
+                elif found < PREFETCH_BATCH:
+                    hashes[found] = hash_key(key.at, key.nbytes)
+                    found += 1
+            skip_request(&position.cursor, kind)
+        if found > 1:
+            table.prefetch_keys(hashes, found)
+        return 0

@@ -1,0 +1,16 @@
+SYNTAX: bytes
+NOT_AN_INTEGER: bytes
+NOT_A_FLOAT: bytes
+NO_SUCH_KEY: bytes
+WRONG_TYPE: bytes
+
+class ReplyError(Exception):
+    text: bytes
+    def __init__(self, text: bytes) -> None: ...
+
+class Abort(Exception):
+    text: bytes
+    status: int
+    def __init__(self, text: bytes, status: int = ...) -> None: ...
+
+class KeyExpired(Exception): ...

@@ -1,0 +1,32 @@
+"""The exceptions that end a Redis command."""
+
+from fastkv._core.codes import Status
+
+SYNTAX = b"ERR syntax error"
+NOT_AN_INTEGER = b"ERR value is not an integer or out of range"
+NOT_A_FLOAT = b"ERR value is not a valid float"
+NO_SUCH_KEY = b"ERR no such key"
+WRONG_TYPE = b"WRONGTYPE Operation against a key holding the wrong kind of value"
+
+
+class ReplyError(Exception):
+    """An error reply, such as `ERR syntax error`. The command is rolled back; its transaction or script continues."""
+
+    def __init__(self, bytes text not None):
+        Exception.__init__(self, text)
+        self.text = text
+
+
+class Abort(Exception):
+    """A limit or a permission that rolls back the whole transaction or script. A script cannot catch it.
+
+    With PERMISSION_DENIED, `text` is the encoded denial; see `requests.pyx`.
+    """
+
+    def __init__(self, bytes text not None, status=Status.TRANSACTION_TOO_LARGE):
+        Exception.__init__(self, text)
+        self.text, self.status = text, status
+
+
+class KeyExpired(Exception):
+    """A linearizable read found an expired key. It must wait until the log has deleted the key."""

@@ -1,0 +1,236 @@
+"""The leader's queue of batches. Each `run` executes what fits into one log entry, and returns that entry.
+
+Blocked commands wait here, in arrival order for each key. After each request, the commands that it has woken run
+before the next one, as in Redis. They exist only in the leader's memory; after an election, their nodes send them again.
+"""
+
+cimport cython
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport KeyType, Kind
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, store_u32, store_u64
+from fastkv._core.log.entry cimport BatchBuilder
+from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, skip_position, start_position
+from fastkv._core.redis.garbage cimport GarbageCollector
+from fastkv._core.redis.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
+from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
+from fastkv._core.state.effects cimport EFFECTS_HEADER_BYTES
+from fastkv._core.state.memtable cimport PREFETCH_BATCH
+
+from collections import deque
+
+from fastkv._core.state.store_lookup import WouldBlock
+
+
+@cython.final
+cdef class Job:
+    """A batch of requests from a node. The first `skip` of them were executed by an earlier leader."""
+
+    cdef readonly uint64_t origin
+    cdef readonly uint64_t batch_id
+    cdef public int stamp           # of the permissions that it carries; see `node/auth_guard.py`
+    cdef public bint cancelled      # it must not wait: the executor drops it if it blocks
+    cdef readonly bint finished
+    cdef bytes data
+    cdef Position position
+    cdef list keys                  # for which it is blocked, or None
+    cdef uint8_t key_type
+
+    def __init__(self, uint64_t origin, uint64_t batch_id, bytes data not None, Py_ssize_t skip=0, int stamp=0):
+        self.origin, self.batch_id, self.data, self.stamp = origin, batch_id, data, stamp
+        start_position(&self.position, data, len(data))
+        while self.position.index < skip:
+            skip_position(&self.position)
+
+    @property
+    def is_blocked(self):
+        """Whether its command waits for a key."""
+        return self.keys is not None
+
+    @property
+    def executed(self):
+        """The number of requests that have a reply."""
+        return self.position.index
+
+
+@cython.final
+cdef class Executor:
+    """Executes jobs in order. The state must not change between `run` and the application of its entry."""
+
+    cdef Engine engine
+    cdef Workspace workspace
+    cdef GarbageCollector collector
+    cdef object queue
+    cdef object woken               # blocked jobs to retry, in order
+    cdef Py_ssize_t slice_bytes
+    cdef readonly Py_ssize_t queued_bytes
+    cdef readonly Py_ssize_t blocked_count
+    cdef readonly list dropped      # cancelled jobs that would have blocked; the owner empties it
+
+    def __init__(self, Engine engine not None):
+        self.engine, self.workspace, self.collector = engine, engine.workspace, GarbageCollector(engine.workspace)
+        self.queue, self.woken, self.dropped = deque(), deque(), []
+        self.slice_bytes = min(SLICE_BYTES, self.workspace.limit_bytes // 8)
+
+    @property
+    def has_jobs(self):
+        """Whether any request can be executed."""
+        return bool(self.queue or self.woken or self.workspace.ready)
+
+    def submit(self, Job job not None):
+        """Queue a job."""
+        self.queue.append(job)
+        self.queued_bytes += len(job.data)
+
+    def remove(self, predicate):
+        """Remove and return the queued and blocked jobs for which `predicate` is true."""
+        cdef Job job
+        blocked = {job: None for jobs in self.workspace.awaited.values() for job in jobs}
+        removed = [job for job in (*blocked, *self.queue) if predicate(job)]
+        for job in removed:
+            if job.keys is None:
+                self.queued_bytes -= len(job.data)
+            self.unblock(job)
+        self.queue = deque([job for job in self.queue if not job.finished])
+        return removed
+
+    cpdef unblock(self, Job job):
+        """End a job, and stop waiting for its keys."""
+        cdef dict jobs
+        for key in job.keys or ():
+            jobs = self.workspace.awaited[key]
+            del jobs[job]
+            if not jobs:
+                del self.workspace.awaited[key]
+        self.blocked_count -= job.keys is not None
+        job.keys, job.finished = None, True
+
+    def wake_all(self):
+        """Retry the commands that wait for any change of their keys, after entries that `run` has not created."""
+        cdef Job job
+        self.woken.extend([job for jobs in self.workspace.awaited.values() for job in jobs if not job.key_type])
+
+    def run(self, uint64_t now_ms):
+        """Execute jobs for a few milliseconds, and collect some garbage. Return a batch with the entry, or None.
+
+        If a record is only on disk, the table's `fetch_queue` is not empty afterwards. Fetch it before the next call.
+        """
+        cdef BatchBuilder builder = BatchBuilder()
+        cdef WriteBuffer effects, outcomes = self.engine.reply
+        cdef Job job
+        self.workspace.reset(now_ms, DELETE_EXPIRED)
+        self.engine.context.has_collections = True
+        outcomes.clear()
+        try:
+            self.serve_woken()
+            while self.queue and not self.is_full():
+                job = self.queue[0]
+                self.advance(job)
+                if job.finished or job.keys is not None:
+                    self.queued_bytes -= len((<Job>self.queue.popleft()).data)
+                self.serve_woken()
+            self.collector.collect()
+        except WouldBlock as cold:
+            self.workspace.table.fetch_queue.append(cold.args[0])
+        effects = self.workspace.finish_entry()
+        if effects.length == EFFECTS_HEADER_BYTES and not outcomes.length:
+            return None
+        effects.put(outcomes.data, outcomes.length)
+        builder.add(Kind.ENTRY_EFFECTS, effects.data, effects.length)
+        self.workspace.reset(now_ms, DELETE_EXPIRED)
+        outcomes.clear()
+        return builder.take()
+
+    cdef inline bint is_full(self) noexcept:
+        cdef Py_ssize_t nbytes = self.workspace.held_bytes + self.workspace.effects.length + self.engine.reply.length
+        return self.workspace.work >= SLICE_WORK or nbytes >= self.slice_bytes
+
+    cdef int advance(self, Job job) except -1:
+        """Execute a job's requests until one wakes a blocked command or the entry is full, and write their outcome."""
+        cdef WriteBuffer out = self.engine.reply
+        cdef Py_ssize_t start = out.length, first = job.position.index
+        cdef bint blocked = False
+        out.extend(OUTCOME_HEADER_BYTES)
+        try:
+            while not job.finished:
+                if not (job.position.index - first) % PREFETCH_BATCH:
+                    self.engine.read_ahead(job.position, PREFETCH_BATCH, False)
+                if not self.engine.execute(&job.position):
+                    blocked = job.position.index == first and self.block(job)
+                    break
+                if not cursor_left(&job.position.cursor):
+                    self.unblock(job)
+                elif self.workspace.ready or self.is_full():
+                    break
+        finally:
+            if blocked or job.position.index > first:
+                store_u64(out.data + start, job.origin)
+                store_u64(out.data + start + 8, job.batch_id)
+                store_u32(out.data + start + 16, <uint32_t>first)
+                store_u32(out.data + start + 20, <uint32_t>(job.position.index - first))
+                store_u32(out.data + start + 24, <uint32_t>(out.length - start - OUTCOME_HEADER_BYTES))
+            else:
+                out.length = start
+        return 0
+
+    cdef bint block(self, Job job) except -1:
+        """Let a job wait, and write the payload of its outcome. Return False if it needs no outcome."""
+        cdef WriteBuffer out = self.engine.reply
+        cdef Py_ssize_t start
+        cdef Cursor cursor
+        cdef Client client
+        cdef bint new_client = False
+        keys, key_type, timeout_ms, arguments = self.engine.context.blocked
+        if job.keys is not None:
+            return False            # it keeps its place
+        if job.cancelled:
+            job.finished = True
+            self.dropped.append(job)
+            return False
+        out.put_u64(timeout_ms)
+        start = out.length
+        cursor_init(&cursor, job.data, len(job.data))
+        read_kind(&cursor, &client, &new_client)
+        out.put(job.data, len(job.data) - cursor_left(&cursor))
+        write_arguments(out, arguments)
+        self.queued_bytes += out.length - start - len(job.data)
+        job.data, job.keys, job.key_type = (<const char*>out.data)[start:out.length], keys, key_type
+        start_position(&job.position, job.data, len(job.data))
+        for key in keys:
+            self.workspace.awaited.setdefault(key, {})[job] = None
+        self.blocked_count += 1
+        return True
+
+    cdef int serve_woken(self) except -1:
+        """Retry the commands whose keys have changed, including those that these commands wake in turn."""
+        cdef list ready = self.workspace.ready
+        cdef Job job
+        while (self.woken or ready) and not self.is_full():
+            if not self.woken:
+                self.wake(ready.pop(0))
+                continue
+            job = self.woken[0]
+            if job.keys is not None:
+                self.advance(job)
+            self.woken.popleft()
+        return 0
+
+    cdef int wake(self, bytes key) except -1:
+        """Queue the jobs that a changed key may satisfy.
+
+        Of those that pop, only the first is queued, which keeps a push O(1). The key is then considered again.
+        """
+        cdef Job job
+        self.workspace.begin_request()
+        cdef Value value = self.workspace.find(key, False)
+        for job in self.workspace.awaited.get(key, ()):
+            self.workspace.work += 1
+            if not job.key_type or value is not None and value.key_type == job.key_type:
+                self.woken.append(job)
+                if job.key_type and job.key_type != KeyType.TYPE_STREAM:
+                    self.workspace.ready.insert(0, key)
+                    break
+            elif value is None and job.key_type != KeyType.TYPE_STREAM:
+                break
+        return 0

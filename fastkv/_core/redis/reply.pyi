@@ -1,0 +1,4 @@
+from fastkv._core.buffer import WriteBuffer
+
+class Reply(WriteBuffer):
+    def __init__(self, limit_bytes: int) -> None: ...

@@ -1,0 +1,32 @@
+from collections.abc import Container, Iterable
+from enum import IntEnum
+
+from fastkv._core.frontend.replies import Sink, Waiters
+
+class ClientFlag(IntEnum):
+    MAY_BLOCK = 0x01
+
+class CommandBatch:
+    waiters: Waiters
+    scripts: set[bytes]
+    def __len__(self) -> int: ...
+    @property
+    def data(self) -> bytes: ...
+    def add(
+        self,
+        sink: Sink,
+        request_id: int,
+        commands: list[list[bytes]],
+        *,
+        db: int = 0,
+        protocol: int = 2,
+        flags: int = 0,
+        client_id: int = 0,
+        watches: Iterable[tuple[int, bytes, int]] | None = None,
+    ) -> None: ...
+    def deliver(self, replies: bytes, start: int, count: int) -> None: ...
+
+def count_requests(data: bytes) -> int: ...
+def decode_list(data: bytes) -> list[bytes]: ...
+def encode_list(elements: list[bytes]) -> bytes: ...
+def split_outcomes(outcomes: bytes, origins: Container[int]) -> list[tuple[int, int, int, int, bytes]]: ...

@@ -1,0 +1,279 @@
+"""The encoding of Redis requests for the engine, and of their outcomes. All numbers are little-endian.
+
+A batch is a sequence of records, each starting with its kind:
+
+    RECORD_CLIENT       u8 database | u8 RESP version | u8 ClientFlag | u64 client ID | u32 length | permissions
+    RECORD_COMMAND      list of arguments
+    RECORD_TRANSACTION  list of watches | u32 number of commands | a list of arguments for each
+
+A list is `u32 count`, and then each element with a u32 length. A watch is `u64 revision | u8 database | key`. The last
+two kinds are *requests*, and each gets one reply: `u32 length | u8 Status | payload`.
+
+| Status | Payload |
+|---|---|
+| OK | RESP; for a transaction, a list with the RESP of each command |
+| PRECONDITION_FAILED | none: a watched key has changed |
+| PERMISSION_DENIED | the denial; see `context.DENIAL` |
+| OVERLOADED | none: the client's earlier replies are too large, and the request was not executed |
+| any other | a RESP error; the request has changed nothing, unless it is a script that failed |
+
+An *outcome* carries replies from the leader to the node that sent the batch, both in the log and in EXECUTE_REPLY:
+
+    u64 origin | u64 batch ID | u32 index of the first request | u32 number of replies | u32 length | replies
+
+An outcome without replies means that the batch's one command has blocked. It has `u64 timeout in ms` instead, and the
+batch to send to the next leader.
+"""
+
+cimport cython
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcpy
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport Status
+from fastkv._core.cursor cimport (
+    Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u32, read_u8, store_u32, store_u64,
+)
+from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
+from fastkv._core.frontend.resp cimport Argument
+from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.context cimport NAMES_SCRIPT, Command
+
+from fastkv._core.frontend.denials import key_denied, range_denied
+from fastkv._core.redis.context import DENIAL
+
+cdef enum:
+    CLIENT_BYTES = 15
+    SHA_BYTES = 40
+
+
+@cython.final
+cdef class CommandBatch:
+    """Requests that travel and are executed together, with a waiter for each."""
+
+    def __cinit__(self):
+        self.requests, self.waiters, self.scripts = WriteBuffer(), Waiters(), set()
+
+    def __len__(self):
+        return self.waiters.count
+
+    @property
+    def data(self):
+        """The encoded requests."""
+        return bytes(self.requests)
+
+    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client) except -1:
+        cdef bytes grants
+        cdef uint8_t* at
+        if sink is not self.sink or client.db != self.client.db or client.protocol != self.client.protocol or (
+                client.client_id != self.client.client_id):
+            self.sink, self.client = sink, client
+            grants = b"" if sink.grants is None else sink.grants.encoded
+            at = self.requests.extend(1 + CLIENT_BYTES)
+            at[0], at[1], at[2], at[3] = RECORD_CLIENT, client.db, client.protocol, client.flags
+            store_u64(at + 4, client.client_id)
+            store_u32(at + 12, len(grants))
+            self.requests.put(grants, len(grants))
+        return self.waiters.add(sink, request_id, metric, sink.stats.counts.now_us)
+
+    cdef int append_parsed(self, const uint8_t* request, const Argument* arguments, Py_ssize_t count) except -1:
+        cdef Py_ssize_t i, nbytes = 5
+        cdef uint8_t* at
+        for i in range(count):
+            nbytes += 4 + arguments[i].nbytes
+        at = self.requests.extend(nbytes)
+        at[0] = RECORD_COMMAND
+        store_u32(at + 1, <uint32_t>count)
+        at += 5
+        for i in range(count):
+            store_u32(at, <uint32_t>arguments[i].nbytes)
+            memcpy(at + 4, request + arguments[i].at, arguments[i].nbytes)
+            at += 4 + arguments[i].nbytes
+        return 0
+
+    def add(
+        self, Sink sink not None, uint64_t request_id, list commands not None, *, uint8_t db=0, uint8_t protocol=2,
+        uint8_t flags=0, uint64_t client_id=0, watches=None,
+    ):
+        """Add a request from Python: one command, or a transaction if `watches` is given.
+
+        Each command is a list of bytes. `watches` has (database, key, revision) for each key that must be unchanged
+        since that revision.
+        """
+        cdef list arguments
+        cdef Command command
+        self.sink = None
+        self.begin(sink, request_id, 0, Client(client_id, NULL, 0, db, protocol, flags))
+        self.sink = None
+        self.requests.put_u8(RECORD_COMMAND if watches is None else RECORD_TRANSACTION)
+        if watches is not None:
+            write_arguments(
+                self.requests, [since.to_bytes(8, "little") + bytes([its_db]) + key for its_db, key, since in watches])
+            self.requests.put_u32(len(commands))
+        for arguments in commands:
+            write_arguments(self.requests, arguments)
+            command = find_command(arguments[0], len(arguments[0]))
+            if command is not None and command.traits & NAMES_SCRIPT and len(arguments) > 1:
+                self.scripts.add(arguments[1][:SHA_BYTES].lower())
+
+    def deliver(self, bytes replies not None, Py_ssize_t start, Py_ssize_t count):
+        """Send replies to the waiters from `start` on. Raises ValueError if they do not fit."""
+        cdef const uint8_t* at = replies
+        cdef const uint8_t* end = at + len(replies)
+        cdef Py_ssize_t index
+        if start < 0 or start + count > self.waiters.count:
+            raise ValueError(f"{count} replies starting at {start} do not fit {self.waiters.count} requests")
+        self.waiters.update_clock()
+        for index in range(start, start + count):
+            if end - at < REPLY_HEADER_BYTES or end - at - REPLY_HEADER_BYTES < <Py_ssize_t>load_u32(at):
+                raise ValueError(f"reply {index} of a batch is truncated")
+            at = deliver_reply(self.waiters, index, at)
+
+
+cdef const uint8_t* deliver_reply(Waiters waiters, Py_ssize_t index, const uint8_t* reply) except NULL:
+    cdef Waiter* waiter = &waiters.items[index]
+    cdef const uint8_t* body = reply + REPLY_HEADER_BYTES
+    cdef Py_ssize_t nbytes = load_u32(reply)
+    cdef uint8_t status = reply[4], flags = ENCODED_REPLY if nbytes else 0
+    cdef bytes text
+    if status == Status.PERMISSION_DENIED:
+        text = describe_denial((<Sink>waiter.sink).caller, (<const char*>body)[:nbytes])
+        body, nbytes, flags = text, len(text), 0
+    (<Sink>waiter.sink).write_reply(
+        waiter.request_id, waiter.opcode, status, flags, waiter.received_us, NULL, 0, body, nbytes)
+    return reply + REPLY_HEADER_BYTES + load_u32(reply)
+
+
+cdef bytes describe_denial(caller, bytes denial):
+    access, db, is_range, key_len = DENIAL.unpack_from(denial)
+    start, end = denial[DENIAL.size:DENIAL.size + key_len], denial[DENIAL.size + key_len:]
+    return range_denied(caller, access, start, end, db=db) if is_range else key_denied(caller, access, start, db=db)
+
+
+# -- requests ----------------------------------------------------------------------------------------------------------
+
+
+cdef int write_arguments(WriteBuffer out, list arguments) except -1:
+    cdef bytes argument
+    out.put_u32(len(arguments))
+    for argument in arguments:
+        out.put_u32(len(argument))
+        out.put(argument, len(argument))
+    return 0
+
+
+cdef inline const uint8_t* read_bytes(Cursor* cursor, size_t nbytes) except NULL:
+    cdef const uint8_t* at = NULL
+    if read_span(cursor, nbytes, &at) < 0:
+        raise ValueError("invalid Redis requests or outcomes: they are truncated")
+    return at
+
+
+cdef uint32_t read_count(Cursor* cursor) except? 0:
+    return load_u32(read_bytes(cursor, 4))
+
+
+cdef list read_arguments(Cursor* cursor):
+    cdef uint32_t _, nbytes
+    cdef list arguments = []
+    for _ in range(read_count(cursor)):
+        nbytes = read_count(cursor)
+        arguments.append((<const char*>read_bytes(cursor, nbytes))[:nbytes])
+    return arguments
+
+
+cdef uint32_t skip_arguments(Cursor* cursor) except? 0:
+    cdef uint32_t _, count = read_count(cursor)
+    for _ in range(count):
+        read_bytes(cursor, read_count(cursor))
+    return count
+
+
+cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1:
+    cdef uint8_t kind = 0
+    cdef uint32_t nbytes
+    cdef const uint8_t* at
+    read_u8(cursor, &kind)
+    if kind == RECORD_CLIENT:
+        at = read_bytes(cursor, CLIENT_BYTES)
+        nbytes = load_u32(at + 11)
+        client[0] = Client(load_u64(at + 3), read_bytes(cursor, nbytes), nbytes, at[0], at[1], at[2])
+        new_client[0] = True
+        read_u8(cursor, &kind)
+    if kind != RECORD_COMMAND and kind != RECORD_TRANSACTION:
+        raise ValueError(f"invalid Redis requests: unexpected record of kind {kind}")
+    return kind
+
+
+cdef int skip_request(Cursor* cursor, int kind) except -1:
+    cdef uint32_t _, commands = 1
+    if kind == RECORD_TRANSACTION:
+        skip_arguments(cursor)
+        commands = read_count(cursor)
+    for _ in range(commands):
+        if not skip_arguments(cursor):
+            raise ValueError("invalid Redis requests: a command has no name")
+    return 0
+
+
+cdef const uint8_t* peek_argument(Cursor cursor, uint32_t* nbytes) noexcept:
+    cdef uint32_t count = 0
+    cdef const uint8_t* at = NULL
+    if read_u32(&cursor, &count) < 0 or count < 2 or read_u32(&cursor, nbytes) < 0:
+        return NULL
+    if read_span(&cursor, nbytes[0], &at) < 0 or read_u32(&cursor, nbytes) < 0:
+        return NULL
+    return at if read_span(&cursor, nbytes[0], &at) == 0 else NULL
+
+
+def count_requests(bytes data not None):
+    """Return the number of requests in a batch. Raises ValueError if it is invalid."""
+    cdef Cursor cursor
+    cdef Client client
+    cdef bint has_client = False
+    cdef Py_ssize_t count = 0
+    cursor_init(&cursor, data, len(data))
+    while cursor_left(&cursor):
+        skip_request(&cursor, read_kind(&cursor, &client, &has_client))
+        if not has_client or client.protocol not in (2, 3):
+            raise ValueError("invalid Redis requests: they do not name a valid client")
+        count += 1
+    return count
+
+
+def decode_list(bytes data not None):
+    """Return the elements of an encoded list, such as the replies of a transaction."""
+    cdef Cursor cursor
+    cursor_init(&cursor, data, len(data))
+    return read_arguments(&cursor)
+
+
+def encode_list(list elements not None):
+    """Encode a list of bytes."""
+    cdef WriteBuffer out = WriteBuffer()
+    write_arguments(out, elements)
+    return out.take()
+
+
+# -- outcomes ----------------------------------------------------------------------------------------------------------
+
+
+def split_outcomes(bytes outcomes not None, origins):
+    """Return (origin, batch ID, first request, number of replies, payload) for each outcome of one of `origins`.
+
+    Raises ValueError if they are truncated.
+    """
+    cdef Cursor cursor
+    cdef const uint8_t* at
+    cdef const uint8_t* payload
+    cdef list found = []
+    cursor_init(&cursor, outcomes, len(outcomes))
+    while cursor_left(&cursor):
+        at = read_bytes(&cursor, OUTCOME_HEADER_BYTES)
+        payload = read_bytes(&cursor, load_u32(at + 24))
+        origin = load_u64(at)
+        if origin in origins:
+            found.append(
+                (origin, load_u64(at + 8), load_u32(at + 16), load_u32(at + 20),
+                 (<const char*>payload)[:load_u32(at + 24)]))
+    return found

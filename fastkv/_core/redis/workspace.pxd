@@ -1,0 +1,97 @@
+# Uncommitted changes above the applied state. See workspace.pyx.
+
+cimport cython
+from libc.stdint cimport uint8_t, uint64_t
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.state.keyspace cimport Keyspace
+
+
+# What a key holds. It is never modified.
+@cython.final
+cdef class Value:
+    cdef bytes data                 # a string, or the head of a collection; None for a string that was only inspected
+    cdef uint64_t lease             # the lease field: 0, a lease ID, or TTL_FLAG with the deadline
+    cdef uint64_t revision          # of the last change; the highest number if that is in the workspace
+    cdef uint8_t key_type
+    cdef bint edited                # it resembles the key's previous value, so a patch is worth trying
+
+
+cdef Value new_value(uint8_t key_type, bytes data, uint64_t lease, bint edited)
+
+
+# What to do with a key that has expired but is still in the state.
+cpdef enum OnExpired:
+    DELETE_EXPIRED = 0              # on the leader
+    WAIT_FOR_EXPIRY = 1             # a linearizable read: raise KeyExpired
+    HIDE_EXPIRED = 2                # a stale read
+    SHOW_EXPIRED = 3                # the log cannot delete it now
+
+
+# The source of a collection's pages. Outside a node, Python code can subclass it and implement `read`.
+cdef class Pages:
+    cdef Py_ssize_t work            # a rough count of elements and pages handled, which needs no clock
+    cdef Py_ssize_t next_check      # the value of `work` at which to call `check_time`
+
+    # Return a private record by internal key, or None.
+    cpdef bytes read(self, bytes key)
+    # Write a private record, or delete it for None.
+    cdef int write(self, bytes key, bytes data) except -1
+    cdef uint64_t new_collection_id(self) except 0
+    cdef int check_time(self) except -1
+
+    # Count work, in units of about 100 ns. Every loop over elements must call it. Raises Abort at the time limit.
+    cdef inline int spend(self, Py_ssize_t work) except -1:
+        self.work += work
+        return self.check_time() if self.work >= self.next_check else 0
+
+
+@cython.final
+cdef class Workspace(Pages):
+    cdef Keyspace table
+    cdef uint64_t now_ms
+    cdef OnExpired on_expired
+    cdef Py_ssize_t limit_bytes     # of the changes of one request
+    cdef dict changes               # by internal key: a Value, the bytes of a private record, or None if deleted
+    cdef Py_ssize_t held_bytes      # their size, and that of the events and messages
+    cdef dict read_revisions        # None, or the revision of each key that was read from the table; 0 if missing
+    cdef dict awaited               # the keys for which commands are blocked
+    cdef list ready                 # those of them that were changed; the owner empties it
+    cdef WriteBuffer effects        # the entry so far
+    cdef bint uses_time
+    cdef double deadline_s          # the CPU time at which the request is aborted; 0 until it is first checked
+    # Undo information. `undo` has what `changes` held before the current command; `outer_undo` is for the request.
+    cdef dict undo
+    cdef dict outer_undo
+    cdef list events                # flat pairs of internal key and KeyEvent
+    cdef list messages              # flat pairs of channel and message
+    cdef Py_ssize_t command_events
+    cdef Py_ssize_t command_bytes
+    cdef Py_ssize_t request_bytes
+
+    # Return what a key holds, or None. Without `with_data`, the `data` of a string may be None.
+    cdef Value find(self, bytes key, bint with_data)
+    cdef bint is_expired(self, uint64_t lease) noexcept
+    cdef int on_expired_key(self, bytes key, Value value) except -1
+    # Set a key, or delete it for None. `replace` also frees the pages of a collection that it overwrites.
+    cdef int set(self, bytes key, Value value) except -1
+    cdef int replace(self, bytes key, Value value) except -1
+    cdef int change(self, bytes key, object new) except -1
+    cdef int drop_pages(self, bytes head) except -1
+    cdef int notify(self, bytes key, int event) except -1
+    cdef int publish(self, bytes channel, bytes message) except -1
+    cdef int hold(self, Py_ssize_t nbytes) except -1
+
+    # Start again from the applied state.
+    cdef int reset(self, uint64_t now_ms, OnExpired on_expired) except -1
+    cdef void begin_request(self) noexcept
+    # Keep or undo the changes of a command within a transaction or script.
+    cdef int finish_command(self) except -1
+    cdef int rollback_command(self) except -1
+    cdef int finish_request(self, Py_ssize_t reply_bytes) except -1
+    cdef int rollback_request(self) except -1
+    cdef int restore(self, dict undo) except -1
+    cdef Py_ssize_t log_change(self, bytes key, object before, uint8_t event) except -2
+    cdef Py_ssize_t log_write(self, bytes key, Value value, object before, uint8_t event) except -1
+    # Append the private records, and return the entry without its outcomes. It is valid until `reset`.
+    cdef WriteBuffer finish_entry(self)

@@ -1,0 +1,19 @@
+from enum import IntEnum
+
+from fastkv._core.state.keyspace import Keyspace
+
+MAX_REQUEST_S: float
+
+class OnExpired(IntEnum):
+    DELETE_EXPIRED = 0
+    WAIT_FOR_EXPIRY = 1
+    HIDE_EXPIRED = 2
+    SHOW_EXPIRED = 3
+
+class Value: ...
+
+class Pages:
+    def read(self, key: bytes) -> bytes | None: ...
+
+class Workspace(Pages):
+    def __init__(self, table: Keyspace, limit_bytes: int) -> None: ...

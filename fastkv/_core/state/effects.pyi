@@ -1,0 +1,15 @@
+from enum import IntEnum
+
+class EffectKind(IntEnum):
+    EFFECT_WRITE = 1
+    EFFECT_DELETE = 2
+    EFFECT_EXPIRE = 3
+    EFFECT_EVENT = 4
+    EFFECT_PUBLISH = 5
+
+class EffectsReader:
+    collecting: bool
+    outcomes: list[bytes]
+    messages: list[tuple[bytes, bytes]]
+
+def decode_effects(body: bytes) -> list[tuple[EffectKind, bytes, int]]: ...

@@ -1,0 +1,161 @@
+"""ENTRY_EFFECTS: the writes and the replies of Redis commands that the leader has executed (docs/adr/0064).
+
+    u64 revision | u64 cluster time or 0 | u32 length of the effects | effects | outcomes
+    effect:  u8 EffectKind | u8 flags | u8 KeyType | u8 event | u32 key length | u32 data length |
+             u64 lease field if HAS_LEASE | key | data
+
+The leader appends the entry directly after the last one that it has applied. So every node applies it to the state on
+which the commands ran, and `revision` only verifies that. Applying an entry needs no knowledge of commands or pages.
+
+Each command, transaction or script that changes keys gets its own revision. The private records follow at the end, once
+for the whole entry. `_core/redis/requests.pyx` defines the outcomes.
+"""
+
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u64, store_u32
+from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, key_bytes
+from fastkv._core.operations cimport Change
+from fastkv._core.state.history cimport Cause
+from fastkv._core.state.keyspace cimport KeyState, Keyspace
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
+from fastkv._core.state.pages cimport is_private
+from fastkv._core.state.patch cimport apply_patch
+
+from fastkv._core.state.store_lookup import WouldBlock
+
+
+cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1:
+    cdef Py_ssize_t offset = out.length
+    cdef uint8_t* at = out.extend(EFFECT_HEADER_BYTES)
+    at[0], at[2], at[3] = effect.kind, effect.key_type, effect.event
+    at[1] = effect.flags | (HAS_LEASE if effect.lease else 0)
+    store_u32(at + 4, <uint32_t>effect.key.nbytes)
+    if effect.lease:
+        out.put_u64(effect.lease)
+    out.put(effect.key.at, effect.key.nbytes)
+    return offset
+
+
+cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept:
+    cdef uint8_t* at = out.data + offset
+    cdef Py_ssize_t before = EFFECT_HEADER_BYTES + (8 if at[1] & HAS_LEASE else 0) + <Py_ssize_t>load_u32(at + 4)
+    store_u32(at + 8, <uint32_t>(out.length - offset - before))
+
+
+cdef inline bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
+    """Decode the next effect. Return False if it is invalid."""
+    cdef const uint8_t* at = NULL
+    if read_span(cursor, EFFECT_HEADER_BYTES, &at) < 0:
+        return False
+    out.kind, out.flags, out.key_type, out.event = at[0], at[1], at[2], at[3]
+    out.key.nbytes, out.data_len, out.lease = load_u32(at + 4), load_u32(at + 8), 0
+    if out.flags & HAS_LEASE and read_u64(cursor, &out.lease) < 0:
+        return False
+    if read_span(cursor, out.key.nbytes, &out.key.at) < 0 or read_span(cursor, out.data_len, &out.data) < 0:
+        return False
+    return out.kind == EFFECT_PUBLISH or 0 < out.kind < EFFECT_PUBLISH and 0 < out.key.nbytes < KEY_BUFFER_BYTES
+
+
+cdef bint check_and_load(Keyspace keys, Cursor cursor) except -1:
+    """Return whether the effects are valid. Raises WouldBlock unless all their records are in memory."""
+    cdef uint32_t[PREFETCH_BATCH] hashes
+    cdef Key[PREFETCH_BATCH] some
+    cdef Effect effect
+    cdef Py_ssize_t queued = len(keys.fetch_queue)
+    cdef int i, count = 0
+    while cursor_left(&cursor):
+        if not read_effect(&cursor, &effect):
+            return False
+        if effect.kind < EFFECT_EVENT:
+            some[count], hashes[count] = effect.key, hash_key(effect.key.at, effect.key.nbytes)
+            count += 1
+        if count == PREFETCH_BATCH or not cursor_left(&cursor):
+            keys.prefetch_keys(hashes, count)
+            for i in range(count):
+                keys.queue_if_cold(some[i].at, some[i].nbytes)
+            count = 0
+    if len(keys.fetch_queue) > queued:
+        raise WouldBlock(keys.fetch_queue.pop())
+    return True
+
+
+cdef class EffectsReader:
+    """Applies ENTRY_EFFECTS, and keeps what the node has to pass on to its clients."""
+
+    def __cinit__(self):
+        self.outcomes, self.messages, self.patched = [], [], WriteBuffer()
+
+    cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1:
+        cdef Cursor cursor
+        cdef Effect effect
+        cdef bint blocking = keys.blocking
+        cdef int status = Status.OK
+        if nbytes < EFFECTS_HEADER_BYTES or load_u32(body + 16) > nbytes - EFFECTS_HEADER_BYTES:
+            return Status.INVALID_REQUEST
+        cursor_init(&cursor, body + EFFECTS_HEADER_BYTES, load_u32(body + 16))
+        if load_u64(body) != keys.revision or not check_and_load(keys, cursor):
+            return Status.INVALID_REQUEST
+        if load_u64(body + 8):
+            keys.leases.set_time(load_u64(body + 8))
+        keys.blocking = keys.applying_effects = True        # a part of an entry cannot be rolled back and retried
+        while status == Status.OK and cursor_left(&cursor):
+            read_effect(&cursor, &effect)
+            status = self.apply_effect(keys, &effect)
+            expired_count[0] += effect.kind == EFFECT_EXPIRE
+            if effect.flags & ENDS_REVISION:
+                keys.finish_entry(True)
+        keys.blocking, keys.applying_effects = blocking, False
+        if self.collecting and cursor.end < body + nbytes:
+            self.outcomes.append((<const char*>cursor.end)[:body + nbytes - cursor.end])
+        return status
+
+    cdef int apply_effect(self, Keyspace keys, const Effect* effect) except -1:
+        cdef KeyState old
+        cdef Change change
+        cdef bint private = is_private(effect.key.at, effect.key.nbytes)
+        if effect.kind == EFFECT_PUBLISH and self.collecting:
+            self.messages.append((key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len]))
+        if effect.kind >= EFFECT_EVENT:
+            return Status.OK
+        if effect.kind != EFFECT_WRITE:
+            if private:
+                keys.store_private(effect.key, NULL, 0)
+            else:
+                keys.remove(
+                    effect.key.at, effect.key.nbytes, Cause.EXPIRED if effect.kind == EFFECT_EXPIRE else Cause.DELETED)
+            return Status.OK
+        keys.load_key_state(effect.key.at, effect.key.nbytes, &old)
+        change.value, change.value_len, change.more_len = effect.data, effect.data_len, 0
+        if effect.flags & IS_PATCH:
+            self.patched.clear()
+            if old.record == NULL or not apply_patch(
+                    self.patched, old.record + RECORD_HEADER_BYTES, old.nbytes - RECORD_HEADER_BYTES,
+                    effect.data, effect.data_len):
+                return Status.INVALID_REQUEST
+            change.value, change.value_len = self.patched.data, self.patched.length
+        if private:
+            keys.store_private(effect.key, change.value, change.value_len)
+            keys.has_garbage = keys.has_garbage or effect.key.at[2] == b"g"
+        else:
+            keys.store(effect.key, effect.key_type, &change, &old, effect.lease)
+        return Status.OK
+
+
+def decode_effects(bytes body not None):
+    """Return (kind, internal key, length of the data) for each effect of an entry. Raises ValueError if it is invalid.
+    """
+    cdef const uint8_t* at = body
+    cdef Cursor cursor
+    cdef Effect effect
+    cdef list found = []
+    if len(body) < EFFECTS_HEADER_BYTES or load_u32(at + 16) > len(body) - EFFECTS_HEADER_BYTES:
+        raise ValueError(f"invalid effects entry of {len(body)} bytes: it is truncated")
+    cursor_init(&cursor, at + EFFECTS_HEADER_BYTES, load_u32(at + 16))
+    while cursor_left(&cursor):
+        if not read_effect(&cursor, &effect):
+            raise ValueError(f"invalid effect after {len(found)} valid ones")
+        found.append((EffectKind(effect.kind), key_bytes(effect.key), effect.data_len))
+    return found

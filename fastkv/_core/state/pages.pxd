@@ -1,0 +1,64 @@
+# The private key space, which holds the pages of large collections. Header only.
+#
+# The record of a collection's key holds its *head*: `u8 HEAD_FORMAT | u64 ID | u64 last page number | …`. A small
+# collection is entirely in its head, and has ID 0. `_core/redis/collection.pyx` defines the rest, and the pages.
+#
+# | Key in PRIVATE_DB | Value |
+# |---|---|
+# | `p`, ID, page number | a page; the numbers are big-endian u64, and pages are numbered from 1 |
+# | `g`, ID | a garbage marker: the first HEAD_BYTES of the head of a collection that has lost its key |
+# | `n` | the last ID, as a u64 |
+#
+# Deleting a collection only leaves a marker. The leader then deletes the pages, a few per entry.
+
+from libc.stdint cimport uint8_t, uint64_t
+
+from fastkv._core.cursor cimport load_u64
+
+
+cdef enum:
+    HEAD_FORMAT = 0xC1
+    HEAD_BYTES = 17
+    PRIVATE_PREFIX_BYTES = 3        # of the internal key: the escape, the database and the letter
+
+
+cdef inline uint64_t collection_id(const uint8_t* head, Py_ssize_t nbytes) noexcept nogil:
+    """Return the ID in the value of a typed record, or 0 if the collection has no pages."""
+    return load_u64(head + 1) if nbytes >= HEAD_BYTES and head[0] == HEAD_FORMAT else 0
+
+
+cdef inline uint64_t last_page(const uint8_t* head) noexcept nogil:
+    return load_u64(head + 9)
+
+
+cdef inline void store_big_endian(uint8_t* at, uint64_t number) noexcept nogil:
+    cdef int i
+    for i in range(8):
+        at[i] = <uint8_t>(number >> 56 - 8 * i)
+
+
+cdef inline uint64_t load_big_endian(const uint8_t* at) noexcept nogil:
+    cdef uint64_t number = 0
+    cdef int i
+    for i in range(8):
+        number = number << 8 | at[i]
+    return number
+
+
+cdef inline bint is_private(const uint8_t* key, Py_ssize_t nbytes) noexcept nogil:
+    return nbytes > 2 and key[0] == 0xFF and key[1] == 0xFF
+
+
+cdef inline bytes page_key(uint64_t collection, uint64_t number):
+    """Return the internal key of a page."""
+    cdef uint8_t[PRIVATE_PREFIX_BYTES + 16] key
+    key[0] = key[1] = 0xFF
+    key[2] = b"p"
+    store_big_endian(key + PRIVATE_PREFIX_BYTES, collection)
+    store_big_endian(key + PRIVATE_PREFIX_BYTES + 8, number)
+    return (<const char*>key)[:PRIVATE_PREFIX_BYTES + 16]
+
+
+cdef inline bytes garbage_key(uint64_t collection):
+    """Return the internal key of a collection's garbage marker."""
+    return b"\xff\xffg" + collection.to_bytes(8, "big")

@@ -1,0 +1,96 @@
+"""The Redis engine on a bare table: no log, no network, and a clock that the test sets."""
+
+from __future__ import annotations
+
+import itertools
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.replies import CallbackSink, Outbox
+from fastkv._core.redis.engine import Engine
+from fastkv._core.redis.executor import Executor, Job
+from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
+from fastkv._core.state.apply import Table
+
+ORIGIN = 1
+
+
+def words(arguments) -> list[bytes]:
+    """Return a command that is given as one space-separated string, or as separate arguments."""
+    if len(arguments) == 1 and isinstance(arguments[0], str):
+        arguments = arguments[0].split()
+    return [each if isinstance(each, bytes) else str(each).encode() for each in arguments]
+
+
+def reraise(error):
+    raise error
+
+
+class Request:
+    """A request whose `status` and `reply` are set once it is answered."""
+
+    def __init__(self):
+        self.status = self.reply = self.job = None
+
+    def deliver(self, status, flags, revision, payload):
+        self.status, self.reply = status, payload
+
+
+class LocalEngine:
+    """Executes commands as a leader does, and applies each entry to its own table and to that of a follower."""
+
+    def __init__(self, *, value_limit_bytes=4 << 20, write_limit_bytes=32 << 20, databases=16):
+        self.table, self.follower = Table({}.get), Table({}.get)
+        self.table.effects.collecting = True
+        self.engine = Engine(
+            self.table, value_limit_bytes=value_limit_bytes, write_limit_bytes=write_limit_bytes,
+            client_limit_bytes=1 << 30, databases=databases, seed=1,
+        )  # fmt: skip
+        self.executor = Executor(self.engine)
+        self.now_ms = 1_700_000_000_000
+        self.entries = self.log_bytes = 0
+        self._outbox = Outbox()
+        self._ids = itertools.count(1)
+        self._batches = {}
+
+    def __call__(self, *arguments, **options) -> bytes | None:
+        """Execute a command and return its RESP reply, or None if it has blocked. See `submit` for the options."""
+        request = self.submit([words(arguments)], **options)
+        self.run()
+        return request.reply
+
+    def multi(self, *commands: str, watches=(), **options) -> list[bytes] | bytes:
+        """Execute a transaction and return its replies, or its error."""
+        request = self.submit([words([command]) for command in commands], watches=watches, **options)
+        self.run()
+        return decode_list(request.reply) if request.status == Status.OK else request.reply
+
+    def submit(self, commands, *, caller=None, **options) -> Request:
+        """Queue a request. The options are those of `CommandBatch.add`: `db`, `protocol` and `watches`."""
+        request, batch, batch_id = Request(), CommandBatch(), next(self._ids)
+        sink = CallbackSink(self._outbox, reraise, caller)
+        batch.add(sink, sink.expect(request.deliver), commands, flags=ClientFlag.MAY_BLOCK, **options)
+        self._batches[batch_id], request.job = batch, Job(ORIGIN, batch_id, batch.data)
+        self.executor.submit(request.job)
+        return request
+
+    def run(self) -> None:
+        """Execute and apply everything that is queued, and collect all garbage."""
+        while self.executor.has_jobs or self.table.has_garbage:
+            entry = self.executor.run(self.now_ms)
+            if entry is None:
+                continue
+            self.entries += 1
+            self.log_bytes += entry.nbytes
+            for table in (self.table, self.follower):
+                table.apply(entry, 0, 1, self.entries)
+            assert self.table.state_hash == self.follower.state_hash
+            outcomes, self.table.effects.outcomes = b"".join(self.table.effects.outcomes), []
+            for _, batch_id, first, count, replies in split_outcomes(outcomes, {ORIGIN}):
+                if count:
+                    self._batches.pop(batch_id).deliver(replies, first, count)
+            self._outbox.flush()
+
+    @property
+    def private_records(self) -> int:
+        """The number of pages and other private records."""
+        return self.table.key_count - self.table.user_key_count
