@@ -1,0 +1,91 @@
+"""Scans and random samples of hashes, sets and sorted sets."""
+
+from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
+
+from fastkv._core.redis.arguments cimport format_integer, is_option, matches, to_cursor, to_integer
+from fastkv._core.redis.collection cimport HASH_BYTES, scan_hashed
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.tree cimport Tree
+
+from fastkv._core.redis.errors import SYNTAX, Abort, ReplyError
+
+cdef enum:
+    DEFAULT_SCAN_COUNT = 10
+    MAX_SCAN_COUNT = 100_000        # COUNT is a hint, and a shorter page is better than the time limit
+    # Like Redis, a scan returns a small collection whole.
+    SMALL_COUNT = 128
+    SMALL_BYTES = 32 * 1024
+    MAX_SAMPLES = 1_000_000
+
+
+cdef Py_ssize_t total_bytes(list elements) except -1:
+    cdef Py_ssize_t nbytes = 0
+    cdef bytes element
+    for element in elements:
+        nbytes += len(element)
+    return nbytes
+
+
+cdef list scan_page(Context c, Tree tree, list arguments, uint64_t* cursor):
+    cdef list items, found = []
+    cdef bytes name, pattern = None
+    cdef int64_t count = DEFAULT_SCAN_COUNT
+    cdef Py_ssize_t i
+    cursor[0] = to_cursor(arguments[2])
+    if tree is None:
+        cursor[0] = 0
+        return found
+    for i in range(3, len(arguments), 2):
+        if i + 1 < len(arguments) and is_option(arguments[i], b"match"):
+            pattern = arguments[i + 1]
+        elif i + 1 < len(arguments) and is_option(arguments[i], b"count"):
+            count = to_integer(arguments[i + 1])
+            if count < 1:
+                raise ReplyError(SYNTAX)
+        else:
+            raise ReplyError(SYNTAX)
+    items = scan_hashed(tree, cursor, min(count, MAX_SCAN_COUNT))
+    while cursor[0] and tree.count <= SMALL_COUNT and total_bytes(items) <= SMALL_BYTES:
+        items += scan_hashed(tree, cursor, DEFAULT_SCAN_COUNT)
+    for i in range(0, len(items), 2):
+        name = (<bytes>items[i])[HASH_BYTES:]
+        if pattern is None or matches(c.workspace, pattern, name):
+            found.append(name)
+            found.append(items[i + 1])
+    return found
+
+
+cdef int begin_scan_reply(Context c, uint64_t cursor, Py_ssize_t count) except -1:
+    c.reply.array(2)
+    c.reply.bulk(format_integer(<int64_t>cursor))
+    return c.reply.array(count)
+
+
+cdef int64_t to_sample_count(bytes text) except? -1:
+    cdef int64_t count = to_integer(text)
+    if count == INT64_MIN:
+        raise ReplyError(b"ERR value is out of range, value must between %d and %d" % (-INT64_MAX, INT64_MAX))
+    return count
+
+
+cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
+    """Distinct positions are the start of a Fisher-Yates shuffle, of which only the moved numbers are stored."""
+    cdef list positions = []
+    cdef dict moved = {}
+    cdef Py_ssize_t i, chosen
+    if not length:
+        return positions
+    count = min(count, length)
+    if not -MAX_SAMPLES <= count <= MAX_SAMPLES:
+        raise Abort(b"ERR a random sample is limited to %d elements; request fewer at a time" % MAX_SAMPLES)
+    if count == length:
+        return list(range(length))
+    for i in range(-count):
+        c.workspace.spend(1)
+        positions.append(<Py_ssize_t>(c.random() % <uint64_t>length))
+    for i in range(count):
+        c.workspace.spend(2)
+        chosen = i + <Py_ssize_t>(c.random() % <uint64_t>(length - i))
+        positions.append(moved.get(chosen, chosen))
+        moved[chosen] = moved.pop(i, i)
+    return positions
