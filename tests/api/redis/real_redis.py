@@ -59,7 +59,7 @@ def request(arguments: tuple[bytes, ...]) -> bytes:
 
 
 def complete(answer: bytes) -> bool:
-    """Return whether `answer` holds a complete RESP2 reply."""
+    """Return whether `answer` holds a complete RESP2 or RESP3 reply."""
     return end_of(answer, 0) is not None
 
 
@@ -69,13 +69,13 @@ def end_of(answer: bytes, at: int) -> int | None:
     if line < 0:
         return None
     kind, after = answer[at : at + 1], line + 2
-    if kind in b"+-:":
+    if kind in b"+-:_,#(":
         return after
     count = int(answer[at + 1 : line])
-    if kind == b"$":
+    if kind in b"$=":
         end = after + count + 2 if count >= 0 else after
         return end if end <= len(answer) else None
-    for _ in range(count):
+    for _ in range(2 * count if kind == b"%" else count):
         next_one = end_of(answer, after)
         if next_one is None:
             return None

@@ -58,9 +58,10 @@ class LocalEngine:
         self.run()
         return request.reply
 
-    def multi(self, *commands: str, watches=(), **options) -> list[bytes] | bytes:
+    def multi(self, *commands: str | list, watches=(), **options) -> list[bytes] | bytes:
         """Execute a transaction and return its replies, or its error."""
-        request = self.submit([words([command]) for command in commands], watches=watches, **options)
+        commands = [words([command] if isinstance(command, str) else command) for command in commands]
+        request = self.submit(commands, watches=watches, **options)
         self.run()
         return decode_list(request.reply) if request.status == Status.OK else request.reply
 

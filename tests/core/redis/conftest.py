@@ -1,0 +1,27 @@
+"""Fixtures for the tests of the Redis engine."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.api.redis.real_redis import RealRedis
+from tests.core.redis.differential import DATABASES, Comparison
+
+
+@pytest.fixture(scope="package")
+def real_redis(tmp_path_factory):
+    server = RealRedis(tmp_path_factory.mktemp("redis"), databases=DATABASES)
+    yield server
+    server.close()
+
+
+@pytest.fixture
+def compare(real_redis):
+    """A function that compares the engine with Redis; see `differential.py`. The test needs the marker `installed`."""
+
+    def run(generate, seed, *, count=1000, normalise=None):
+        comparison = Comparison(real_redis, seed, normalise)
+        comparison.run(generate, count)
+        comparison.finish()
+
+    return run
