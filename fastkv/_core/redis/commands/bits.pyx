@@ -1,0 +1,318 @@
+"""Strings as arrays of bits. Bit 0 is the most significant bit of the first byte."""
+
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.string cimport memset
+
+from fastkv._core.codes cimport KeyType
+from fastkv._core.cursor cimport load_u64
+from fastkv._core.redis.arguments cimport is_option, to_integer
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.commands.strings cimport REDIS_VALUE_BYTES, clamp_span, padded_copy, text_of, update
+from fastkv._core.redis.context cimport Context, WRITES
+from fastkv._core.redis.events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
+from fastkv._core.redis.workspace cimport Value
+
+from fastkv._core.redis.command_table import ONE_KEY
+from fastkv._core.redis.errors import SYNTAX, ReplyError
+
+cdef extern from *:
+    ctypedef long long int128_t "__int128"      # holds the sum of any field and increment
+    int popcount "__builtin_popcountll"(unsigned long long bits) nogil
+
+cdef enum:
+    BYTES_PER_WORK = 128
+
+cdef enum Action:
+    GET, SET, INCRBY
+
+cdef enum Overflow:
+    WRAP, SATURATE, FAIL
+
+# One subcommand of BITFIELD.
+cdef struct Step:
+    Action action
+    Overflow overflow
+    bint is_signed
+    int width
+    int64_t offset
+    int64_t operand
+
+
+cdef int64_t to_offset(bytes text, int unit=1) except -1:
+    cdef bytes message = b"ERR bit offset is not an integer or out of range"
+    cdef int128_t offset = <int128_t>to_integer(text, message) * unit
+    if not 0 <= offset < <int64_t>REDIS_VALUE_BYTES * 8:
+        raise ReplyError(message)
+    return <int64_t>offset
+
+
+cdef int to_unit(bytes text) except -1:
+    """Parse BYTE or BIT, and return its number of bits."""
+    if is_option(text, "byte"):
+        return 8
+    if is_option(text, "bit"):
+        return 1
+    raise ReplyError(SYNTAX)
+
+
+cdef inline bint bit_at(bytes data, int64_t offset) noexcept:
+    return offset >> 3 < len(data) and (<const uint8_t*>data)[offset >> 3] & 0x80 >> (offset & 7) != 0
+
+
+cdef inline void store_bit(uint8_t* data, int64_t offset, bint bit) noexcept:
+    cdef uint8_t mask = 0x80 >> (offset & 7)
+    data[offset >> 3] = data[offset >> 3] | mask if bit else data[offset >> 3] & ~mask
+
+
+# -- single bits -------------------------------------------------------------------------------------------------------
+
+cdef int getbit(Context c, list arguments) except -1:
+    cdef int64_t offset = to_offset(arguments[2])
+    return c.reply.integer(bit_at(text_of(c.get_typed(arguments[1], KeyType.TYPE_STRING)), offset))
+
+
+cdef int setbit(Context c, list arguments) except -1:
+    cdef int64_t offset = to_offset(arguments[2])
+    if arguments[3] != b"0" and arguments[3] != b"1":
+        raise ReplyError(b"ERR bit is not an integer or out of range")
+    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef bytes data = text_of(value)
+    cdef bint bit = arguments[3] == b"1", previous = bit_at(data, offset)
+    if bit != previous or offset >> 3 >= len(data):     # an unchanged value must not notify watchers
+        data = padded_copy(c, data, (offset >> 3) + 1)
+        store_bit(data, offset, bit)
+        update(c, arguments[1], value, data, EVENT_SETBIT)
+    return c.reply.integer(previous)
+
+
+# -- ranges of bits ----------------------------------------------------------------------------------------------------
+
+cdef int64_t count_bits(bytes data, int64_t start, int64_t stop) noexcept:
+    cdef int64_t count = 0
+    while start < stop:
+        if start & 7 or stop - start < 64:
+            count += bit_at(data, start)
+            start += 1
+        else:
+            count += popcount(load_u64(<const uint8_t*>data + (start >> 3)))
+            start += 64
+    return count
+
+
+cdef int64_t find_bit(bytes data, int64_t start, int64_t stop, bint bit) noexcept:
+    """Return the first offset in [start, stop) that has this bit, or `stop`."""
+    cdef uint64_t without = 0 if bit else ~(<uint64_t>0)
+    while start < stop and bit_at(data, start) != bit:
+        if not start & 7 and stop - start >= 64 and load_u64(<const uint8_t*>data + (start >> 3)) == without:
+            start += 64
+        else:
+            start += 1
+    return start
+
+
+cdef int bitcount(Context c, list arguments) except -1:
+    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef int64_t start = 0, stop = -1
+    cdef int unit = 8
+    if value is None:
+        return c.reply.integer(0)
+    if len(arguments) not in (2, 4, 5):
+        raise ReplyError(SYNTAX)
+    if len(arguments) > 2:
+        start, stop = to_integer(arguments[2]), to_integer(arguments[3])
+    if stop < start < 0:
+        return c.reply.integer(0)
+    if len(arguments) == 5:
+        unit = to_unit(arguments[4])
+    if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
+        return c.reply.integer(0)
+    c.workspace.spend(len(value.data) // BYTES_PER_WORK)
+    return c.reply.integer(count_bits(value.data, start * unit, stop * unit))
+
+
+cdef int bitpos(Context c, list arguments) except -1:
+    cdef int64_t found, bit = to_integer(arguments[2]), start = 0, stop = -1
+    cdef int unit = 8
+    if bit != 0 and bit != 1:
+        raise ReplyError(b"ERR The bit argument must be 1 or 0.")
+    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    if value is None:
+        return c.reply.integer(-bit)
+    if len(arguments) > 6:
+        raise ReplyError(SYNTAX)
+    if len(arguments) > 3:
+        start = to_integer(arguments[3])
+    if len(arguments) > 5:
+        unit = to_unit(arguments[5])
+    if len(arguments) > 4:
+        stop = to_integer(arguments[4])
+    if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
+        return c.reply.integer(-1)
+    c.workspace.spend(len(value.data) // BYTES_PER_WORK)
+    found = find_bit(value.data, start * unit, stop * unit, bit)
+    # Without an explicit end, the string counts as followed by zeros.
+    return c.reply.integer(found if found < stop * unit or (not bit and len(arguments) <= 4) else -1)
+
+
+cdef void combine(bytes result, bytes source, bytes operation) noexcept:
+    """Apply an operation to `result`, which is at least as long as `source`."""
+    cdef uint8_t* out = result
+    cdef const uint8_t* other = source
+    cdef Py_ssize_t i, nbytes = len(source)
+    if is_option(operation, "and"):
+        for i in range(nbytes):
+            out[i] &= other[i]
+        memset(out + nbytes, 0, len(result) - nbytes)
+    elif is_option(operation, "or"):
+        for i in range(nbytes):
+            out[i] |= other[i]
+    elif is_option(operation, "xor"):
+        for i in range(nbytes):
+            out[i] ^= other[i]
+    else:
+        for i in range(nbytes):
+            out[i] = ~other[i]
+
+
+cdef int bitop(Context c, list arguments) except -1:
+    cdef bytes source, result, operation = arguments[1], target = arguments[2]
+    if operation.lower() not in (b"and", b"or", b"xor", b"not"):
+        raise ReplyError(SYNTAX)
+    if is_option(operation, "not") and len(arguments) != 4:
+        raise ReplyError(b"ERR BITOP NOT must be called with a single source key.")
+    result = padded_copy(c, text_of(c.get_typed(arguments[3], KeyType.TYPE_STRING)), 0)
+    if is_option(operation, "not"):
+        combine(result, result, operation)
+    for key in arguments[4:]:
+        source = text_of(c.get_typed(key, KeyType.TYPE_STRING))
+        if len(source) > len(result):
+            result = padded_copy(c, result, len(source))
+        c.workspace.spend(len(result) // BYTES_PER_WORK)
+        combine(result, source, operation)
+    if result:
+        c.put(target, KeyType.TYPE_STRING, result, 0)
+        c.notify(target, EVENT_SET)
+    elif c.delete(target):
+        c.notify(target, EVENT_DEL)
+    return c.reply.integer(len(result))
+
+
+# -- fields ------------------------------------------------------------------------------------------------------------
+
+cdef Overflow to_overflow(bytes text) except *:
+    if is_option(text, "wrap"):
+        return WRAP
+    if is_option(text, "sat"):
+        return SATURATE
+    if is_option(text, "fail"):
+        return FAIL
+    raise ReplyError(b"ERR Invalid OVERFLOW type specified")
+
+
+cdef int parse_field(bytes kind, bytes offset, Step* step) except -1:
+    cdef bytes message = (
+        b"ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.")
+    cdef int64_t width = to_integer(kind[1:], message)
+    step.is_signed = kind.startswith(b"i")
+    if not (step.is_signed or kind.startswith(b"u")) or not 1 <= width <= 63 + step.is_signed:
+        raise ReplyError(message)
+    step.width = <int>width
+    step.offset = to_offset(offset[1:], step.width) if offset.startswith(b"#") else to_offset(offset)
+    return 0
+
+
+cdef bint next_step(list arguments, Py_ssize_t* at, Step* step) except -1:
+    """Parse the subcommand at position `at`, and advance. Return False at the end. `step.overflow` carries over."""
+    cdef Py_ssize_t i = at[0]
+    while i + 1 < len(arguments) and is_option(arguments[i], "overflow"):
+        step.overflow = to_overflow(arguments[i + 1])
+        i += 2
+    if i == len(arguments):
+        return False
+    step.action = SET if is_option(arguments[i], "set") else INCRBY if is_option(arguments[i], "incrby") else GET
+    at[0] = i + (3 if step.action == GET else 4)
+    if at[0] > len(arguments) or (step.action == GET and not is_option(arguments[i], "get")):
+        raise ReplyError(SYNTAX)
+    parse_field(arguments[i + 1], arguments[i + 2], step)
+    step.operand = 0 if step.action == GET else to_integer(arguments[i + 3])
+    return True
+
+
+cdef int64_t wrapped(uint64_t bits, const Step* step) noexcept:
+    """Return the number in the lowest bits, as many as the field has."""
+    cdef int unused = 64 - step.width
+    return <int64_t>(bits << unused) >> unused if step.is_signed else <int64_t>(bits << unused >> unused)
+
+
+cdef int64_t load_field(bytes data, const Step* step) noexcept:
+    cdef uint64_t bits = 0
+    cdef int i
+    for i in range(step.width):
+        bits = bits << 1 | <uint64_t>bit_at(data, step.offset + i)
+    return wrapped(bits, step)
+
+
+cdef bint run_step(Context c, bytes data, const Step* step) except -1:
+    """Execute a subcommand on `data`, write its reply, and return whether it has changed anything."""
+    cdef int64_t new, old = load_field(data, step)
+    cdef int64_t highest = <int64_t>((<uint64_t>1 << step.width - step.is_signed) - 1)
+    cdef int64_t lowest = -highest - 1 if step.is_signed else 0
+    cdef int128_t exact = <int128_t>old + step.operand
+    cdef int i
+    if step.action == SET:
+        exact = <int128_t>step.operand if step.is_signed else <int128_t><uint64_t>step.operand
+    new = wrapped(<uint64_t>exact, step)
+    if new != exact and step.overflow == FAIL:
+        c.reply.null()
+        return False
+    if new != exact and step.overflow == SATURATE:
+        new = highest if exact > highest else lowest
+    c.reply.integer(old if step.action == SET else new)
+    if new == old:
+        return False
+    for i in range(step.width):
+        store_bit(data, step.offset + i, new >> step.width - 1 - i & 1)
+    return True
+
+
+cdef int run_steps(Context c, list arguments, bint may_write) except -1:
+    """Parse all subcommands once to validate them and to size the string, and again to execute them."""
+    cdef Py_ssize_t at = 2, count = 0, written_bytes = 0
+    cdef Step step
+    while next_step(arguments, &at, &step):
+        c.workspace.spend(4)
+        count += 1
+        if step.action != GET:
+            written_bytes = max(written_bytes, (step.offset + step.width + 7) >> 3)
+    if written_bytes and not may_write:
+        raise ReplyError(b"ERR BITFIELD_RO only supports the GET subcommand")
+    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef bytes data = text_of(value)
+    cdef bint changed = written_bytes > len(data)
+    if written_bytes:
+        data = padded_copy(c, data, written_bytes)
+    c.reply.array(count)
+    at, step.overflow = 2, WRAP
+    while next_step(arguments, &at, &step):
+        c.workspace.spend(4)
+        changed |= run_step(c, data, &step)
+    return update(c, arguments[1], value, data, EVENT_SETBIT) if changed else 0
+
+
+cdef int bitfield(Context c, list arguments) except -1:
+    return run_steps(c, arguments, True)
+
+
+cdef int bitfield_ro(Context c, list arguments) except -1:
+    return run_steps(c, arguments, False)
+
+
+register(getbit, 3, 0, ONE_KEY, "GETBIT key offset.")
+register(setbit, 4, WRITES, ONE_KEY, "SETBIT key offset 0|1: set a bit and return its previous value.")
+register(bitcount, -2, 0, ONE_KEY, "BITCOUNT key [start end [BYTE|BIT]]: count set bits.")
+register(bitpos, -3, 0, ONE_KEY, "BITPOS key 0|1 [start [end [BYTE|BIT]]]: return the offset of the first such bit.")
+register(bitop, -4, WRITES, (2, -1, 1), "BITOP AND|OR|XOR|NOT destination key …: store the result; return its length.")
+register(
+    bitfield, -2, WRITES, ONE_KEY,
+    "BITFIELD key [GET type offset|SET type offset value|INCRBY type offset increment|OVERFLOW WRAP|SAT|FAIL] ….")
+register(bitfield_ro, -2, 0, ONE_KEY, "BITFIELD_RO key [GET type offset] ….")

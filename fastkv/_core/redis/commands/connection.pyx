@@ -1,0 +1,60 @@
+"""Commands of a connection, as a transaction or script executes them. `api/redis` has their direct forms."""
+
+from fastkv._core.codes cimport Status
+from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.arguments cimport format_integer, wrong_arity
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.commands.keys cimport to_db
+from fastkv._core.redis.context cimport Context, NESTED, NO_SCRIPT, WRITES, WRITE_ONLY
+
+from fastkv._core.redis.command_table import ALL_KEYS, NO_KEYS
+from fastkv._core.redis.errors import Abort, ReplyError
+
+
+cdef int select(Context c, list arguments) except -1:
+    c.db = to_db(c, arguments[1])
+    return c.reply.ok()
+
+
+cdef int ping(Context c, list arguments) except -1:
+    if len(arguments) > 2:
+        raise wrong_arity(b"ping")
+    return c.reply.bulk(arguments[1]) if len(arguments) == 2 else c.reply.status(b"PONG")
+
+
+cdef int echo(Context c, list arguments) except -1:
+    return c.reply.bulk(arguments[1])
+
+
+cdef int time(Context c, list arguments) except -1:
+    c.reply.array(2)
+    c.reply.bulk(format_integer(c.workspace.now_ms // 1000))
+    return c.reply.bulk(format_integer(c.workspace.now_ms % 1000 * 1000))
+
+
+cdef int publish(Context c, list arguments) except -1:
+    cdef bytes channel = arguments[1]
+    if c.read_only:
+        raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
+    if not c.has_collections:
+        raise Abort(
+            b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "
+            b"nothing was changed", Status.UNSUPPORTED)
+    c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)    # unlike a key, a channel may have any length
+    c.workspace.publish(channel, arguments[2])
+    return c.reply.integer(0 if c.count_subscribers is None else c.count_subscribers(channel))
+
+
+cdef int watch(Context c, list arguments) except -1:
+    """Check that the keys may be read and have not expired, and reply with the revision from which they are watched."""
+    for key in arguments[1:]:
+        c.inspect(key)
+    return c.reply.integer(c.workspace.table.revision)
+
+
+register(select, 2, NESTED, NO_KEYS, "SELECT index: use this database for later commands.")
+register(ping, -1, NESTED, NO_KEYS, "PING [message].")
+register(echo, 2, NESTED, NO_KEYS, "ECHO message.")
+register(time, 1, NESTED, NO_KEYS, "TIME: return the cluster time in seconds and microseconds.")
+register(publish, 3, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "PUBLISH channel message.")
+register(watch, -2, NESTED | NO_SCRIPT, ALL_KEYS, "WATCH key ….")

@@ -1,0 +1,273 @@
+"""Commands on a whole database, as a transaction or script executes them: KEYS, SCAN, RANDOMKEY, DBSIZE and flushes.
+
+They see the applied keys merged with the workspace's changes. Their direct forms, in `api/redis`, read in pages between
+which the event loop runs; these cannot, so they are subject to the time limit of a request.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
+from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
+from fastkv._core.record cimport record_type
+from fastkv._core.redis.arguments cimport is_option, matches, to_cursor, to_integer
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.commands.keys cimport type_name
+from fastkv._core.redis.context cimport Context, NESTED, WRITES, WRITE_ONLY
+from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
+from fastkv._core.state.keyspace cimport Keyspace
+
+import hashlib
+import re
+
+from fastkv._core.log.command import prefix_end
+from fastkv._core.redis.command_table import NO_KEYS
+from fastkv._core.redis.errors import SYNTAX, Abort, ReplyError
+
+cdef enum:
+    PAGE_KEYS = 256
+    WORK_PER_KEY = 4
+    ITEM_HEADER_BYTES = 8           # see `TableView.scan`
+    UNLIMITED = 0x7FFF_FFFF
+    DEFAULT_COUNT = 10
+    CURSOR_BITS = 53                # some clients store numbers as doubles
+    MAX_KNOWN_CURSORS = 1024
+    MAX_SEARCHED_KEYS = 20_000      # for an unknown cursor
+
+cdef bytes FIRST_KEY = b"\0"
+cdef object LITERAL_PREFIX = re.compile(rb"[^*?\[\\]*")
+cdef dict known_cursors = {}        # the keys of the latest cursors; a cursor means the same in every engine
+
+
+def cursor_for(bytes key not None):
+    """Return the cursor for the position after `key`. It is never 0, which marks the start and the end of a scan."""
+    return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest(), "little") >> (64 - CURSOR_BITS) or 1
+
+
+cdef int require_range_reads(Workspace workspace) except -1:
+    if workspace.read_revisions is not None and workspace.on_expired == DELETE_EXPIRED:
+        raise Abort(
+            b"ERR a transaction or script that may write cannot use all keys of a database until all nodes of the "
+            b"cluster are upgraded; send KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL on its own",
+            Status.UNSUPPORTED)
+    return 0
+
+
+cdef bytes internal(uint8_t db, bytes key):
+    cdef KeyBuffer buffer
+    return key_bytes(to_internal(db, key, len(key), &buffer))
+
+
+@cython.final
+cdef class Search:
+    """Collects the keys of the selected database that match a pattern, in order."""
+
+    cdef Context c
+    cdef bytes pattern
+    cdef bytes start                # of the range that the pattern can match
+    cdef bytes end                  # empty if that is unbounded
+    cdef bytes wanted_type          # None for any
+    cdef bint with_expired
+    cdef list found
+    cdef Py_ssize_t found_bytes
+
+    def __init__(self, Context c, bytes pattern):
+        cdef bytes prefix = LITERAL_PREFIX.match(pattern, 0, MAX_KEY_BYTES)[0]
+        self.c, self.pattern, self.found = c, pattern, []
+        self.start, self.end = prefix or FIRST_KEY, prefix_end(prefix)
+        c.authorize_range(c.db, self.start, self.end, c.access)
+        require_range_reads(c.workspace)
+
+    cdef bytes read(self, bytes start, int64_t limit):
+        """Examine `limit` applied keys from `start`, and changed ones among them. Return the last, or None at the end."""
+        cdef Workspace workspace = self.c.workspace
+        cdef KeyBuffer buffer
+        cdef bytes items, last = None, first = internal(self.c.db, start), position = first
+        cdef bytes end = key_bytes(to_internal_end(self.c.db, self.end, len(self.end), &buffer))
+        cdef bint more = first < end
+        cdef Py_ssize_t count
+        while more and limit:
+            items, count, last, more = workspace.table.scan_now(position, end, min(limit, PAGE_KEYS), 0, False, True)
+            self.add_applied(items)
+            position, limit = last + b"\0", limit - count
+            workspace.check_time()  # a scan copies values, which may be long
+        self.add_changed(first, position if more else end)
+        return key_bytes(to_user(last, len(last))) if more else None
+
+    cdef int add_applied(self, bytes items) except -1:
+        cdef dict changes = self.c.workspace.changes
+        cdef const uint8_t* record
+        cdef Py_ssize_t key_at, at = 0
+        cdef bytes key
+        while at < len(items):
+            record = <const uint8_t*>items + at + ITEM_HEADER_BYTES
+            key_at = at + ITEM_HEADER_BYTES + RECORD_HEADER_BYTES
+            at = key_at + load_u16(<const uint8_t*>items + at)
+            key = items[key_at:at]
+            self.c.workspace.spend(WORK_PER_KEY)
+            if not changes or internal(self.c.db, key) not in changes:
+                self.add(key, record_type(record), load_u64(record + 24))
+        return 0
+
+    cdef int add_changed(self, bytes start, bytes end) except -1:
+        cdef Py_ssize_t before = len(self.found)
+        cdef bytes name
+        self.c.workspace.spend(len(self.c.workspace.changes))
+        for name, value in self.c.workspace.changes.items():
+            if value is not None and start <= name < end:
+                self.add(key_bytes(to_user(name, len(name))), (<Value>value).key_type, (<Value>value).lease)
+        if len(self.found) > before:
+            self.found.sort()
+        return 0
+
+    cdef int add(self, bytes key, uint8_t key_type, uint64_t lease) except -1:
+        if lease and not self.with_expired and self.c.workspace.is_expired(lease):
+            self.c.workspace.uses_time = True
+        elif self.wanted_type in (None, type_name(key_type)) and matches(self.c.workspace, self.pattern, key):
+            self.found_bytes += len(key)
+            self.c.reply.check_limit(self.found_bytes)
+            self.found.append(key)
+        return 0
+
+    cdef int write_found(self) except -1:
+        self.c.reply.array(len(self.found))
+        return self.c.reply.bulks(self.found)
+
+
+# -- listing keys ------------------------------------------------------------------------------------------------------
+
+cdef int keys(Context c, list arguments) except -1:
+    cdef Search search = Search(c, arguments[1])
+    search.read(search.start, UNLIMITED)
+    return search.write_found()
+
+
+cdef bytes key_of_cursor(Context c, bytes pattern, uint64_t cursor):
+    """Return the key after which a scan continues. If it cannot be found, restart so that no key is missed."""
+    cdef Search search
+    if cursor in known_cursors:
+        return known_cursors[cursor]
+    search = Search(c, pattern)
+    search.pattern, search.with_expired = b"*", True
+    search.read(search.start, MAX_SEARCHED_KEYS)
+    for key in search.found:
+        c.workspace.spend(10)
+        if cursor_for(key) == cursor:
+            return key
+    return b""
+
+
+cdef bytes issue_cursor(bytes key):
+    cursor = cursor_for(key)
+    known_cursors.pop(cursor, None)
+    if len(known_cursors) >= MAX_KNOWN_CURSORS:
+        del known_cursors[next(iter(known_cursors))]
+    known_cursors[cursor] = key
+    return b"%d" % cursor
+
+
+cdef int scan(Context c, list arguments) except -1:
+    cdef uint64_t cursor = to_cursor(arguments[1])
+    cdef bytes last, pattern = b"*", wanted_type = None
+    cdef int64_t count = DEFAULT_COUNT
+    cdef Py_ssize_t i
+    for i in range(2, len(arguments), 2):
+        if i + 1 == len(arguments):
+            raise ReplyError(SYNTAX)
+        if is_option(arguments[i], "match"):
+            pattern = arguments[i + 1]
+        elif is_option(arguments[i], "type"):
+            wanted_type = arguments[i + 1].lower()
+        elif is_option(arguments[i], "count") and to_integer(arguments[i + 1]) >= 1:
+            count = to_integer(arguments[i + 1])
+        else:
+            raise ReplyError(SYNTAX)
+    cdef Search search = Search(c, pattern)
+    search.wanted_type = wanted_type
+    last = search.read(max(search.start, key_of_cursor(c, pattern, cursor) + b"\0") if cursor else search.start, count)
+    c.reply.array(2)
+    c.reply.bulk(b"0" if last is None else issue_cursor(last))
+    return search.write_found()
+
+
+cdef bytes random_position(Context c, bytes first):
+    """Return a position between a key and the database's last applied key, which must exist."""
+    cdef bytes last = c.workspace.table.scan_now(internal(c.db, first), internal(c.db + 1, b""), 1, 0, True, True)[2]
+    cdef Py_ssize_t shared = 0
+    last = key_bytes(to_user(last, len(last)))
+    while shared < min(len(first), len(last)) and first[shared] == last[shared]:
+        shared += 1
+    low, high = [int.from_bytes(key[shared:shared + 8].ljust(8, b"\0"), "big") for key in (first, last)]
+    return first[:shared] + (low + c.random() % (high - low + 1)).to_bytes(8, "big")
+
+
+cdef int randomkey(Context c, list arguments) except -1:
+    """Choose among the first keys, and those after a random position if there are more."""
+    cdef Search search = Search(c, b"*")
+    cdef bytes last = search.read(FIRST_KEY, PAGE_KEYS)
+    if last is not None:
+        search.read(random_position(c, last), PAGE_KEYS)
+    while last is not None and not search.found:
+        last = search.read(last + b"\0", PAGE_KEYS)
+    return c.reply.bulk(search.found[c.random() % <uint64_t>len(search.found)] if search.found else None)
+
+
+# -- counting and deleting keys ----------------------------------------------------------------------------------------
+
+cdef int64_t count_keys(Context c) except -1:
+    """Count the keys of the selected database. As in Redis, that includes expired keys until they are deleted."""
+    cdef Keyspace table = c.workspace.table
+    cdef int64_t count = table.key_counts.counts[c.db] if c.db else table.key_count - table.key_counts.total
+    cdef const uint8_t* record = NULL
+    cdef Py_ssize_t nbytes = 0
+    cdef bytes name
+    require_range_reads(c.workspace)
+    c.workspace.spend(len(c.workspace.changes))
+    for name, value in c.workspace.changes.items():
+        if db_of(name, len(name)) == c.db:
+            count += <int>(value is not None) - table.lookup(name, len(name), &record, &nbytes)
+    return count
+
+
+cdef int dbsize(Context c, list arguments) except -1:
+    return c.reply.integer(count_keys(c))
+
+
+cdef int flush(Context c, list arguments, int first_db, int stop_db) except -1:
+    cdef uint8_t selected = c.db
+    cdef int64_t count = 0
+    cdef Search search
+    cdef int db
+    if len(arguments) > 2 or (len(arguments) == 2 and arguments[1].lower() not in (b"sync", b"async")):
+        raise ReplyError(SYNTAX)
+    for db in range(first_db, stop_db):
+        c.db = db
+        search = Search(c, b"*")
+        search.with_expired = True
+        count += count_keys(c)
+        if count > MAX_KEYS_PER_ENTRY:
+            raise Abort(
+                b"ERR the request would change more than %d keys; send %b outside a transaction or script"
+                % (MAX_KEYS_PER_ENTRY, arguments[0].upper()))
+        search.read(FIRST_KEY, UNLIMITED)
+        for key in search.found:
+            c.delete(key)
+    c.db = selected
+    return c.reply.ok()
+
+
+cdef int flushdb(Context c, list arguments) except -1:
+    return flush(c, arguments, c.db, c.db + 1)
+
+
+cdef int flushall(Context c, list arguments) except -1:
+    return flush(c, arguments, 0, c.databases)
+
+
+register(keys, 2, NESTED, NO_KEYS, "KEYS pattern: return all matching keys.")
+register(scan, -2, NESTED, NO_KEYS, "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].")
+register(randomkey, 1, NESTED, NO_KEYS, "RANDOMKEY: return a random key.")
+register(dbsize, 1, NESTED, NO_KEYS, "DBSIZE: count the keys of the selected database.")
+register(flushdb, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHDB [ASYNC|SYNC].")
+register(flushall, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHALL [ASYNC|SYNC].")

@@ -1,0 +1,23 @@
+# What the commands that edit strings share. See strings.pyx.
+
+from libc.stdint cimport int64_t
+
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.workspace cimport Value
+
+
+cdef enum:
+    REDIS_VALUE_BYTES = 512 << 20   # Redis' own limit; exceeding it is an ordinary error, which aborts no transaction
+
+
+cdef inline bytes text_of(Value value):
+    """Return a string, which is empty if the key is missing."""
+    return b"" if value is None else value.data
+
+
+# Return a copy of `data`, padded with zero bytes to at least `nbytes`. The caller may modify it until it is stored.
+cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes)
+# Store the successor of a string, which keeps its expiry. `old` may be None.
+cdef int update(Context c, bytes key, Value old, bytes data, int event) except -1
+# Like `clamp_range`, but as GETRANGE does it: an end before the string's start selects its first element.
+cdef bint clamp_span(int64_t* start, int64_t* stop, int64_t length) noexcept
