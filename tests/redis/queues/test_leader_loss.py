@@ -1,0 +1,66 @@
+"""While the clients' node survives, killing the leader causes no error, and every job runs exactly once."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster, Node
+from tests.e2e.leadership import transfer_leadership
+from tests.redis.queues.application import Application
+from tests.redis.queues.forwarder import forwarding
+from tests.redis.queues.libraries import LIBRARIES, Library
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("npm")]
+
+JOBS_PER_KILL = 60
+KILL_AFTER_JOBS = (5, 35, 0)
+"""The leader dies while the producer enqueues, while it waits for results, and while the workers are idle."""
+EXPECTED_ERRORS = re.compile(r"NOSCRIPT |ERR unknown subcommand '(SETINFO|MAINT_NOTIFICATIONS)'", re.IGNORECASE)
+"""Redis 7.0 returns these too: clients load scripts on demand, and probe for newer features."""
+
+
+def other_leader(cluster: Cluster, survivor: Node) -> Node:
+    """Return the leader, after transferring leadership away from `survivor` if necessary."""
+    while (leader := cluster.leader()) is survivor:
+        transfer_leadership(cluster, next(node for node in cluster if node is not survivor))
+    return leader
+
+
+def run_jobs_and_kill(application: Application, jobs: list[str], leader: Node, after_jobs: int) -> None:
+    """Run the jobs to completion, and kill the leader once `after_jobs` of them have run."""
+    if after_jobs:
+        total = application.count("ran") + after_jobs
+        application.submit(jobs)
+        application.wait_until(lambda: application.count("ran") >= total, lambda: f"{total} jobs to run")
+        leader.kill()
+    else:
+        leader.kill()
+        application.submit(jobs)
+    application.wait_for("returned", jobs)
+
+
+@pytest.mark.parametrize("kills", [3, pytest.param(12, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
+@pytest.mark.parametrize("library", LIBRARIES, ids=lambda library: library.name)
+def test_every_job_runs_exactly_once(cluster: Cluster, tmp_path: Path, library: Library, kills: int) -> None:
+    survivor = cluster.followers()[0]
+    with (
+        forwarding([survivor.raft_port]) as forwarder,
+        Application(library, tmp_path, CHECK_RESULTS="1") as application,
+    ):
+        application.start_workers(forwarder.port)
+        application.start_producer(forwarder.port)
+        for kill in range(kills):
+            jobs = [f"{'job' if number % 10 else 'chord'}-{kill}-{number}" for number in range(JOBS_PER_KILL)]
+            leader = other_leader(cluster, survivor)
+            run_jobs_and_kill(application, jobs, leader, KILL_AFTER_JOBS[kill % len(KILL_AFTER_JOBS)])
+            leader.start()
+        application.submit(["last"])        # queued after any job that was duplicated
+        application.wait_for("returned", ["last"])
+
+        assert sorted(application.journal("ran")) == sorted(application.journal("acknowledged"))
+        assert [error for error in forwarder.errors if not EXPECTED_ERRORS.match(error)] == []
+        assert application.output() == ""
+        assert all(worker.poll() is None for worker in application.workers)
