@@ -46,6 +46,10 @@ class Redis:
         servers.start("redis", ["redis-server", *flags])
         servers.until(self._responds)
 
+    @property
+    def port(self) -> int:
+        return self._port
+
     def _responds(self) -> bool:
         try:
             with socket.create_connection(("127.0.0.1", self._port), timeout=1) as client:

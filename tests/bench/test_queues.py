@@ -1,0 +1,27 @@
+"""A smoke test for `bench.cluster.queues`. It makes no assertions about speed."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.long, pytest.mark.needs("redis-server"), pytest.mark.needs("npm")]
+
+
+def test_both_libraries_run_on_both_systems(tmp_path: Path) -> None:
+    output = tmp_path / "result.json"
+    options = ["--rounds=1", "--jobs=100", f"--data-dir={tmp_path}", f"--output={output}"]
+    done = subprocess.run(
+        [sys.executable, "-m", "bench.cluster.queues", *options],
+        cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stderr
+    results = json.loads(output.read_text())
+    for library in ("celery", "bullmq"):
+        assert f"| {library}, process |" in done.stdout
+        assert all(min(results[library][system][0].values()) > 0 for system in ("fastkv", "redis"))
+    assert list(tmp_path.iterdir()) == [output]
