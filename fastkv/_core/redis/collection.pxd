@@ -8,10 +8,12 @@
 # | sorted set | `encode_score(score)` + member → empty | 1: `hashed(member)` → `encode_score(score)` |
 # | stream | ID → fields | see `commands/stream_state.pyx` |
 
+cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.tree_node cimport PageStore
 
 
 cdef enum:
@@ -20,12 +22,17 @@ cdef enum:
     SCORE_BYTES = 8
 
 
+@cython.final
 cdef class Collection:
     cdef readonly bytes key
     cdef readonly uint8_t key_type
     cdef readonly Tree items        # tree 0
     cdef readonly bytes meta        # a few bytes of the type's own state, stored in the head; initially empty
     cdef uint64_t lease             # the key's lease field, which `save` keeps
+    cdef Context context
+    cdef PageStore store
+    cdef list trees                 # up to the highest that was used
+    cdef bytes head                 # as it is stored at the key; None for a new collection
 
     cdef Tree tree(self, int number)
     # Write the head. A command that has changed the collection must call this, and may not have opened it twice.
@@ -44,9 +51,9 @@ cdef Collection create_collection(Context c, bytes key, uint8_t key_type)
 cdef Collection copy_collection(Context c, Collection source, bytes key)
 
 # Return a name prefixed with HASH_BYTES of its hash. `key[HASH_BYTES:]` is the name again.
-cdef bytes hashed(bytes name)
+cpdef bytes hashed(bytes name)
 # Return the flat items of a tree with hashed keys, about `count` from `cursor`, and advance that. It is 0 at both ends.
 cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count)
 # Encode a score in SCORE_BYTES that sort as the numbers do. Negative zero becomes zero.
-cdef bytes encode_score(double score)
+cpdef bytes encode_score(double score)
 cdef double decode_score(const uint8_t* encoded) noexcept

@@ -1,0 +1,9 @@
+from fastkv._core.redis.errors import Abort
+from fastkv._core.redis.workspace import Pages
+
+class CorruptCollection(Abort): ...
+
+class PageStore:
+    def __init__(self, pages: Pages, max_items: int = ...) -> None: ...
+
+class Node: ...
