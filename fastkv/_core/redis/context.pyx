@@ -13,6 +13,7 @@ from fastkv._core.state.leases cimport TTL_FLAG, Lease
 import struct
 
 from fastkv._core.redis.errors import WRONG_TYPE, Abort, ReplyError
+from fastkv._core.state.store_lookup import WouldBlock
 
 DENIAL = struct.Struct("<BB?H")
 """The start of an encoded denial: missing access, database, whether it is a range, key length. The key and the range's
@@ -41,6 +42,19 @@ cdef object invalid_key(bytes key):
     return Abort(
         b"ERR key length must be 1 to %d bytes, got %d" % (MAX_KEY_BYTES, len(key)),
         Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
+
+
+cdef int queue_cold_keys(Context c, Command command, list arguments) except -1:
+    """Queue all keys of a command such as MGET that are only on disk, so that one wait fetches them together."""
+    cdef bytes key
+    first, last, step = command.key_spec
+    if last >= 0:
+        return 0
+    for key in arguments[first:len(arguments) + last + 1:step][:MAX_KEYS_PER_ENTRY]:
+        if 0 < len(key) <= MAX_KEY_BYTES:
+            key = internal(c.db, key)
+            c.workspace.table.queue_if_cold(key, len(key))
+    return 0
 
 
 @cython.final
@@ -144,6 +158,9 @@ cdef class Context:
             self.reply.length, self.db = start, db
             self.reply.error(error.text)
             return False
+        except WouldBlock:
+            queue_cold_keys(self, command, arguments)
+            raise
         return True
 
     cdef bint run_nested(self, Command command, list arguments) except -1:

@@ -7,6 +7,7 @@ from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint8_t
 
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport is_option, to_integer
+from fastkv._core.redis.collection cimport Collection, copy_collection, open_collection
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
@@ -107,12 +108,14 @@ cdef bint copy_key(Context c, bytes source, uint8_t target_db, bytes target, bin
     cdef Value value = c.get(source)
     if value is None:
         return False
-    if value.key_type:
-        raise ReplyError(b"ERR COPY supports only strings")
+    cdef Collection collection = open_collection(c, source, value.key_type) if value.key_type else None
     c.db = target_db
     if is_taken(c, target) and not replace:
         return False
-    c.put(target, value.key_type, value.data, value.lease)
+    if collection is None:
+        c.put(target, value.key_type, value.data, value.lease)
+    else:
+        copy_collection(c, collection, target).save()
     c.notify(target, EVENT_COPY_TO)
     return True
 

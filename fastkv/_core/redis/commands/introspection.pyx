@@ -1,0 +1,136 @@
+"""OBJECT and MEMORY USAGE. fastkv has none of Redis' encodings, so they describe what Redis would probably use."""
+
+from libc.stdint cimport int64_t
+
+from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
+from fastkv._core.decimal cimport read_strict_decimal
+from fastkv._core.redis.arguments cimport is_option, to_integer, wrong_arity
+from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.workspace cimport Value
+
+from fastkv._core.redis.errors import SYNTAX, ReplyError
+
+# The default thresholds of Redis' compact encodings.
+cdef enum:
+    EMBEDDED_BYTES = 44
+    LISTPACK_ELEMENT_BYTES = 64
+    LISTPACK_MEMBERS = 128
+    LISTPACK_FIELDS = 512
+    INTSET_MEMBERS = 512
+    DEFAULT_SAMPLES = 5
+
+cdef dict HELP = {
+    b"object": (
+        b"OBJECT ENCODING key: the encoding that Redis would use for this value.",
+        b"OBJECT IDLETIME key: always 0, because accesses are not recorded.",
+        b"OBJECT REFCOUNT key: always 1.",
+    ),
+    b"memory": (b"MEMORY USAGE key [SAMPLES count]: an estimate of the bytes that a key and its value take.",),
+}
+
+
+cdef int other_subcommand(Context c, list arguments) except -1:
+    """Reply to HELP, and reject anything else."""
+    cdef bytes line, name = arguments[0].lower()
+    if not is_option(arguments[1], "help"):
+        raise ReplyError(b"ERR unknown subcommand '%b'. Try %b HELP." % (arguments[1][:128], name.upper()))
+    if len(arguments) != 2:
+        raise wrong_arity(name + b"|help")
+    c.reply.array(len(HELP[name]))
+    for line in HELP[name]:
+        c.reply.status(line)
+    return 0
+
+
+cdef bint is_integer(bytes text) noexcept:
+    cdef int64_t number = 0
+    return read_strict_decimal(text, len(text), &number)
+
+
+cdef bint fits_listpack(Tree items, Py_ssize_t max_count, Py_ssize_t prefix_bytes) except -1:
+    cdef Py_ssize_t i
+    if items.count > max_count:
+        return False
+    for i in range(items.count):
+        if max(len(items.key_at(i)) - prefix_bytes, len(items.value_at(i))) > LISTPACK_ELEMENT_BYTES:
+            return False
+    return True
+
+
+cdef bint fits_intset(Tree items) except -1:
+    cdef Py_ssize_t i
+    if items.count > INTSET_MEMBERS:
+        return False
+    for i in range(items.count):
+        if not is_integer(items.key_at(i)[HASH_BYTES:]):
+            return False
+    return True
+
+
+cdef bytes encoding_of(Context c, bytes key, Value value):
+    if value.key_type == KeyType.TYPE_STRING:
+        return b"int" if is_integer(value.data) else b"embstr" if len(value.data) <= EMBEDDED_BYTES else b"raw"
+    cdef Tree items = open_collection(c, key, value.key_type).items
+    if value.key_type == KeyType.TYPE_HASH:
+        return b"listpack" if fits_listpack(items, LISTPACK_FIELDS, HASH_BYTES) else b"hashtable"
+    if value.key_type == KeyType.TYPE_SORTED_SET:
+        return b"listpack" if fits_listpack(items, LISTPACK_MEMBERS, SCORE_BYTES) else b"skiplist"
+    if value.key_type == KeyType.TYPE_SET:
+        return b"intset" if fits_intset(items) else b"hashtable"
+    return b"quicklist" if value.key_type == KeyType.TYPE_LIST else b"stream"
+
+
+cdef int describe(Context c, list arguments) except -1:
+    cdef bytes subcommand = arguments[1].lower()
+    if subcommand not in (b"encoding", b"refcount", b"idletime", b"freq"):
+        return other_subcommand(c, arguments)
+    if len(arguments) != 3:
+        raise wrong_arity(b"object|" + subcommand)
+    cdef Value value = c.get(arguments[2])
+    if value is None:
+        return c.reply.null()
+    if subcommand == b"encoding":
+        return c.reply.bulk(encoding_of(c, arguments[2], value))
+    if subcommand == b"freq":
+        raise ReplyError(b"ERR An LFU maxmemory policy is not selected, access frequency not tracked.")
+    return c.reply.integer(subcommand == b"refcount")
+
+
+cdef int64_t estimate_bytes(Tree items, int64_t samples) except -1:
+    """Estimate the size of the items from evenly spaced samples, or from all if `samples` is 0."""
+    cdef int64_t i, position, nbytes = 0
+    samples = min(samples or items.count, items.count)
+    for i in range(samples):
+        position = i * items.count // samples
+        nbytes += len(items.key_at(position)) + len(items.value_at(position))
+    return <int64_t>(<double>nbytes / samples * items.count) if samples else 0
+
+
+cdef int memory(Context c, list arguments) except -1:
+    cdef int64_t nbytes, samples = DEFAULT_SAMPLES
+    cdef Py_ssize_t i
+    if not is_option(arguments[1], "usage"):
+        return other_subcommand(c, arguments)
+    if len(arguments) < 3:
+        raise wrong_arity(b"memory|usage")
+    for i in range(3, len(arguments), 2):
+        samples = to_integer(arguments[i + 1]) if is_option(arguments[i], "samples") and i + 1 < len(arguments) else -1
+        if samples < 0:
+            raise ReplyError(SYNTAX)
+    cdef bytes key = arguments[2]
+    cdef Value value = c.get(key)
+    if value is None:
+        return c.reply.null()
+    nbytes = len(value.data)
+    if value.key_type:
+        nbytes = estimate_bytes(open_collection(c, key, value.key_type).items, samples)
+    if value.key_type == KeyType.TYPE_SORTED_SET:
+        nbytes *= 2                 # each member is in two trees
+    return c.reply.integer(RECORD_HEADER_BYTES + len(key) + nbytes)
+
+
+register(describe, -2, 0, (2, 2, 1), "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
+register(memory, -2, 0, (2, 2, 1), "MEMORY USAGE key [SAMPLES count]: estimate the size of a key in bytes.")
