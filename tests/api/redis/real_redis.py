@@ -45,6 +45,17 @@ class RealRedis:
             answer += more
         return answer
 
+    def messages(self, connection: int) -> bytes:
+        """Return the messages that a RESP2 subscriber has received since the last call."""
+        talk, pong = self._connections[connection], request((b"pong", b""))
+        talk.sendall(request((b"ping",)))
+        received = b""
+        while not received.endswith(pong):
+            more = talk.recv(1 << 20)
+            assert more, f"Redis has closed the connection after {received!r}"
+            received += more
+        return received.removesuffix(pong)
+
     def close(self) -> None:
         """Close the connections and kill the process."""
         for connection in self._connections.values():

@@ -19,8 +19,10 @@ def real_redis(tmp_path_factory):
 def compare(real_redis):
     """A function that compares the engine with Redis; see `differential.py`. The test needs the marker `installed`."""
 
-    def run(generate, seed, *, count=1000, normalise=None):
+    def run(generate, seed, *, count=1000, normalise=None, events=False):
         comparison = Comparison(real_redis, seed, normalise)
+        if events:
+            comparison.compare_events()
         comparison.run(generate, count)
         comparison.finish()
 

@@ -10,11 +10,13 @@
 
 Commands run in RESP2 and RESP3, singly and in transactions. A blocking command may find nothing: Redis then gets it in
 a transaction, where it does not wait. The final contents are compared too, and deleting them must free all pages.
+With `events=True`, so are the keyspace events.
 """
 
 from __future__ import annotations
 
 import random
+import struct
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -23,12 +25,15 @@ from typing import Any, NamedTuple
 
 from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.events import KeyEvent
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.core.redis.local import LocalEngine, words
 
 __all__ = ["Comparison", "Parsed", "installed", "kind_only", "parse", "unordered", "unordered_pairs", "within"]
 
 DATABASES = 16
+SUBSCRIBER = 1
+HAS_LEASE = 0x02
 
 
 class Parsed(NamedTuple):
@@ -109,6 +114,21 @@ CONTENTS: dict[bytes, tuple[list[bytes], Normaliser | None]] = {
 """For each type, the command that reads a whole key, without the key."""
 
 
+def events_in(body: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the channel and the key of each keyspace event in an entry; see `_core/state/effects.pyx`."""
+    found, at = [], 20
+    while at < 20 + int.from_bytes(body[16:20], "little"):
+        _, flags, _, event, key_bytes, data_bytes = struct.unpack_from("<BBBBII", body, at)
+        at += 12 + (8 if flags & HAS_LEASE else 0)
+        key = body[at : at + key_bytes]
+        at += key_bytes + data_bytes
+        if event:
+            db, key = (key[1], key[2:]) if key[0] == 0xFF else (0, key)
+            name = KeyEvent(event).name.lower().removeprefix("event_").replace("xgroup_", "xgroup-")
+            found.append((f"__keyevent@{db}__:{name}".encode(), key))
+    return found
+
+
 def shorten(thing: object, length: int = 300) -> str:
     text = repr(thing)
     return text if len(text) <= length else f"{text[:length]}… ({len(text)} characters)"
@@ -125,8 +145,17 @@ class Comparison:
         self.db, self.protocol = 0, 2
         self._normalise = normalise or {}
         self._recent: deque[str] = deque(maxlen=15)
+        self._events: list[tuple[bytes, bytes]] | None = None
         redis(b"reset")
+        redis(b"config", b"set", b"notify-keyspace-events", b"")
         redis(b"flushall")
+
+    def compare_events(self) -> None:
+        """Compare the keyspace events of all further commands too."""
+        events = self._events = []
+        self.local.on_entry = lambda entry: events.extend(events_in(entry.entries()[0].body))
+        self.redis(b"psubscribe", b"__keyevent@*", connection=SUBSCRIBER)
+        self.redis(b"config", b"set", b"notify-keyspace-events", b"EA")
 
     def run(self, generate: Callable[[random.Random], Sequence[Any]], count: int) -> None:
         """Compare about `count` commands from `generate`, which returns one as a list of bytes, strings and numbers."""
@@ -139,6 +168,9 @@ class Comparison:
                 self.transaction([words(generate(rng)) for _ in range(rng.randint(1, 5))])
             else:
                 self.command(words(generate(rng)))
+            if self._events is not None:
+                self._check_events(self._events)
+        self.redis(b"config", b"set", b"notify-keyspace-events", b"")
 
     def command(self, command: list[bytes], normaliser: Normaliser | None = None) -> None:
         """Compare one command."""
@@ -215,6 +247,14 @@ class Comparison:
         if not is_same and normaliser and b"-" not in (ours.kind, real.kind):
             is_same = normaliser(ours) == normaliser(real)
         assert is_same, self._report(ours, real) + f"\ncommand: {shorten(command)}"
+
+    def _check_events(self, ours: list[tuple[bytes, bytes]]) -> None:
+        messages, at, real = self.redis.messages(SUBSCRIBER), 0, []
+        while at < len(messages):
+            message, at = _parse_at(messages, at)
+            real.append((message.value[2].value, message.value[3].value))
+        assert ours == real, self._report(ours, real)
+        ours.clear()
 
     def _report(self, ours: object, real: object) -> str:
         header = f"seed {self.seed}, RESP{self.protocol}, database {self.db}; the last commands:"

@@ -38,8 +38,8 @@ class Request:
 class LocalEngine:
     """Executes commands as a leader does, and applies each entry to its own table and to that of a follower."""
 
-    def __init__(self, *, value_limit_bytes=4 << 20, write_limit_bytes=32 << 20, databases=16):
-        self.table, self.follower = Table({}.get), Table({}.get)
+    def __init__(self, *, value_limit_bytes=4 << 20, write_limit_bytes=32 << 20, databases=16, store_peek=None):
+        self.table, self.follower = Table({}.get, store_peek=store_peek), Table({}.get)
         self.table.effects.collecting = True
         self.engine = Engine(
             self.table, value_limit_bytes=value_limit_bytes, write_limit_bytes=write_limit_bytes,
@@ -48,6 +48,7 @@ class LocalEngine:
         self.executor = Executor(self.engine)
         self.now_ms = 1_700_000_000_000
         self.entries = self.log_bytes = 0
+        self.on_entry = lambda entry: None
         self._outbox = Outbox()
         self._ids = itertools.count(1)
         self._batches = {}
@@ -80,6 +81,7 @@ class LocalEngine:
             entry = self.executor.run(self.now_ms)
             if entry is None:
                 continue
+            self.on_entry(entry)
             self.entries += 1
             self.log_bytes += entry.nbytes
             for table in (self.table, self.follower):
