@@ -1,0 +1,539 @@
+"""How a stream is stored in a collection. Numbers are big-endian u64, and an ID is two of them, so keys sort as IDs do.
+
+The collection's `meta` is `last ID | highest deleted ID | entries added | last number`. Groups and consumers are
+numbered, which keeps their names out of the keys of pending entries.
+
+| Tree | Key | Value |
+|---|---|---|
+| 0 | ID | the number of fields and values, then each with its length; these numbers are varints |
+| 1 | `g`, name | a group: its number, last delivered ID, entries read |
+| 1 | `c`, group number, name | a consumer: its number, when it was last seen |
+| 2 | group number, ID | a pending entry: delivery time, delivery count, consumer number, consumer name |
+| 3 | group number, consumer number, ID | empty; the index of tree 2 by consumer |
+"""
+
+cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from libc cimport errno
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
+from libc.stdlib cimport strtoull
+from libc.string cimport memchr, memcpy
+
+from fastkv._core.codes cimport KeyType
+from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u8
+from fastkv._core.redis.collection cimport open_collection, open_or_create
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.events cimport EVENT_XGROUP_CREATECONSUMER
+from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.tree cimport Tree
+from fastkv._core.state.pages cimport load_big_endian, store_big_endian
+
+from fastkv._core.redis.collection import head_meta, read_tree
+from fastkv._core.redis.errors import ReplyError
+
+cdef enum:
+    NUMBER_BYTES = 8
+    META_BYTES = 48
+    MAX_ID_TEXT_BYTES = 127
+    ENTRIES_PER_READ = 32
+
+MIN_ID = bytes(ID_BYTES)
+MAX_ID = b"\xff" * ID_BYTES
+cdef bytes AFTER_ALL = after(MAX_ID)
+cdef bytes EMPTY_META = bytes(META_BYTES)
+
+
+# -- numbers and IDs ---------------------------------------------------------------------------------------------------
+
+cdef inline bytes pack_number(uint64_t number):
+    cdef uint8_t[NUMBER_BYTES] packed
+    store_big_endian(packed, number)
+    return (<const char*>packed)[:NUMBER_BYTES]
+
+
+cdef inline uint64_t number_at(bytes data, Py_ssize_t offset) noexcept:
+    return load_big_endian(<const uint8_t*>data + offset)
+
+
+cdef bytes make_id(uint64_t ms, uint64_t sequence):
+    cdef uint8_t[ID_BYTES] packed
+    store_big_endian(packed, ms)
+    store_big_endian(packed + NUMBER_BYTES, sequence)
+    return (<const char*>packed)[:ID_BYTES]
+
+
+cdef uint64_t id_ms(bytes entry_id) noexcept:
+    return number_at(entry_id, len(entry_id) - ID_BYTES)
+
+
+cdef uint64_t id_sequence(bytes entry_id) noexcept:
+    return number_at(entry_id, len(entry_id) - NUMBER_BYTES)
+
+
+cdef bytes after(bytes entry_id):
+    return entry_id + b"\0"
+
+
+cdef bint parse_number(const char* start, const char* end, uint64_t* number) noexcept:
+    cdef char* stop = NULL
+    errno.errno = 0
+    number[0] = strtoull(start, &stop, 10)
+    return start < end and stop == end and not errno.errno and memchr(start, b"-", end - start) == NULL
+
+
+cdef bytes try_id(bytes text, uint64_t default_sequence=0):
+    cdef const char* start = text
+    cdef const char* end = start + len(text)
+    cdef const char* dash
+    cdef uint64_t ms = 0, sequence = default_sequence
+    if len(text) > MAX_ID_TEXT_BYTES:
+        return None
+    dash = <const char*>memchr(start, b"-", len(text))
+    if not parse_number(start, end if dash == NULL else dash, &ms):
+        return None
+    return make_id(ms, sequence) if dash == NULL or parse_number(dash + 1, end, &sequence) else None
+
+
+cdef bytes to_id(bytes text, uint64_t default_sequence=0):
+    cdef bytes entry_id = try_id(text, default_sequence)
+    if entry_id is None:
+        raise ReplyError(b"ERR Invalid stream ID specified as stream command argument")
+    return entry_id
+
+
+cdef bytes to_id_or_extreme(bytes text, uint64_t default_sequence=0):
+    return MIN_ID if text == b"-" else MAX_ID if text == b"+" else to_id(text, default_sequence)
+
+
+cdef bytes to_start(bytes text):
+    if not text.startswith(b"("):
+        return to_id_or_extreme(text)
+    cdef bytes excluded = to_id(text[1:])
+    if excluded == MAX_ID:
+        raise ReplyError(b"ERR invalid start ID for the interval")
+    return after(excluded)
+
+
+cdef bytes to_end(bytes text):
+    if not text.startswith(b"("):
+        return after(to_id_or_extreme(text, UINT64_MAX))
+    cdef bytes excluded = to_id(text[1:], UINT64_MAX)
+    if excluded == MIN_ID:
+        raise ReplyError(b"ERR invalid end ID for the interval")
+    return excluded
+
+
+cdef char* prepend_digits(char* at, uint64_t number) noexcept:
+    while True:
+        at -= 1
+        at[0] = <char>(0x30 + number % 10)
+        number //= 10
+        if not number:
+            return at
+
+
+cdef bytes format_id(bytes key):
+    cdef char[48] text
+    cdef char* end = &text[0] + sizeof(text)
+    cdef char* at = prepend_digits(end, id_sequence(key)) - 1
+    at[0] = b"-"
+    at = prepend_digits(at, id_ms(key))
+    return at[:end - at]
+
+
+cdef int write_id(Reply reply, bytes key) except -1:
+    return reply.bulk(format_id(key))
+
+
+# -- entries -----------------------------------------------------------------------------------------------------------
+
+cdef inline Py_ssize_t varint_bytes(size_t number) noexcept:
+    cdef Py_ssize_t nbytes = 1
+    while number >= 0x80:
+        number, nbytes = number >> 7, nbytes + 1
+    return nbytes
+
+
+cdef inline uint8_t* write_varint(uint8_t* at, size_t number) noexcept:
+    while number >= 0x80:
+        at[0] = <uint8_t>(number | 0x80)
+        number, at = number >> 7, at + 1
+    at[0] = <uint8_t>number
+    return at + 1
+
+
+cdef Py_ssize_t read_varint(Cursor* cursor) except -1:
+    cdef Py_ssize_t number = 0, shift = 0
+    cdef uint8_t byte = 0x80
+    while byte & 0x80:
+        if shift > 28 or read_u8(cursor, &byte) < 0:
+            raise ValueError("a stream entry is corrupt")
+        number, shift = number | <Py_ssize_t>(byte & 0x7F) << shift, shift + 7
+    return number
+
+
+cdef Py_ssize_t read_field(Cursor* cursor, const uint8_t** field) except -1:
+    cdef Py_ssize_t nbytes = read_varint(cursor)
+    if read_span(cursor, nbytes, field) < 0:
+        raise ValueError("a stream entry is corrupt")
+    return nbytes
+
+
+cdef bytes pack_fields(Context c, list arguments, Py_ssize_t first):
+    cdef Py_ssize_t i, nbytes = varint_bytes(len(arguments) - first)
+    cdef bytes field, packed
+    cdef uint8_t* at
+    for i in range(first, len(arguments)):
+        field = arguments[i]
+        c.check_length(len(field))
+        nbytes += varint_bytes(len(field)) + len(field)
+    packed = PyBytes_FromStringAndSize(NULL, nbytes)
+    at = write_varint(<uint8_t*>PyBytes_AS_STRING(packed), len(arguments) - first)
+    for i in range(first, len(arguments)):
+        field = arguments[i]
+        at = write_varint(at, len(field))
+        memcpy(at, <const char*>field, len(field))
+        at += len(field)
+    return packed
+
+
+cdef list unpack_fields(bytes packed):
+    cdef const uint8_t* field = NULL
+    cdef Py_ssize_t _, nbytes
+    cdef list fields = []
+    cdef Cursor cursor
+    cursor_init(&cursor, packed, len(packed))
+    for _ in range(read_varint(&cursor)):
+        nbytes = read_field(&cursor, &field)
+        fields.append((<const char*>field)[:nbytes])
+    return fields
+
+
+cdef int write_entry(Reply reply, bytes entry_id, bytes fields) except -1:
+    cdef const uint8_t* field = NULL
+    cdef Py_ssize_t _, count, nbytes
+    cdef Cursor cursor
+    reply.array(2)
+    write_id(reply, entry_id)
+    if fields is None:
+        return reply.null_array()
+    cursor_init(&cursor, fields, len(fields))
+    count = read_varint(&cursor)
+    reply.array(count)
+    for _ in range(count):
+        nbytes = read_field(&cursor, &field)
+        reply.bulk_span(field, nbytes)
+    return 0
+
+
+cdef Span find_span(Tree tree, bytes start, bytes end) except *:
+    cdef Py_ssize_t first = tree.lower_bound(start)
+    return Span(first, max(first, tree.lower_bound(end)))
+
+
+cdef Span limit_span(Span span, int64_t count) noexcept:
+    return Span(span.start, span.start + count) if 0 < count < span.stop - span.start else span
+
+
+cdef int delete_span(Tree tree, Span span) except -1:
+    return tree.delete_range(span.start, span.stop) if span.start < span.stop else 0
+
+
+# -- streams -----------------------------------------------------------------------------------------------------------
+
+cdef Stream open_stream(Context c, bytes key, bint create=False):
+    cdef Stream stream = Stream.__new__(Stream)
+    if create:
+        stream.collection = open_or_create(c, key, KeyType.TYPE_STREAM)
+    else:
+        stream.collection = open_collection(c, key, KeyType.TYPE_STREAM)
+    if stream.collection is None:
+        return None
+    stream.c, stream.entries = c, stream.collection.items
+    decode_meta(stream, stream.collection.meta or EMPTY_META)
+    return stream
+
+
+cdef int decode_meta(Stream stream, bytes meta) except -1:
+    if len(meta) != META_BYTES:
+        raise ValueError("the head of a stream is corrupt")
+    stream.last_id, stream.max_deleted_id = meta[:ID_BYTES], meta[ID_BYTES:2 * ID_BYTES]
+    stream.entries_added, stream.last_number = number_at(meta, 32), number_at(meta, 40)
+    return 0
+
+
+@cython.final
+@cython.no_gc
+cdef class Stream:
+    """A stream, opened by one command."""
+
+    cdef int save(self) except -1:
+        cdef uint8_t[META_BYTES] meta
+        memcpy(meta, <const char*>self.last_id, ID_BYTES)
+        memcpy(meta + ID_BYTES, <const char*>self.max_deleted_id, ID_BYTES)
+        store_big_endian(meta + 32, self.entries_added)
+        store_big_endian(meta + 40, self.last_number)
+        self.collection.meta = (<const char*>meta)[:META_BYTES]
+        return self.collection.save()
+
+    cdef bytes first_id(self):
+        return self.entries.key_at(0) if self.entries.count else MIN_ID
+
+    cdef Span span_after(self, bytes entry_id, int64_t count) except *:
+        cdef Py_ssize_t stop = self.entries.count
+        return limit_span(
+            Span(self.entries.lower_bound(after(entry_id)) if entry_id < self.last_id else stop, stop), count)
+
+    cdef int write_entries(self, Span span, bint reverse=False) except -1:
+        cdef Py_ssize_t i, at, count, before = 0
+        cdef Reply reply = self.c.reply
+        cdef list items
+        reply.array(span.stop - span.start)
+        while span.start < span.stop:
+            count, before = min(span.stop - span.start, ENTRIES_PER_READ), reply.length
+            if reverse:
+                items = self.entries.items(span.stop - count, span.stop)
+                span.stop -= count
+            else:
+                items = self.entries.items(span.start, span.start + count)
+                span.start += count
+            for i in range(count):
+                at = 2 * (count - 1 - i if reverse else i)
+                write_entry(reply, items[at], items[at + 1])
+            self.c.workspace.spend(count + (reply.length - before) // 128)
+        return 0
+
+    cdef bint has_gap_from(self, bytes entry_id) except -1:
+        if not self.entries.count or self.max_deleted_id == MIN_ID:
+            return False
+        return entry_id <= self.max_deleted_id and self.first_id() <= self.max_deleted_id
+
+    cdef int64_t count_added_until(self, bytes entry_id) except? -1:
+        cdef bytes first_id
+        if not self.entries_added:
+            return 0
+        if entry_id > self.last_id:
+            return UNKNOWN
+        if entry_id == self.last_id or not self.entries.count:
+            return <int64_t>self.entries_added
+        first_id = self.first_id()
+        if entry_id > first_id or self.max_deleted_id >= first_id:
+            return UNKNOWN
+        return <int64_t>(self.entries_added - self.entries.count + (entry_id == first_id))
+
+    cdef bytes new_number(self):
+        self.last_number += 1
+        return pack_number(self.last_number)
+
+    cdef Span group_span(self) except *:
+        return find_span(self.collection.tree(1), b"g", b"h")
+
+    cdef Group group_at(self, Py_ssize_t position):
+        cdef list item = self.collection.tree(1).items(position, position + 1)
+        return open_group(self, item[0][1:], item[1])
+
+    cdef Group find_group(self, bytes name):
+        cdef bytes value = self.collection.tree(1).get(b"g" + name)
+        return None if value is None else open_group(self, name, value)
+
+    cdef Group create_group(self, bytes name, bytes last_id, int64_t entries_read):
+        self.c.check_length(len(name))
+        cdef Group group = open_group(self, name, self.new_number() + last_id + pack_number(entries_read))
+        group.store()
+        return group
+
+
+# -- consumer groups ---------------------------------------------------------------------------------------------------
+
+@cython.final
+@cython.no_gc
+cdef class Consumer:
+    """A member of a group."""
+
+
+@cython.final
+@cython.no_gc
+cdef class Pending:
+    """An entry that has been delivered but not acknowledged."""
+
+
+cdef Group decode_group(bytes name, bytes value):
+    cdef Group group = Group.__new__(Group)
+    group.name, group.number, group.last_id = name, value[:NUMBER_BYTES], value[NUMBER_BYTES:NUMBER_BYTES + ID_BYTES]
+    group.entries_read = <int64_t>number_at(value, NUMBER_BYTES + ID_BYTES)
+    return group
+
+
+cdef Group open_group(Stream stream, bytes name, bytes value):
+    cdef Group group = decode_group(name, value)
+    group.stream, group.names = stream, stream.collection.tree(1)
+    group.pending, group.owned = stream.collection.tree(2), stream.collection.tree(3)
+    return group
+
+
+cdef Consumer decode_consumer(bytes name, bytes value):
+    cdef Consumer consumer = Consumer.__new__(Consumer)
+    consumer.name, consumer.number = name, value[:NUMBER_BYTES]
+    consumer.seen_ms = <int64_t>number_at(value, NUMBER_BYTES)
+    return consumer
+
+
+cdef Pending new_pending(bytes entry_id):
+    cdef Pending pending = Pending.__new__(Pending)
+    pending.entry_id, pending.deliveries = entry_id, 1
+    return pending
+
+
+cdef Pending decode_pending(bytes entry_id, bytes value):
+    cdef Pending pending = new_pending(entry_id)
+    pending.delivered_ms, pending.deliveries = <int64_t>number_at(value, 0), <int64_t>number_at(value, 8)
+    pending.consumer_name = value[24:]
+    return pending
+
+
+cdef Span numbered_span(Tree tree, bytes prefix, bytes number) except *:
+    """Return the positions of the keys that start with a prefix and a group's number."""
+    return find_span(tree, prefix + number, prefix + pack_number(number_at(number, 0) + 1))
+
+
+@cython.final
+@cython.no_gc
+cdef class Group:
+    """A consumer group of an open stream."""
+
+    cdef int store(self) except -1:
+        self.names.put(b"g" + self.name, self.number + self.last_id + pack_number(self.entries_read))
+        self.stream.groups_changed = True
+        return 0
+
+    cdef int destroy(self) except -1:
+        delete_span(self.owned, numbered_span(self.owned, b"", self.number))
+        delete_span(self.pending, self.pending_span(None))
+        delete_span(self.names, self.consumer_span())
+        self.names.pop(b"g" + self.name)
+        self.stream.groups_changed = True
+        return 0
+
+    cdef int advance(self, bytes entry_id) except -1:
+        if self.entries_read != UNKNOWN and not self.stream.has_gap_from(entry_id):
+            self.entries_read = <int64_t>(<uint64_t>self.entries_read + 1)
+        elif self.stream.entries_added:
+            self.entries_read = self.stream.count_added_until(entry_id)
+        self.last_id = entry_id
+        return 0
+
+    cdef bint count_lag(self, int64_t* lag) except -1:
+        cdef int64_t read = self.entries_read
+        if not self.stream.entries_added or read == UNKNOWN or self.stream.has_gap_from(self.last_id):
+            read = self.stream.count_added_until(self.last_id)
+        lag[0] = <int64_t>(self.stream.entries_added - <uint64_t>read)
+        return read != UNKNOWN
+
+    cdef Span consumer_span(self) except *:
+        return numbered_span(self.names, b"c", self.number)
+
+    cdef Consumer consumer_at(self, Py_ssize_t position):
+        cdef list item = self.names.items(position, position + 1)
+        return decode_consumer(item[0][1 + NUMBER_BYTES:], item[1])
+
+    cdef Consumer find_consumer(self, bytes name):
+        cdef bytes value = self.names.get(b"c" + self.number + name)
+        return None if value is None else decode_consumer(name, value)
+
+    cdef Consumer touch_consumer(self, bytes name):
+        cdef Context c = self.stream.c
+        cdef bytes key = b"c" + self.number + name
+        cdef bytes value = self.names.get(key)
+        if value is None:
+            c.check_length(len(name))
+            c.notify(self.stream.collection.key, EVENT_XGROUP_CREATECONSUMER)
+            value = self.stream.new_number()
+        value = value[:NUMBER_BYTES] + pack_number(c.workspace.now_ms)
+        self.names.put(key, value)
+        self.stream.groups_changed = True
+        return decode_consumer(name, value)
+
+    cdef Py_ssize_t delete_consumer(self, Consumer consumer) except -1:
+        cdef Span span = self.pending_span(consumer)
+        cdef Py_ssize_t position
+        for position in range(span.start, span.stop):
+            self.pending.pop(self.number + self.owned.key_at(position)[2 * NUMBER_BYTES:])
+        delete_span(self.owned, span)
+        self.names.pop(b"c" + self.number + consumer.name)
+        self.stream.groups_changed = True
+        return span.stop - span.start
+
+    cdef Span pending_span(self, Consumer consumer, bytes start=b"", bytes end=None) except *:
+        cdef bytes prefix = self.number if consumer is None else self.number + consumer.number
+        return find_span(self.pending if consumer is None else self.owned, prefix + start, prefix + (end or AFTER_ALL))
+
+    cdef Pending pending_at(self, Consumer consumer, Py_ssize_t position):
+        if consumer is not None:
+            return self.find_pending(self.owned.key_at(position)[2 * NUMBER_BYTES:])
+        cdef list item = self.pending.items(position, position + 1)
+        return decode_pending(item[0][NUMBER_BYTES:], item[1])
+
+    cdef Pending find_pending(self, bytes entry_id):
+        cdef bytes value = self.pending.get(self.number + entry_id)
+        return None if value is None else decode_pending(entry_id, value)
+
+    cdef int assign(self, Pending pending, Consumer consumer) except -1:
+        cdef bytes previous = self.pending.put(
+            self.number + pending.entry_id,
+            pack_number(pending.delivered_ms) + pack_number(pending.deliveries) + consumer.number + consumer.name)
+        self.stream.groups_changed = True
+        if previous is not None:
+            if previous[16:24] == consumer.number:
+                return 0
+            self.owned.pop(self.number + previous[16:24] + pending.entry_id)
+        self.owned.put(self.number + consumer.number + pending.entry_id, b"")
+        return 0
+
+    cdef bint acknowledge(self, bytes entry_id) except -1:
+        cdef bytes value = self.pending.pop(self.number + entry_id)
+        if value is None:
+            return False
+        self.owned.pop(self.number + value[16:24] + entry_id)
+        self.stream.groups_changed = True
+        return True
+
+
+# -- reading a stream outside the engine -------------------------------------------------------------------------------
+
+def read_entries(bytes head not None, pages, Py_ssize_t start=0, stop=None):
+    """Return the entries at the positions [start, stop), each as its ID and a flat list of fields and values."""
+    return [(format_id(key), unpack_fields(value)) for key, value in read_tree(head, pages, 0, start, stop)]
+
+
+def describe_stream(bytes head not None, pages, bint with_entries=True):
+    """Return all that a stream holds. IDs are text. Without `with_entries`, the list of entries is empty."""
+    cdef Stream stream = Stream.__new__(Stream)
+    cdef Group group
+    cdef Consumer consumer
+    cdef Pending pending
+    cdef bytes key, value
+    cdef dict groups = {}
+    decode_meta(stream, head_meta(head))
+    names = read_tree(head, pages, 1)
+    for key, value in names:
+        if key.startswith(b"g"):
+            group = decode_group(key[1:], value)
+            groups[group.number] = {
+                "name": group.name, "last_id": format_id(group.last_id), "consumers": [], "pending": [],
+                "entries_read": None if group.entries_read == UNKNOWN else group.entries_read,
+            }
+    for key, value in names:
+        if key.startswith(b"c"):
+            consumer = decode_consumer(key[1 + NUMBER_BYTES:], value)
+            groups[key[1:1 + NUMBER_BYTES]]["consumers"].append({"name": consumer.name, "seen_ms": consumer.seen_ms})
+    for key, value in read_tree(head, pages, 2):
+        pending = decode_pending(key[NUMBER_BYTES:], value)
+        groups[key[:NUMBER_BYTES]]["pending"].append({
+            "id": format_id(key), "consumer": pending.consumer_name, "delivered_ms": pending.delivered_ms,
+            "deliveries": pending.deliveries,
+        })
+    return {
+        "last_id": format_id(stream.last_id), "max_deleted_id": format_id(stream.max_deleted_id),
+        "entries_added": stream.entries_added, "entries": read_entries(head, pages) if with_entries else [],
+        "groups": list(groups.values()),
+    }

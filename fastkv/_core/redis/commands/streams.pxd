@@ -1,0 +1,35 @@
+# What XREAD shares with XREADGROUP. See streams.pyx.
+
+cimport cython
+from libc.stdint cimport int64_t, uint8_t
+
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.commands.stream_state cimport Stream
+
+
+@cython.final
+cdef class ReadRequest:
+    cdef list arguments
+    cdef list keys
+    cdef list ids                   # as text, one for each key
+    cdef int64_t count              # 0 is unlimited
+    cdef int64_t timeout_ms         # -1 without BLOCK
+    cdef bytes group
+    cdef bytes consumer
+    cdef bint no_ack
+    cdef bint is_retry              # the command has blocked before
+    cdef Py_ssize_t reply_start
+    cdef Py_ssize_t served          # the number of streams in the reply
+
+    # Return a stream, or None. A retry also returns None for a key of another type.
+    cdef Stream open(self, Context c, bytes key)
+    # Write what precedes the entries of a stream.
+    cdef int begin_stream(self, Reply reply, bytes key) except -1
+    # Complete the reply, or block until a key has `key_type`.
+    cdef int finish(self, Context c, uint8_t key_type) except -1
+
+
+cdef ReadRequest parse_read(Context c, list arguments, bint for_group)
+# Move the end of a reply, from `header`, to `start`. This writes a header whose count was not known in advance.
+cdef int move_header(Reply reply, Py_ssize_t start, Py_ssize_t header) except -1

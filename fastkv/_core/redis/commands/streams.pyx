@@ -1,0 +1,366 @@
+"""Stream commands, except those of consumer groups."""
+
+cimport cython
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
+from libc.string cimport memcpy, memmove
+
+from fastkv._core.codes cimport KeyType
+from fastkv._core.redis.arguments cimport is_option, to_integer, to_timeout_ms, wrong_arity
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.commands.stream_state cimport (
+    MIN_ID, NODE_ENTRIES, Span, Stream, find_span, format_id, id_ms, id_sequence, make_id, open_stream,
+    pack_fields, to_end, to_id, to_start, write_id,
+)
+from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
+from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.workspace cimport Value
+
+from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
+from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
+
+cdef enum:
+    DEFAULT_TRIM_LIMIT = 100 * NODE_ENTRIES
+    DEFAULT_BLOCKED_COUNT = 1000
+
+# An option that is added to a read when it blocks. A client that sends it only changes the errors of its own command.
+cdef bytes RETRY = b"\0retry"
+
+
+# -- adding and deleting -----------------------------------------------------------------------------------------------
+
+@cython.final
+@cython.no_gc
+cdef class AddOptions:
+    """The options of XADD or XTRIM."""
+
+    cdef bint trims
+    cdef bint approximate
+    cdef int64_t max_length
+    cdef bytes min_id               # None for MAXLEN
+    cdef int64_t limit              # 0 is unlimited
+    cdef bint must_exist
+    cdef bytes entry_id             # None for `*`
+    cdef bint any_sequence          # the ID ends with `-*`
+    cdef Py_ssize_t first_field
+
+
+cdef Py_ssize_t parse_threshold(AddOptions options, list arguments, Py_ssize_t i) except -1:
+    """Parse MAXLEN or MINID at `i`, and return the index of its last argument."""
+    cdef bint by_length = is_option(arguments[i], "maxlen")
+    cdef bytes mode = arguments[i + 1]
+    if options.trims:
+        raise ReplyError(b"ERR syntax error, MAXLEN and MINID options at the same time are not compatible")
+    options.trims = True
+    if i + 2 < len(arguments) and (mode == b"~" or mode == b"="):
+        options.approximate = mode == b"~"
+        i += 1
+    if not by_length:
+        options.min_id = to_id(arguments[i + 1])
+        return i + 1
+    options.max_length = to_integer(arguments[i + 1])
+    if options.max_length < 0:
+        raise ReplyError(b"ERR The MAXLEN argument must be >= 0.")
+    return i + 1
+
+
+cdef AddOptions parse_add(list arguments, bint adds):
+    cdef AddOptions options = AddOptions.__new__(AddOptions)
+    cdef Py_ssize_t i = 2
+    cdef bint has_limit = False, has_value
+    cdef bytes word
+    while i < len(arguments):
+        word, has_value = arguments[i], i + 1 < len(arguments)
+        if adds and word == b"*":
+            break
+        if has_value and (is_option(word, "maxlen") or is_option(word, "minid")):
+            i = parse_threshold(options, arguments, i)
+        elif has_value and is_option(word, "limit"):
+            i += 1
+            options.limit, has_limit = to_integer(arguments[i]), True
+            if options.limit < 0:
+                raise ReplyError(b"ERR The LIMIT argument must be >= 0.")
+        elif not adds:
+            raise ReplyError(SYNTAX)
+        elif is_option(word, "nomkstream"):
+            options.must_exist = True
+        else:
+            options.any_sequence = word.endswith(b"-*")
+            options.entry_id = to_id(word[:len(word) - 1] + b"0" if options.any_sequence else word)
+            break
+        i += 1
+    if options.limit and not options.trims:
+        raise ReplyError(b"ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
+    if not adds and not options.trims:
+        raise ReplyError(b"ERR syntax error, XTRIM must be called with a trimming strategy")
+    if has_limit and not options.approximate:
+        raise ReplyError(b"ERR syntax error, LIMIT cannot be used without the special ~ option")
+    if options.approximate and not has_limit:
+        options.limit = DEFAULT_TRIM_LIMIT
+    options.first_field = i + 1
+    return options
+
+
+cdef Py_ssize_t trim(Context c, Stream stream, AddOptions options) except -1:
+    """Delete the oldest entries, and return their number. With `~`, delete whole nodes' worth, as Redis does."""
+    cdef Py_ssize_t count, length = stream.entries.count
+    count = length - options.max_length if options.min_id is None else stream.entries.lower_bound(options.min_id)
+    if options.limit:
+        count = min(count, options.limit)
+    if options.approximate and 0 < count < length:
+        count -= count % NODE_ENTRIES
+    if count <= 0:
+        return 0
+    stream.entries.delete_range(0, count)
+    c.notify(stream.collection.key, EVENT_XTRIM)
+    return count
+
+
+cdef bytes choose_id(Context c, bytes last_id, AddOptions options):
+    cdef uint64_t ms = id_ms(last_id), sequence = id_sequence(last_id)
+    if ms == UINT64_MAX and sequence == UINT64_MAX:
+        raise ReplyError(b"ERR The stream has exhausted the last possible ID, unable to add more items")
+    if options.entry_id is None:
+        if c.workspace.now_ms > ms:
+            return make_id(c.workspace.now_ms, 0)
+        return make_id(ms + (sequence == UINT64_MAX), sequence + 1)
+    if options.any_sequence and id_ms(options.entry_id) == ms and sequence < UINT64_MAX:
+        return make_id(ms, sequence + 1)
+    if options.entry_id <= last_id:
+        raise ReplyError(b"ERR The ID specified in XADD is equal or smaller than the target stream top item")
+    return options.entry_id
+
+
+cdef int xadd(Context c, list arguments) except -1:
+    cdef AddOptions options = parse_add(arguments, True)
+    cdef Py_ssize_t count = len(arguments) - options.first_field
+    cdef Stream stream
+    if count < 2 or count % 2:
+        raise wrong_arity(b"xadd")
+    if options.entry_id is not None and options.entry_id == MIN_ID and not options.any_sequence:
+        raise ReplyError(b"ERR The ID specified in XADD must be greater than 0-0")
+    stream = open_stream(c, arguments[1], not options.must_exist)
+    if stream is None:
+        return c.reply.null()
+    stream.last_id = choose_id(c, stream.last_id, options)
+    stream.entries.insert_at(stream.entries.count, stream.last_id, pack_fields(c, arguments, options.first_field))
+    stream.entries_added += 1
+    c.notify(arguments[1], EVENT_XADD)
+    if options.trims:
+        trim(c, stream, options)
+    stream.save()
+    return write_id(c.reply, stream.last_id)
+
+
+cdef int xtrim(Context c, list arguments) except -1:
+    cdef AddOptions options = parse_add(arguments, False)
+    cdef Stream stream = open_stream(c, arguments[1])
+    cdef Py_ssize_t deleted = 0 if stream is None else trim(c, stream, options)
+    if deleted:
+        stream.save()
+    return c.reply.integer(deleted)
+
+
+cdef int xdel(Context c, list arguments) except -1:
+    cdef Stream stream = open_stream(c, arguments[1])
+    cdef Py_ssize_t i, deleted = 0
+    cdef bytes entry_id
+    if stream is None:
+        return c.reply.integer(0)
+    for i in range(2, len(arguments)):
+        entry_id = to_id(arguments[i])
+        c.workspace.spend(2)
+        if stream.entries.pop(entry_id) is not None:
+            stream.max_deleted_id = max(stream.max_deleted_id, entry_id)
+            deleted += 1
+    if deleted:
+        c.notify(arguments[1], EVENT_XDEL)
+        stream.save()
+    return c.reply.integer(deleted)
+
+
+cdef int xsetid(Context c, list arguments) except -1:
+    cdef bytes last_id = to_id(arguments[2]), max_deleted_id = MIN_ID
+    cdef int64_t entries_added = -1
+    cdef Py_ssize_t i
+    cdef Stream stream
+    for i in range(3, len(arguments), 2):
+        if i + 1 < len(arguments) and is_option(arguments[i], "entriesadded"):
+            entries_added = to_integer(arguments[i + 1])
+            if entries_added < 0:
+                raise ReplyError(b"ERR entries_added must be positive")
+        elif i + 1 < len(arguments) and is_option(arguments[i], "maxdeletedid"):
+            max_deleted_id = to_id(arguments[i + 1])
+            if last_id < max_deleted_id:
+                raise ReplyError(b"ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
+        else:
+            raise ReplyError(SYNTAX)
+    stream = open_stream(c, arguments[1])
+    if stream is None:
+        raise ReplyError(NO_SUCH_KEY)
+    if stream.entries.count and last_id < stream.entries.key_at(stream.entries.count - 1):
+        raise ReplyError(b"ERR The ID specified in XSETID is smaller than the target stream top item")
+    if 0 <= entries_added < stream.entries.count:
+        raise ReplyError(b"ERR The entries_added specified in XSETID is smaller than the target stream length")
+    stream.last_id = last_id
+    if entries_added >= 0:
+        stream.entries_added = entries_added
+    if max_deleted_id != MIN_ID:
+        stream.max_deleted_id = max_deleted_id
+    c.notify(arguments[1], EVENT_XSETID)
+    stream.save()
+    return c.reply.ok()
+
+
+# -- ranges ------------------------------------------------------------------------------------------------------------
+
+cdef int xlen(Context c, list arguments) except -1:
+    cdef Stream stream = open_stream(c, arguments[1])
+    return c.reply.integer(0 if stream is None else stream.entries.count)
+
+
+cdef int reply_range(Context c, list arguments, bint reverse) except -1:
+    cdef bytes start = to_start(arguments[2 + reverse]), end = to_end(arguments[3 - reverse])
+    cdef int64_t count = -1
+    cdef Py_ssize_t i
+    cdef Stream stream
+    cdef Span span
+    for i in range(4, len(arguments), 2):
+        if i + 1 == len(arguments) or not is_option(arguments[i], "count"):
+            raise ReplyError(SYNTAX)
+        count = max(to_integer(arguments[i + 1]), 0)
+    stream = open_stream(c, arguments[1])
+    if stream is None:
+        return c.reply.array(0)
+    if not count:
+        return c.reply.null_array()
+    span = find_span(stream.entries, start, end)
+    if 0 < count < span.stop - span.start:
+        span = Span(span.stop - count, span.stop) if reverse else Span(span.start, span.start + count)
+    return stream.write_entries(span, reverse)
+
+
+cdef int forward_range(Context c, list arguments) except -1:
+    return reply_range(c, arguments, False)
+
+
+cdef int reverse_range(Context c, list arguments) except -1:
+    return reply_range(c, arguments, True)
+
+
+# -- reading new entries -----------------------------------------------------------------------------------------------
+
+cdef int move_header(Reply reply, Py_ssize_t start, Py_ssize_t header) except -1:
+    cdef bytes moved = (<const char*>reply.data)[header:reply.length]
+    memmove(reply.data + start + len(moved), reply.data + start, header - start)
+    memcpy(reply.data + start, <const char*>moved, len(moved))
+    return 0
+
+
+@cython.final
+@cython.no_gc
+cdef class ReadRequest:
+    """An XREAD or XREADGROUP command, and the progress of its reply."""
+
+    cdef Stream open(self, Context c, bytes key):
+        cdef Value value = c.inspect(key) if self.is_retry else None
+        c.workspace.spend(4)
+        return None if value is not None and value.key_type != KeyType.TYPE_STREAM else open_stream(c, key)
+
+    cdef int begin_stream(self, Reply reply, bytes key) except -1:
+        self.served += 1
+        if reply.protocol == 2:
+            reply.array(2)
+        return reply.bulk(key)
+
+    cdef int finish(self, Context c, uint8_t key_type) except -1:
+        cdef Py_ssize_t header = c.reply.length
+        cdef list retry
+        if self.served:
+            c.reply.line(b"*" if c.reply.protocol == 2 else b"%", self.served)
+            return move_header(c.reply, self.reply_start, header)
+        if self.timeout_ms < 0 or not c.may_block:
+            return c.reply.null_array()
+        retry = self.arguments[:len(self.arguments) - len(self.ids)] + self.ids
+        if not self.is_retry:
+            retry.insert(1, RETRY)
+        return c.block(self.keys, key_type, self.timeout_ms, retry)
+
+
+cdef object group_option(bytes name):
+    return ReplyError(b"ERR The %b option is only supported by XREADGROUP. You called XREAD instead." % name)
+
+
+cdef ReadRequest parse_read(Context c, list arguments, bint for_group):
+    cdef ReadRequest request = ReadRequest.__new__(ReadRequest)
+    cdef Py_ssize_t i = 1, left
+    cdef bytes word
+    request.arguments, request.timeout_ms, request.reply_start = arguments, -1, c.reply.length
+    while True:
+        if i == len(arguments):
+            raise ReplyError(SYNTAX)
+        word, left = arguments[i], len(arguments) - i - 1
+        i += 1
+        if left and is_option(word, "streams"):
+            break
+        if left and is_option(word, "block"):
+            request.timeout_ms = to_timeout_ms(c, arguments[i], False)
+            i += 1
+        elif left and is_option(word, "count"):
+            request.count = max(to_integer(arguments[i]), 0)
+            i += 1
+        elif left >= 2 and is_option(word, "group"):
+            if not for_group:
+                raise group_option(b"GROUP")
+            request.group, request.consumer = arguments[i], arguments[i + 1]
+            i += 2
+        elif is_option(word, "noack"):
+            if not for_group:
+                raise group_option(b"NOACK")
+            request.no_ack = True
+        elif word == RETRY:
+            request.is_retry = True
+        else:
+            raise ReplyError(SYNTAX)
+    if left % 2:
+        raise ReplyError(b"ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
+    if request.is_retry and not request.count:
+        request.count = DEFAULT_BLOCKED_COUNT
+    request.keys, request.ids = arguments[i:i + left // 2], arguments[i + left // 2:]
+    return request
+
+
+cdef int xread(Context c, list arguments) except -1:
+    cdef ReadRequest request = parse_read(c, arguments, False)
+    cdef Py_ssize_t i
+    cdef Stream stream
+    cdef bytes text, entry_id
+    cdef Span span
+    for i in range(len(request.keys)):
+        stream, text = request.open(c, request.keys[i]), request.ids[i]
+        if text == b"$":            # a retry must wait for the same entries
+            request.ids[i] = format_id(MIN_ID if stream is None else stream.last_id)
+            continue
+        if text == b">":
+            raise ReplyError(
+                b"ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> "
+                b"option.")
+        entry_id = to_id(text)
+        if stream is not None:
+            span = stream.span_after(entry_id, request.count)
+            if span.start < span.stop:
+                request.begin_stream(c.reply, request.keys[i])
+                stream.write_entries(span)
+    return request.finish(c, KeyType.TYPE_STREAM)
+
+
+register(
+    xadd, -5, WRITES | WRITE_ONLY, ONE_KEY,
+    "XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...].")
+register(xtrim, -4, WRITES | WRITE_ONLY, ONE_KEY, "XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count].")
+register(xdel, -3, WRITES | WRITE_ONLY, ONE_KEY, "XDEL key id [id ...].")
+register(xsetid, -3, WRITES | WRITE_ONLY, ONE_KEY, "XSETID key id [ENTRIESADDED count] [MAXDELETEDID id].")
+register(xlen, 2, 0, ONE_KEY, "XLEN key.")
+register(forward_range, -4, 0, ONE_KEY, "XRANGE key start end [COUNT count].")
+register(reverse_range, -4, 0, ONE_KEY, "XREVRANGE key end start [COUNT count].")
+register(xread, -4, BLOCKS, NO_KEYS, "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].")

@@ -1,0 +1,291 @@
+"""Streams and their consumer groups."""
+
+from __future__ import annotations
+
+import itertools
+import random
+
+import pytest
+
+from fastkv._core.codes import RECORD_HEADER_BYTES
+from fastkv._core.redis.commands.stream_state import describe_stream, read_entries
+from fastkv._core.redis.workspace import Workspace
+from tests.core.redis.differential import Comparison, Parsed, installed, kind_only, parse
+from tests.core.redis.local import LocalEngine, words
+from tests.seeds import seeds
+
+HIGHEST = 2**64 - 1
+ODD_IDS = [
+    "-", "+", "$", ">", "0", "0-0", "0-*", "(0-0", "(", "(-", "", "x", "1-", "-1", "1--1", "1-2-3", "+3-01", " 4",
+    "1-1-*", "-*", f"{HIGHEST + 1}", f"({HIGHEST}-{HIGHEST}", "0" * 128,
+]  # fmt: skip
+ODD_WORDS = ["count", "limit", "maxlen", "~", "-1", "x", "0", "noack", "streams", "full", "idle", "entriesread"]
+UNSTABLE_FIELDS = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
+
+
+def plain(reply):
+    """Return a reply as nested lists of bytes."""
+    value = (parse(reply) if isinstance(reply, bytes) else reply).value
+    return [plain(element) for element in value] if isinstance(value, list) else value
+
+
+def without_times(reply: Parsed):
+    """Drop what depends on the clock or on Redis' nodes from a reply of XINFO or XPENDING."""
+    if not isinstance(reply.value, list):
+        return reply
+    elements = [without_times(element) for element in reply.value]
+    for index, element in enumerate(reply.value[:-1]):
+        if element.kind == b"$" and element.value in UNSTABLE_FIELDS:
+            elements[index + 1] = None
+    if b"".join(element.kind for element in reply.value) in (b"$$::", b"$::"):      # a pending entry
+        elements[-2] = None
+    return reply.kind, elements
+
+
+NORMALISE = {"xinfo": without_times, "xpending": without_times, "xinfo help": kind_only, "xgroup help": kind_only}
+
+
+class Commands:
+    """Generates stream commands. IDs grow slowly, so that most of them are near existing entries."""
+
+    def __init__(self, rng, *, large):
+        self.rng, self.large, self.ms = rng, large, 1
+        self.kinds = [self.add] * 5 + [self.read_group] * 3 + [self.group] * 3 + [self.claim, self.info] * 2
+        self.kinds += [self.shrink, self.range, self.read, self.set_id, self.ack, self.pending, self.auto_claim]
+
+    def __call__(self, _rng):
+        rng = self.rng
+        if rng.random() < (0.002 if self.large else 0.01):
+            return rng.choice([["del", self.key()], ["set", "text", "v"], ["copy", "a", "b", "replace"]])
+        command = rng.choice(self.kinds)()
+        if rng.random() < 0.08:
+            at = rng.randrange(1, len(command) + 1)
+            command[at : at + rng.randrange(2)] = self.maybe(rng.choice(ODD_WORDS))
+        return command if len(command) > 1 else [*command, "a"]
+
+    def maybe(self, *arguments):
+        return list(arguments) if self.rng.random() < 0.5 else []
+
+    def key(self):
+        return self.rng.choices(["a", "b", "text", "missing"], [20, 6, 1, 1])[0]
+
+    def name(self):
+        return self.rng.choices(["p", "pq", "", "n" * 3000], [12, 4, 1, 1])[0]
+
+    def id(self):
+        rng = self.rng
+        if rng.random() < 0.05:
+            return rng.choice(ODD_IDS)
+        ms = max(0, self.ms + 1 - int(rng.expovariate(0.02 if self.large else 0.15)))
+        return rng.choice([ms, f"{ms}-0", f"{ms}-1"])
+
+    def ids(self):
+        return [self.id() for _ in range(self.rng.randint(1, 6))]
+
+    def interval(self):
+        return [self.rng.choice([extreme, extreme, self.id(), f"({self.id()}"]) for extreme in "-+"]
+
+    def count(self):
+        return self.rng.choice([-1, 0, 1, 2, 3, 5, 70])
+
+    def idle(self):
+        return self.rng.choice([0, 0, 0, -5, 10**8])
+
+    def threshold(self):
+        if self.large:
+            return ["maxlen", self.rng.randrange(150, 400)]
+        limit = self.rng.choice([["maxlen", *self.maybe("="), self.rng.randrange(-1, 30)], ["minid", self.id()]])
+        return limit + (["limit", self.count()] if self.rng.random() < 0.1 else [])
+
+    def add(self):
+        rng = self.rng
+        self.ms += rng.randrange(2)
+        options = self.threshold() if rng.random() < 0.1 else ["NOMKSTREAM"] * (rng.random() < 0.1)
+        lengths = rng.choices([0, 3, 127, 128, 20_000], [2, 30, 2, 2, self.large], k=rng.choice([2, 2, 4]))
+        entry_id = rng.choice([f"{self.ms}-*"] * 6 + [self.id()])
+        return ["xadd", rng.choice("aaab"), *options, entry_id, *(b"v" * length for length in lengths)]
+
+    def shrink(self):
+        return self.rng.choice([["xtrim", self.key(), *self.threshold()], ["xdel", self.key(), *self.ids()]])
+
+    def range(self):
+        start, end = self.interval()
+        forms = [["xrange", self.key(), start, end], ["xrevrange", self.key(), end, start]]
+        return self.rng.choice([["xlen", self.key()], *(form + self.maybe("COUNT", self.count()) for form in forms)])
+
+    def streams(self, usual_id):
+        keys = [self.key() for _ in range(self.rng.choice([1, 1, 2, 3]))]
+        options = self.maybe("count", self.count()) + self.maybe("block", self.rng.choice([0, 0, 50, 50, -1, "0.5"]))
+        return [*options, "STREAMS", *keys, *(self.rng.choice([usual_id, usual_id, self.id()]) for _ in keys)]
+
+    def read(self):
+        return ["xread", *self.streams("$")]
+
+    def read_group(self):
+        no_ack = ["noack"] * (self.rng.random() < 0.2)
+        return ["xreadgroup", "group", self.name(), self.name(), *no_ack, *self.streams(">")]
+
+    def set_id(self):
+        added = self.maybe("entriesadded", self.rng.randrange(-1, 500))
+        return ["xsetid", self.key(), self.id(), *added, *self.maybe("maxdeletedid", self.id())]
+
+    def group(self):
+        rng, target = self.rng, [self.key(), self.name()]
+        position = [rng.choice(["$", 0, self.id()]), *self.maybe("entriesread", rng.randrange(-2, 20))]
+        forms = [
+            ["CREATE", *target, *position, *self.maybe("mkstream")], ["setid", *target, *position],
+            ["createconsumer", *target, self.name()], ["delconsumer", *target, self.name()], ["destroy", *target],
+            ["help"],
+        ]  # fmt: skip
+        return ["xgroup", *rng.choices(forms, [10, 4, 4, 3, 1, 1])[0]]
+
+    def ack(self):
+        return ["xack", self.key(), self.name(), *self.ids()]
+
+    def pending(self):
+        details = [*self.maybe("idle", self.idle()), *self.interval(), self.count(), *self.maybe(self.name())]
+        return ["xpending", self.key(), self.name(), *self.rng.choice([[], details, details])]
+
+    def claim(self):
+        rng = self.rng
+        options = [
+            ["force"], ["justid"], ["idle", rng.choice([-1, 10**9, 10**15])], ["time", rng.choice([-2, 5, 10**15])],
+            ["retrycount", self.count()], ["lastid", self.id()],
+        ]  # fmt: skip
+        chosen = itertools.chain(*rng.sample(options, rng.randrange(4)))
+        return ["xclaim", self.key(), self.name(), self.name(), self.idle(), *self.ids(), *chosen]
+
+    def auto_claim(self):
+        options = self.maybe("count", self.count()) + self.maybe("justid")
+        return ["xautoclaim", self.key(), self.name(), self.name(), self.idle(), self.interval()[0], *options]
+
+    def info(self):
+        key = self.key()
+        full = ["stream", key, "FULL", *self.maybe("count", self.count())]
+        forms = [["stream", key], full, ["groups", key], ["consumers", key, self.name()], ["help"]]
+        return ["xinfo", *self.rng.choices(forms, [3, 5, 8, 3, 1])[0]]
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(4))
+def test_commands_match_redis(compare, seed):
+    compare(Commands(random.Random(seed), large=seed % 2), seed, count=1500, normalise=NORMALISE)
+
+
+@installed
+def test_approximate_trimming_and_the_highest_ids_match_redis(real_redis):
+    comparison = Comparison(real_redis, 0, NORMALISE)
+    comparison.transaction([words([f"xadd s maxlen ~ 755 {ms} f v"]) for ms in range(1, 1051)])
+    for command in [
+        "xlen s", "xtrim s maxlen ~ 0 limit 99", "xtrim s maxlen ~ 0 limit 250", "xtrim s minid ~ 500",
+        "xtrim s minid ~ 501 limit 0", "xtrim s maxlen ~ 51", "xtrim s maxlen ~ 1", "xtrim s maxlen ~ 0",
+        f"xadd s {HIGHEST - 1}-{HIGHEST} f v", "xadd s * f v", "xadd s * f v",
+        f"xadd s {HIGHEST}-{HIGHEST} f v", "xadd s * f v", f"xread streams s {HIGHEST}-{HIGHEST}",
+        "xgroup create s g 0", "xreadgroup group g c streams s >", "xpending s g - + 9 c", "xgroup destroy s g",
+    ]:  # fmt: skip
+        comparison.command(words([command]))
+    comparison.finish()
+
+
+@pytest.fixture
+def local():
+    return LocalEngine()
+
+
+def blocked(local, command):
+    request = local.submit([words([command])])
+    local.run()
+    assert request.job.is_blocked
+    return request
+
+
+def test_generated_ids_increase_when_the_clock_goes_back(local):
+    ids = []
+    for local.now_ms in (2000, 2000, 1000, 3000):
+        ids.append(plain(local("xadd s * f v")))
+    assert ids == [b"2000-0", b"2000-1", b"2000-2", b"3000-0"]
+
+
+def test_every_blocked_reader_gets_the_entries_added_after_it_blocked(local):
+    local("xadd s 1 f old")
+    readers = [blocked(local, "xread block 0 streams other s $ $") for _ in range(2)]
+    later = blocked(local, "xread block 0 streams s 5")
+    local("set other text")
+    local.multi("xadd s 2 f new", "xadd s 3 f newer")
+    expected = [[b"s", [[b"2-0", [b"f", b"new"]], [b"3-0", [b"f", b"newer"]]]]]
+    assert [plain(reader.reply) for reader in readers] == [expected, expected]
+    assert later.job.is_blocked
+
+
+def test_blocked_consumers_get_one_entry_each_in_arrival_order(local):
+    local("xgroup create s g $ mkstream")
+    readers = [blocked(local, f"xreadgroup group g {name} count 1 block 0 streams s >") for name in "cba"]
+    local.multi("xadd s 1 f v", "xadd s 2 f v")
+    assert [plain(reader.reply)[0][1][0][0] for reader in readers[:2]] == [b"1-0", b"2-0"]
+    assert readers[2].job.is_blocked
+    assert [entry[:2] for entry in plain(local("xpending s g - + 9"))] == [[b"1-0", b"c"], [b"2-0", b"b"]]
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [("del s", b"-UNBLOCKED "), ("set s text", b"-UNBLOCKED "), ("xgroup destroy s g", b"-NOGROUP the consumer group")],
+)
+def test_a_blocked_consumer_fails_when_its_group_is_gone(local, change, error):
+    local("xgroup create s g $ mkstream")
+    reader = blocked(local, "xreadgroup group g c block 0 streams s >")
+    local(change)
+    assert reader.reply.startswith(error)
+
+
+def test_idle_time_starts_at_the_last_delivery(local):
+    local.multi("xadd s 1 f v", "xgroup create s g 0", "xreadgroup group g c streams s >")
+    local.now_ms += 100
+    assert plain(local("xinfo consumers s g")) == [[b"name", b"c", b"pending", b"1", b"idle", b"100"]]
+    assert plain(local("xclaim s g d 101 1 justid")) == []
+    assert plain(local("xclaim s g d 100 1 idle 30 justid")) == [b"1-0"]
+    assert plain(local("xpending s g idle 30 - + 1")) == [[b"1-0", b"d", b"30", b"1"]]
+    local("xreadgroup group g d streams s 0")
+    assert plain(local("xpending s g - + 1")) == [[b"1-0", b"d", b"0", b"2"]]
+
+
+def test_a_read_that_exceeds_the_reply_limit_delivers_nothing():
+    local = LocalEngine(write_limit_bytes=1 << 20)
+    local("xgroup create s g $ mkstream")
+    for _ in range(3):
+        local("xadd", "s", "*", "f", bytes(400_000))
+    assert local("xreadgroup group g c streams s >").startswith(b"-ERR the reply would exceed")
+    assert plain(local("xinfo consumers s g")) == []
+    assert len(plain(local("xreadgroup group g c count 2 streams s >"))[0][1]) == 2
+
+
+def test_fields_and_names_are_limited_like_values():
+    local = LocalEngine(value_limit_bytes=100)
+    local("xgroup create s g $ mkstream")
+    for command in ("xadd s * f {}", "xadd s * {} v", "xgroup create s {} 0", "xgroup createconsumer s g {}"):
+        assert local(command.format("x" * 101)).startswith(b"-ERR string exceeds")
+
+
+def test_trimming_and_destroying_groups_frees_their_pages(local):
+    local.multi(*(f"xadd s {ms} f v" for ms in range(1, 1001)))
+    local.multi("xgroup create s g 0", "xreadgroup group g c count 500 streams s >", "xreadgroup group g d streams s >")
+    assert local.private_records > 10
+    replies = local.multi("xgroup delconsumer s g c", "xgroup destroy s g", "xtrim s maxlen 0")
+    assert replies == [b":500\r\n", b":1\r\n", b":1000\r\n"]
+    assert local.private_records == 1       # the last collection ID
+
+
+def test_a_stream_is_described_outside_the_engine(local):
+    local.multi(*(f"xadd s {ms} f {ms}" for ms in range(1, 301)))
+    local.multi("xgroup create s g 0", "xgroup create s h 7", "xreadgroup group g c count 1 streams s >", "xdel s 300")
+    head, pages = local.table.get(b"s")[RECORD_HEADER_BYTES:], Workspace(local.table, 0)
+    consumers = [{"name": b"c", "seen_ms": local.now_ms}]
+    pending = [{"id": b"1-0", "consumer": b"c", "delivered_ms": local.now_ms, "deliveries": 1}]
+    assert describe_stream(head, pages) == {
+        "last_id": b"300-0", "max_deleted_id": b"300-0", "entries_added": 300,
+        "entries": [(b"%d-0" % ms, [b"f", b"%d" % ms]) for ms in range(1, 300)],
+        "groups": [
+            {"name": b"g", "last_id": b"1-0", "entries_read": 1, "consumers": consumers, "pending": pending},
+            {"name": b"h", "last_id": b"7-0", "entries_read": None, "consumers": [], "pending": []},
+        ],
+    }  # fmt: skip
+    assert read_entries(head, pages, 298, 1000) == [(b"299-0", [b"f", b"299"])]
