@@ -1,0 +1,425 @@
+"""Sorted-set commands on single members, and the pops. `collection.pxd` describes the two trees of a sorted set."""
+
+from libc.math cimport isnan
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
+
+from fastkv._core.codes cimport KeyType
+from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_double, to_integer, to_timeout_ms
+from fastkv._core.redis.collection cimport (
+    Collection, SCORE_BYTES, decode_score, encode_score, hashed, open_collection, open_or_create,
+)
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
+from fastkv._core.redis.reply cimport format_double
+from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
+from fastkv._core.redis.tree cimport Tree
+
+from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
+from fastkv._core.redis.errors import SYNTAX, ReplyError
+
+# The options of ZADD.
+cdef enum:
+    NX = 0x01
+    XX = 0x02
+    GT = 0x04
+    LT = 0x08
+    CH = 0x10
+    INCR = 0x20
+
+# What ZADD did with a member.
+cdef enum Outcome:
+    SKIPPED
+    UNCHANGED
+    UPDATED
+    ADDED
+
+
+# -- shared with the other modules -------------------------------------------------------------------------------------
+
+cdef Layout layout_for(Context c, bint with_scores) noexcept:
+    if not with_scores:
+        return MEMBERS
+    return PAIRS if c.reply.protocol == 3 else FLAT
+
+
+cdef int write_header(Context c, Py_ssize_t count, Layout layout) except -1:
+    return c.reply.array(2 * count if layout == FLAT else count)
+
+
+cdef int write_entry(Context c, bytes entry, Layout layout) except -1:
+    cdef const uint8_t* at = entry
+    c.workspace.spend(2)
+    if layout == PAIRS:
+        c.reply.array(2)
+    c.reply.bulk_span(at + SCORE_BYTES, len(entry) - SCORE_BYTES)
+    return 0 if layout == MEMBERS else c.reply.number(decode_score(at))
+
+
+cdef int write_range(
+    Context c, Collection zset, Py_ssize_t start, Py_ssize_t stop, bint reverse, Layout layout,
+) except -1:
+    cdef list entries
+    while start < stop:
+        if reverse:
+            entries = zset.items.keys(max(start, stop - BATCH_ENTRIES), stop)
+            entries.reverse()
+            stop -= len(entries)
+        else:
+            entries = zset.items.keys(start, min(start + BATCH_ENTRIES, stop))
+            start += len(entries)
+        for entry in entries:
+            write_entry(c, entry, layout)
+    return 0
+
+
+cdef int append_entry(Collection zset, bytes entry) except -1:
+    zset.tree(SCORES).put(hashed(entry[SCORE_BYTES:]), entry[:SCORE_BYTES])
+    return zset.items.insert_at(zset.items.count, entry, b"")
+
+
+cdef int remove_range(Collection zset, Py_ssize_t start, Py_ssize_t stop) except -1:
+    cdef Tree scores = zset.tree(SCORES)
+    cdef Py_ssize_t position = start
+    cdef bytes entry
+    while position < stop:
+        for entry in zset.items.keys(position, min(position + BATCH_ENTRIES, stop)):
+            scores.pop(hashed(entry[SCORE_BYTES:]))
+        position += BATCH_ENTRIES
+    return zset.items.delete_range(start, stop)
+
+
+cdef int save_result(Context c, Collection result, int event) except -1:
+    if result.items.count:
+        c.notify(result.key, event)
+    c.reply.integer(result.items.count)
+    return result.save()
+
+
+# -- adding and removing -----------------------------------------------------------------------------------------------
+
+cdef int add_option(bytes argument) noexcept:
+    """Return the flag for an option of ZADD, or 0."""
+    if (<const char*>argument)[0] <= c"9":
+        return 0
+    return (
+        NX * is_option(argument, b"nx") | XX * is_option(argument, b"xx") | GT * is_option(argument, b"gt")
+        | LT * is_option(argument, b"lt") | CH * is_option(argument, b"ch") | INCR * is_option(argument, b"incr")
+    )
+
+
+cdef int check_add_options(int options, Py_ssize_t remaining) except -1:
+    """Check the options of ZADD against each other, and against the number of arguments after them."""
+    if not remaining or remaining % 2:
+        raise ReplyError(SYNTAX)
+    if options & NX and options & XX:
+        raise ReplyError(b"ERR XX and NX options at the same time are not compatible")
+    if options & NX and options & (GT | LT) or options & GT and options & LT:
+        raise ReplyError(b"ERR GT, LT, and/or NX options at the same time are not compatible")
+    if options & INCR and remaining > 2:
+        raise ReplyError(b"ERR INCR option supports a single increment-element pair")
+    return 0
+
+
+cdef int set_score(Context c, Collection zset, bytes member, double* score, int options) except -1:
+    """Add or update a member, and return the Outcome. With INCR, `score` becomes the sum."""
+    cdef Tree scores = zset.tree(SCORES)
+    cdef bytes name = hashed(member), old = scores.get(name), new
+    cdef double current
+    if options & (XX if old is None else NX):
+        return SKIPPED
+    if old is None:
+        c.check_length(len(member))
+    else:
+        current = decode_score(old)
+        if options & INCR:
+            score[0] += current
+            if isnan(score[0]):
+                raise ReplyError(b"ERR resulting score is not a number (NaN)")
+        if options & GT and score[0] <= current or options & LT and score[0] >= current:
+            return SKIPPED
+        if score[0] == current:
+            return UNCHANGED
+        zset.items.pop(old + member)
+    new = encode_score(score[0])
+    scores.put(name, new)
+    zset.items.put(new + member, b"")
+    return ADDED if old is None else UPDATED
+
+
+cdef int add(Context c, list arguments, int options) except -1:
+    cdef Py_ssize_t first = 2, added = 0, updated = 0, i
+    cdef int outcome = SKIPPED
+    cdef double score = 0
+    cdef Collection zset
+    while first < len(arguments) and add_option(arguments[first]):
+        options |= add_option(arguments[first])
+        first += 1
+    check_add_options(options, len(arguments) - first)
+    for i in range(first, len(arguments), 2):       # an invalid score is reported before WRONGTYPE
+        c.workspace.spend(1)
+        to_double(arguments[i])
+    if options & INCR:
+        c.access = KeyAccess.READS
+    zset = open_or_create(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    for i in range(first, len(arguments), 2):
+        c.workspace.spend(1)
+        score = to_double(arguments[i])
+        outcome = set_score(c, zset, arguments[i + 1], &score, options)
+        added += outcome == ADDED
+        updated += outcome == UPDATED
+    if added or updated:
+        c.notify(zset.key, EVENT_ZINCR if options & INCR else EVENT_ZADD)
+        zset.save()
+    if options & INCR:
+        return c.reply.null() if outcome == SKIPPED else c.reply.number(score)
+    return c.reply.integer(added + updated if options & CH else added)
+
+
+cdef int zadd(Context c, list arguments) except -1:
+    return add(c, arguments, 0)
+
+
+cdef int zincrby(Context c, list arguments) except -1:
+    return add(c, arguments, INCR)
+
+
+cdef int zrem(Context c, list arguments) except -1:
+    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    cdef Py_ssize_t removed = 0
+    cdef bytes member, score
+    if zset is None:
+        return c.reply.integer(0)
+    for member in arguments[2:]:
+        c.workspace.spend(1)
+        score = zset.tree(SCORES).pop(hashed(member))
+        if score is not None:
+            zset.items.pop(score + member)
+            removed += 1
+    if removed:
+        c.notify(zset.key, EVENT_ZREM)
+        zset.save()
+    return c.reply.integer(removed)
+
+
+# -- reading -----------------------------------------------------------------------------------------------------------
+
+cdef bytes find_score(Collection zset, bytes member):
+    """Return a member's encoded score, or None if it or the sorted set is missing."""
+    return None if zset is None else zset.tree(SCORES).get(hashed(member))
+
+
+cdef int write_score(Context c, bytes score) except -1:
+    return c.reply.null() if score is None else c.reply.number(decode_score(score))
+
+
+cdef int zcard(Context c, list arguments) except -1:
+    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    return c.reply.integer(0 if zset is None else zset.items.count)
+
+
+cdef int zscore(Context c, list arguments) except -1:
+    return write_score(c, find_score(open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET), arguments[2]))
+
+
+cdef int zmscore(Context c, list arguments) except -1:
+    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    c.reply.array(len(arguments) - 2)
+    for member in arguments[2:]:
+        c.workspace.spend(1)
+        write_score(c, find_score(zset, member))
+    return 0
+
+
+cdef int rank(Context c, list arguments, bint reverse) except -1:
+    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    cdef bytes member = arguments[2], score = find_score(zset, member)
+    cdef Py_ssize_t position
+    if score is None:
+        return c.reply.null()
+    position = zset.items.lower_bound(score + member)
+    return c.reply.integer(zset.items.count - 1 - position if reverse else position)
+
+
+cdef int zrank(Context c, list arguments) except -1:
+    return rank(c, arguments, False)
+
+
+cdef int zrevrank(Context c, list arguments) except -1:
+    return rank(c, arguments, True)
+
+
+cdef int64_t to_sample_size(list arguments) except? -1:
+    """Parse `count [WITHSCORES]`."""
+    cdef int64_t count = to_sample_count(arguments[2])
+    if len(arguments) > 4 or len(arguments) == 4 and not is_option(arguments[3], b"withscores"):
+        raise ReplyError(SYNTAX)
+    if len(arguments) == 4 and max(count, -count) > INT64_MAX // 2:
+        raise ReplyError(b"ERR value is out of range")
+    return count
+
+
+cdef int zrandmember(Context c, list arguments) except -1:
+    cdef bint has_count = len(arguments) > 2
+    cdef int64_t count = to_sample_size(arguments) if has_count else 1
+    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    cdef Layout layout = layout_for(c, len(arguments) == 4)
+    cdef list positions
+    if zset is None:
+        return c.reply.array(0) if has_count else c.reply.null()
+    positions = random_positions(c, zset.items.count, count)
+    if has_count:
+        write_header(c, len(positions), layout)
+    for position in positions:
+        write_entry(c, zset.items.key_at(position), layout)
+    return 0
+
+
+cdef int zscan(Context c, list arguments) except -1:
+    cdef uint64_t cursor = to_cursor(arguments[2])
+    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    cdef list found = scan_page(c, None if zset is None else zset.tree(SCORES), arguments, &cursor)
+    cdef Py_ssize_t i
+    begin_scan_reply(c, cursor, len(found))
+    for i in range(0, len(found), 2):
+        c.workspace.spend(2)
+        c.reply.bulk(found[i])
+        c.reply.bulk(format_double(decode_score(<bytes>found[i + 1])))
+    return 0
+
+
+# -- popping -----------------------------------------------------------------------------------------------------------
+
+cdef int pop_members(Context c, Collection zset, Py_ssize_t count, bint highest, Layout layout) except -1:
+    """Remove at least one member from an end, and write them without a header."""
+    cdef Py_ssize_t start = zset.items.count - count if highest else 0
+    cdef bytes entry
+    if count == 1:                  # the usual case reads its entry only once
+        entry = zset.items.key_at(start)
+        write_entry(c, entry, layout)
+        zset.tree(SCORES).pop(hashed(entry[SCORE_BYTES:]))
+        zset.items.delete_range(start, start + 1)
+    else:
+        write_range(c, zset, start, start + count, highest, layout)
+        remove_range(zset, start, start + count)
+    c.notify(zset.key, EVENT_ZPOPMAX if highest else EVENT_ZPOPMIN)
+    return zset.save()
+
+
+cdef int pop(Context c, list arguments, bint highest) except -1:
+    cdef int64_t count = 1
+    cdef Layout layout = FLAT
+    cdef Collection zset
+    if len(arguments) > 3:
+        raise ReplyError(SYNTAX)
+    if len(arguments) == 3:
+        count, layout = to_count(arguments[2]), layout_for(c, True)
+    zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    count = 0 if zset is None else min(count, zset.items.count)
+    write_header(c, count, layout)
+    return pop_members(c, zset, count, highest, layout) if count else 0
+
+
+cdef int zpopmin(Context c, list arguments) except -1:
+    return pop(c, arguments, False)
+
+
+cdef int zpopmax(Context c, list arguments) except -1:
+    return pop(c, arguments, True)
+
+
+cdef Collection open_first(Context c, list keys):
+    """Return the sorted set at the first key that exists, or None."""
+    cdef Collection zset
+    for key in keys:
+        zset = open_collection(c, key, KeyType.TYPE_SORTED_SET)
+        if zset is not None:
+            return zset
+    return None
+
+
+cdef int wait_for_members(Context c, list keys, int64_t timeout_ms, list arguments) except -1:
+    return c.block(keys, KeyType.TYPE_SORTED_SET, timeout_ms, arguments) if c.may_block else c.reply.null_array()
+
+
+cdef int blocking_pop(Context c, list arguments, bint highest) except -1:
+    cdef int64_t timeout_ms = to_timeout_ms(c, arguments[len(arguments) - 1])
+    cdef list keys = arguments[1:len(arguments) - 1]
+    cdef Collection zset = open_first(c, keys)
+    if zset is None:
+        return wait_for_members(c, keys, timeout_ms, arguments)
+    c.reply.array(3)
+    c.reply.bulk(zset.key)
+    return pop_members(c, zset, 1, highest, FLAT)
+
+
+cdef int bzpopmin(Context c, list arguments) except -1:
+    return blocking_pop(c, arguments, False)
+
+
+cdef int bzpopmax(Context c, list arguments) except -1:
+    return blocking_pop(c, arguments, True)
+
+
+cdef int64_t to_positive(bytes text, bytes message) except -1:
+    cdef int64_t number = to_integer(text, message)
+    if number < 1:
+        raise ReplyError(message)
+    return number
+
+
+cdef int multi_pop(Context c, list arguments, bint blocking) except -1:
+    cdef Py_ssize_t first = 2 + blocking, end
+    cdef int64_t key_count = to_positive(arguments[first - 1], b"ERR numkeys should be greater than 0")
+    cdef int64_t count = 1, timeout_ms
+    cdef bint highest
+    cdef Collection zset
+    if key_count >= len(arguments) - first:
+        raise ReplyError(SYNTAX)
+    end = first + key_count
+    highest = is_option(arguments[end], b"max")
+    if not highest and not is_option(arguments[end], b"min"):
+        raise ReplyError(SYNTAX)
+    if len(arguments) > end + 2 and is_option(arguments[end + 1], b"count"):
+        count = to_positive(arguments[end + 2], b"ERR count should be greater than 0")
+        end += 2
+    if len(arguments) > end + 1:
+        raise ReplyError(SYNTAX)
+    timeout_ms = to_timeout_ms(c, arguments[1]) if blocking else 0
+    keys = arguments[first:first + key_count]
+    zset = open_first(c, keys)
+    if zset is None:
+        return wait_for_members(c, keys, timeout_ms, arguments) if blocking else c.reply.null_array()
+    count = min(count, zset.items.count)
+    c.reply.array(2)
+    c.reply.bulk(zset.key)
+    c.reply.array(count)
+    return pop_members(c, zset, count, highest, PAIRS)
+
+
+cdef int zmpop(Context c, list arguments) except -1:
+    return multi_pop(c, arguments, False)
+
+
+cdef int bzmpop(Context c, list arguments) except -1:
+    return multi_pop(c, arguments, True)
+
+
+register(
+    zadd, -4, WRITES | WRITE_ONLY, ONE_KEY, "ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...].")
+register(zincrby, 4, WRITES, ONE_KEY, "ZINCRBY key increment member.")
+register(zrem, -3, WRITES | WRITE_ONLY, ONE_KEY, "ZREM key member [member ...].")
+register(zcard, 2, 0, ONE_KEY, "ZCARD key.")
+register(zscore, 3, 0, ONE_KEY, "ZSCORE key member.")
+register(zmscore, -3, 0, ONE_KEY, "ZMSCORE key member [member ...].")
+register(zrank, 3, 0, ONE_KEY, "ZRANK key member.")
+register(zrevrank, 3, 0, ONE_KEY, "ZREVRANK key member.")
+register(zrandmember, -2, 0, ONE_KEY, "ZRANDMEMBER key [count [WITHSCORES]].")
+register(zscan, -3, 0, ONE_KEY, "ZSCAN key cursor [MATCH pattern] [COUNT count].")
+register(zpopmin, -2, WRITES, ONE_KEY, "ZPOPMIN key [count].")
+register(zpopmax, -2, WRITES, ONE_KEY, "ZPOPMAX key [count].")
+register(zmpop, -4, WRITES, NO_KEYS, "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
+register(bzpopmin, -3, WRITES | BLOCKS, (1, -2, 1), "BZPOPMIN key [key ...] timeout.")
+register(bzpopmax, -3, WRITES | BLOCKS, (1, -2, 1), "BZPOPMAX key [key ...] timeout.")
+register(bzmpop, -5, WRITES | BLOCKS, NO_KEYS, "BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count].")

@@ -1,0 +1,295 @@
+"""The sorted-set commands, compared with Redis, and what a comparison cannot show."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.acl import Grants
+from fastkv.service.principal import Caller
+from tests.core.redis.differential import Parsed, installed, kind_only, parse, unordered_pairs
+from tests.core.redis.local import LocalEngine, words
+from tests.seeds import seeds
+
+SCORES = ["inf", "-inf", "+inf", "1.5", "-2.25", "0.1", "1e17", "3e-310", "0x10", "-0", "1e308"]
+INVALID = ["", "x", "nan", " 1", "1 ", "1e999", "(", "[", "-", "+", "+x", "1.5", -1, 0, 2**63 - 1, -(2**63), 2**63]
+OPTIONS = ["withscores", "limit", "rev", "byscore", "bylex", "nx", "ch", "count", "weights", "aggregate", "min"]
+
+
+class Commands:
+    """Generates commands on about `size` members. The scores of `lex` stay equal, which ranges of members require."""
+
+    def __init__(self, size, long_members):
+        self.size, self.long_members = size, long_members
+        self.groups = [self.add] * 4 + [self.single, self.ranges, self.lex, self.pop, self.algebra, self.other_type]
+
+    def __call__(self, rng):
+        self.rng = rng
+        command = rng.choice(self.groups)()
+        if command[0].startswith(("z", "b")) and command[:2] != ["zadd", "lex"] and rng.random() < 0.15:
+            self.damage(command)
+        return command
+
+    def damage(self, command):
+        at = self.rng.randrange(2, len(command) + 1)        # not the destination, which must not be the empty key
+        command[at : at + self.rng.randrange(2)] = self.maybe(self.rng.choice(INVALID + OPTIONS), chance=0.8)
+
+    def maybe(self, *arguments, chance=0.4):
+        return list(arguments) if self.rng.random() < chance else []
+
+    def key(self):
+        return self.rng.choice(["a", "b", "c"] * 6 + ["set", "set", "string", "missing"])
+
+    def member(self):
+        number = self.rng.randrange(self.size)
+        padding = b"p" * (number % 4 * 700) if self.long_members else b""
+        return [b"", b"\0", b"\xff", b"m"][number] if number < 4 else b"m%b%d" % (padding, number)
+
+    def score(self):
+        return self.rng.choice(SCORES) if self.rng.random() < 0.15 else self.index()
+
+    def index(self):
+        return self.rng.randint(-self.size // 2, self.size // 2)
+
+    def score_bound(self):
+        return f"{self.rng.choice(['', '('])}{self.score()}"
+
+    def member_bound(self):
+        return self.rng.choice([b"-", b"+", *[bracket + self.member() for bracket in (b"(", b"[") * 2]])
+
+    def limit(self):
+        return self.maybe("limit", self.rng.randint(-1, 4), self.rng.choice([-2, -1, 0, 1, 3, 40, 2**63 - 1]))
+
+    def add(self):
+        rng = self.rng
+        key = rng.choice(["a", "b", "c", "string"] if rng.random() < 0.1 else ["a", "b", "c"])
+        options = rng.sample(["nx", "XX", "gt", "lt", "ch", "incr"], rng.choice([0, 0, 1, 2]))
+        count = rng.choice([1, 1, 2, self.size // 3])
+        return ["zadd", key, *options, *[word for _ in range(count) for word in (self.score(), self.member())]]
+
+    def single(self):
+        key = self.key()
+        return self.rng.choice([
+            ["zincrby", self.rng.choice(["a", "string"]), self.score(), self.member()],
+            ["zrem", key, self.member(), self.member()],
+            ["zcard", key],
+            ["zscore", key, self.member()],
+            ["zmscore", key, self.member(), self.member()],
+            ["zrank", key, self.member()],
+            ["zrevrank", key, self.member()],
+            ["zrandmember", key, *self.maybe(self.index(), *self.maybe("withscores"), chance=0.8)],
+            ["zscan", key, 0, "count", 10_000, *self.maybe("match", "*1*")],
+        ])  # fmt: skip
+
+    def ranges(self):
+        ranks = [self.key(), self.index(), self.index()]
+        scores = [self.key(), self.score_bound(), self.score_bound()]
+        return self.rng.choice([
+            ["zrange", *ranks, *self.maybe("rev"), *self.maybe("withscores")],
+            ["zrange", *ranks, *self.limit()],
+            ["zrevrange", *ranks, *self.maybe("withscores")],
+            ["zrange", *scores, "byscore", *self.maybe("rev"), *self.limit(), *self.maybe("withscores")],
+            ["zrangebyscore", *scores, *self.maybe("withscores"), *self.limit()],
+            ["zrevrangebyscore", *scores, *self.limit(), *self.maybe("withscores")],
+            ["zcount", *scores],
+            ["zrangestore", "c", *ranks, *self.maybe("rev")],
+            ["zrangestore", "string", *scores, "byscore", *self.maybe("rev"), *self.limit()],
+            ["zremrangebyrank", *ranks],
+            ["zremrangebyscore", *scores],
+        ])  # fmt: skip
+
+    def lex(self):
+        bounds = [self.rng.choice(["lex"] * 9 + ["set", "missing"]), self.member_bound(), self.member_bound()]
+        return self.rng.choice([
+            *[["zadd", "lex", *[word for _ in range(self.size // 3) for word in (7, self.member())]]] * 2,
+            ["zrange", *bounds, "bylex", *self.maybe("rev"), *self.limit()],
+            ["zrangebylex", *bounds, *self.limit()],
+            ["zrevrangebylex", *bounds, *self.limit()],
+            ["zlexcount", *bounds],
+            ["zremrangebylex", *bounds],
+            ["zrangestore", "c", *bounds, "bylex", *self.maybe("rev"), *self.limit()],
+        ])  # fmt: skip
+
+    def pop(self):
+        end, count = self.rng.choice(["min", "max"]), self.rng.choice([0, 1, 2, self.size // 4])
+        keys = [*self.maybe("missing"), self.key(), *self.maybe(self.key())]
+        return self.rng.choice([
+            [f"zpop{end}", self.key(), *self.maybe(count)],
+            [f"bzpop{end}", *keys, "0.01"],
+            ["zmpop", len(keys), *keys, end, *self.maybe("count", count)],
+            ["bzmpop", "0.01", len(keys), *keys, end, *self.maybe("count", count)],
+        ])  # fmt: skip
+
+    def algebra(self):
+        rng = self.rng
+        keys = [self.key() for _ in range(rng.randint(1, 3))]
+        name = rng.choice(["zunion", "zinter", "zdiff"])
+        options = self.maybe("weights", *[rng.choice([0, 2, -1, "0.1", "inf"]) for _ in keys])
+        options += self.maybe("aggregate", rng.choice(["sum", "min", "MAX"]))
+        inputs = [len(keys), *keys, *(options if name != "zdiff" else [])]
+        return rng.choice([
+            *[[name, *inputs, *self.maybe("withscores", chance=0.8)]] * 2,
+            [f"{name}store", rng.choice(["c", "c", "string"]), *inputs],
+            ["zintercard", len(keys), *keys, *self.maybe("limit", rng.randrange(4))],
+        ])  # fmt: skip
+
+    def other_type(self):
+        return self.rng.choice([
+            ["set", "string", "text"],
+            ["sadd", "set", *[self.member() for _ in range(self.size // 8)]],
+            ["expire", self.key(), 10_000],
+        ])  # fmt: skip
+
+
+def unsigned_zero(reply):
+    """Ignore the sign of a zero, which Redis keeps only in large sorted sets."""
+    if isinstance(reply.value, list):
+        return Parsed(reply.kind, [unsigned_zero(element) for element in reply.value])
+    return Parsed(reply.kind, b"0") if reply.value == b"-0" else reply
+
+
+def scanned(reply):
+    """Ignore a scan's order, and its format of scores, which depends on the encoding in Redis."""
+    return {member.value: float(score.value) for member, score in unordered_pairs(reply.value[1]).value}
+
+
+def shape(reply):
+    return (reply.kind, [shape(each) for each in reply.value]) if isinstance(reply.value, list) else kind_only(reply)
+
+
+WITH_SCORES = """
+    zadd zincrby zscore zmscore zrange zrevrange zrangebyscore zrevrangebyscore zpopmin zpopmax bzpopmin bzpopmax zmpop
+    bzmpop zunion zinter zdiff
+"""
+NORMALISE = dict.fromkeys(WITH_SCORES.split(), unsigned_zero) | {"zscan": scanned, "zrandmember": shape}
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(20, quick=1))
+@pytest.mark.parametrize(
+    ("size", "long_members", "count"), [(12, False, 2000), (400, False, 300), (40, True, 300)], ids=str
+)
+def test_sorted_sets_behave_as_in_redis(compare, seed, size, long_members, count):
+    compare(Commands(size, long_members), seed, count=count, normalise=NORMALISE)
+
+
+def texts(reply):
+    return [element.value for element in parse(reply).value]
+
+
+def fill(local, key, start, stop):
+    """Give each member from `start` to `stop` its own number as its score."""
+    for first in range(start, stop, 2000):
+        numbers = range(first, min(first + 2000, stop))
+        assert local("zadd", key, *[n for n in numbers for _ in range(2)]) == b":%d\r\n" % len(numbers)
+
+
+def test_blocked_pops_are_served_in_arrival_order():
+    local = LocalEngine()
+    commands = ["bzpopmax other z 0", "bzmpop 0 1 z min count 2", "bzpopmin z 0", "bzpopmin z 0"]
+    first, second, third, fourth = [local.submit([words([command])]) for command in commands]
+    local.run()
+    local("set z text")
+    local("del z")
+    assert first.reply is None
+    assert local("zadd z 1 a 2 b 3 c 4 d") == b":4\r\n"
+    assert texts(first.reply) == [b"z", b"d", b"4"]
+    assert [[text.value for text in pair.value] for pair in texts(second.reply)[1]] == [[b"a", b"1"], [b"b", b"2"]]
+    assert texts(third.reply) == [b"z", b"c", b"3"]
+    assert fourth.reply is None
+    local("zadd source 5 e")
+    assert local("zunionstore z 1 source") == b":1\r\n"
+    assert texts(fourth.reply) == [b"z", b"e", b"5"]
+    assert local("zcard z") == b":0\r\n"
+
+
+def test_random_members_are_distinct_unless_the_count_is_negative():
+    local = LocalEngine()
+    fill(local, "z", 0, 10)
+    everyone = {b"%d" % number for number in range(10)}
+    samples = [texts(local("zrandmember z 4")) for _ in range(50)]
+    assert {len(set(sample)) for sample in samples} == {4}
+    assert set().union(*samples) == everyone
+    repeated = texts(local("zrandmember z -300 withscores"))
+    assert repeated[::2] == repeated[1::2]
+    assert set(repeated) == everyone
+    assert local("zrandmember", "z", -(2**62)).startswith(b"-ERR a random sample is limited")
+
+
+def test_a_scan_returns_every_member_that_stays():
+    local = LocalEngine()
+    fill(local, "z", 0, 1000)
+    cursor, found, pages = b"0", [], 0
+    while not pages or cursor != b"0":
+        cursor, items = texts(local("zscan", "z", cursor, "count", 100))
+        found += [int(item.value) for item in items[::2]]
+        pages += 1
+        local("zpopmax z 20")
+    assert pages > 5
+    assert sorted(number for number in found if number < 500) == list(range(500))
+
+
+def test_members_in_order_have_ranges_despite_different_scores():
+    local = LocalEngine()
+    local("zadd z 1 a 2 b 3 c 4 d")
+    assert texts(local("zrangebylex z (a [c")) == [b"b", b"c"]
+
+
+def test_removing_most_members_keeps_the_rest_and_the_expiry():
+    local = LocalEngine()
+    fill(local, "z", 0, 3000)
+    local("expire z 100")
+    assert local("zremrangebyscore z 2 2997") == b":2996\r\n"
+    assert texts(local("zrange z 0 -1")) == [b"0", b"1", b"2998", b"2999"]
+    assert texts(local("zmscore z 2 2998")) == [None, b"2998"]
+    assert local("ttl z") == b":100\r\n"
+    fill(local, "z", 2, 2998)
+    assert local("zremrangebyrank z 0 -1") == b":3000\r\n"
+    assert local.table.user_key_count == 0
+    assert local.private_records == 1       # the last collection ID
+
+
+def test_a_member_may_be_as_long_as_a_value():
+    local = LocalEngine(value_limit_bytes=100_000)
+    member = b"m" * 100_000
+    assert local("zadd", "z", 1, "short", 2, member + b"m").startswith(b"-ERR string exceeds maximum allowed size")
+    assert local("zadd", "z", 2, member) == b":1\r\n"
+    assert texts(local("zpopmin z")) == [member, b"2"]
+
+
+@pytest.mark.parametrize(("command", "allowed"), [
+    ("zadd w 1 m", True), ("zadd w incr 1 m", False), ("zincrby w 1 m", False), ("zadd r 1 m", False),
+    ("zrem w r", True), ("zremrangebyrank w 0 -1", True), ("zpopmin w", False), ("zpopmin r", False),
+    ("bzpopmin w2 0", False), ("zunionstore w 1 r", True), ("zunionstore w 2 r w", False), ("zdiffstore r 1 r2", False),
+    ("zrangestore w r 0 -1", True), ("zrangestore w2 w 0 -1", False), ("sort r by r* get r* store w", True),
+    ("sort r by w*", False), ("sort_ro r alpha get w*->f", False), ("sort r alpha store r2", False),
+])  # fmt: skip
+def test_permissions(command, allowed):
+    """The user may only read the keys that start with r, and only write those that start with w."""
+    local, grants = LocalEngine(), Grants("user")
+    grants.replace([(b"r", b"s")], [(b"w", b"x")])
+    local.multi("zadd r 1 r", "zadd w 1 r")
+    request = local.submit([words([command])], caller=Caller("user", grants))
+    local.run()
+    assert request.status == (Status.OK if allowed else Status.PERMISSION_DENIED)
+
+
+@pytest.mark.long
+def test_a_sorted_set_of_a_million_members():
+    local = LocalEngine()
+    fill(local, "z", 0, 1_000_000)
+    assert local("zrank z 765432") == b":765432\r\n"
+    assert local("zcount z (10 900000") == b":899990\r\n"
+    assert texts(local("zrangebyscore z 100 +inf limit 900000 2")) == [b"900100", b"900101"]
+    assert texts(local("zrange z +inf -inf byscore rev limit 999998 5")) == [b"1", b"0"]
+    assert texts(local("sort z by nosort desc limit 500000 1")) == [b"499999"]
+    local("zadd few 0 17 0 absent")
+    assert texts(local("zinter 2 z few withscores")) == [b"17", b"17"]
+    assert texts(local("zdiff 2 few z")) == [b"absent"]
+    before = local.log_bytes
+    assert local("zincrby z -1000000 500000") == b"$7\r\n-500000\r\n"
+    assert texts(local("zpopmin z")) == [b"500000", b"-500000"]
+    assert local.log_bytes - before < 20_000
+    assert local("zremrangebyrank z 10 -11") == b":999979\r\n"
+    assert local("del z few") == b":2\r\n"
+    assert local.private_records == 1
