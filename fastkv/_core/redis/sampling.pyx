@@ -72,7 +72,7 @@ cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
     """Distinct positions are the start of a Fisher-Yates shuffle, of which only the moved numbers are stored."""
     cdef list positions = []
     cdef dict moved = {}
-    cdef Py_ssize_t i, chosen
+    cdef Py_ssize_t _, i, chosen
     if not length:
         return positions
     count = min(count, length)
@@ -80,7 +80,7 @@ cdef list random_positions(Context c, Py_ssize_t length, int64_t count):
         raise Abort(b"ERR a random sample is limited to %d elements; request fewer at a time" % MAX_SAMPLES)
     if count == length:
         return list(range(length))
-    for i in range(-count):
+    for _ in range(-count):
         c.workspace.spend(1)
         positions.append(<Py_ssize_t>(c.random() % <uint64_t>length))
     for i in range(count):

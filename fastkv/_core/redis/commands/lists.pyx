@@ -1,0 +1,430 @@
+"""List commands."""
+
+from libc.stdint cimport INT64_MAX, int64_t
+
+from fastkv._core.codes cimport KeyType
+from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.arguments cimport clamp_range, is_option, to_count, to_integer, to_timeout_ms, wrong_arity
+from fastkv._core.redis.collection cimport Collection, open_collection, open_or_create
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.events cimport (
+    EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
+)
+from fastkv._core.redis.pops cimport block_pop, open_first
+from fastkv._core.redis.tree cimport Tree
+
+from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY, TWO_KEYS
+from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
+
+cdef enum Side:
+    LEFT
+    RIGHT
+
+cdef enum:
+    PART = 32                       # elements that are read at a time; each can be as long as a value
+    NO_WAIT = -1                    # the timeout of a command that never blocks
+
+
+cdef inline Collection open_list(Context c, bytes key):
+    return open_collection(c, key, KeyType.TYPE_LIST)
+
+
+cdef int to_side(bytes text) except -1:
+    if is_option(text, b"left"):
+        return LEFT
+    if is_option(text, b"right"):
+        return RIGHT
+    raise ReplyError(SYNTAX)
+
+
+cdef int64_t to_positive(bytes text, bytes message) except -1:
+    cdef int64_t number = to_integer(text, message)
+    if number < 1:
+        raise ReplyError(message)
+    return number
+
+
+cdef inline int64_t magnitude(int64_t number) noexcept:
+    return number if number >= 0 else -max(number, -INT64_MAX)
+
+
+cdef list read_part(Tree items, int side, Py_ssize_t start, Py_ssize_t stop):
+    """Return the first elements of [start, stop). The positions and the order are as seen from `side`."""
+    cdef list part
+    stop = min(stop, start + PART)
+    if side == LEFT:
+        return items.values(start, stop)
+    part = items.values(items.count - stop, items.count - start)
+    part.reverse()
+    return part
+
+
+cdef int write_range(Context c, Tree items, int side, Py_ssize_t start, Py_ssize_t stop) except -1:
+    c.reply.array(stop - start)
+    while start < stop:
+        c.reply.bulks(read_part(items, side, start, stop))
+        start += PART
+    return 0
+
+
+# -- pushing -----------------------------------------------------------------------------------------------------------
+
+cdef inline int add(Tree items, int side, bytes element) except -1:
+    return items.insert_at(0 if side == LEFT else items.count, b"", element)
+
+
+cdef int push(Context c, Collection target, list arguments, int side) except -1:
+    cdef Py_ssize_t i
+    cdef bytes element
+    if target is None:
+        return c.reply.integer(0)
+    for i in range(2, len(arguments)):
+        element = arguments[i]
+        c.check_length(len(element))
+        add(target.items, side, element)
+    c.notify(target.key, EVENT_LPUSH if side == LEFT else EVENT_RPUSH)
+    target.save()
+    return c.reply.integer(target.items.count)
+
+
+cdef int lpush(Context c, list arguments) except -1:
+    return push(c, open_or_create(c, arguments[1], KeyType.TYPE_LIST), arguments, LEFT)
+
+
+cdef int rpush(Context c, list arguments) except -1:
+    return push(c, open_or_create(c, arguments[1], KeyType.TYPE_LIST), arguments, RIGHT)
+
+
+cdef int lpushx(Context c, list arguments) except -1:
+    return push(c, open_list(c, arguments[1]), arguments, LEFT)
+
+
+cdef int rpushx(Context c, list arguments) except -1:
+    return push(c, open_list(c, arguments[1]), arguments, RIGHT)
+
+
+# -- popping -----------------------------------------------------------------------------------------------------------
+
+cdef bytes take(Tree items, int side):
+    cdef Py_ssize_t position = 0 if side == LEFT else items.count - 1
+    cdef bytes element = items.value_at(position)
+    items.delete_range(position, position + 1)
+    return element
+
+
+cdef int save_popped(Context c, Collection source, int side) except -1:
+    c.notify(source.key, EVENT_LPOP if side == LEFT else EVENT_RPOP)
+    return source.save()
+
+
+cdef int pop_one(Context c, Collection source, int side) except -1:
+    c.reply.bulk(take(source.items, side))
+    return save_popped(c, source, side)
+
+
+cdef int pop_many(Context c, Collection source, int side, int64_t count) except -1:
+    cdef Tree items = source.items
+    count = min(count, items.count)
+    write_range(c, items, side, 0, count)
+    if not count:
+        return 0
+    if side == LEFT:
+        items.delete_range(0, count)
+    else:
+        items.delete_range(items.count - count, items.count)
+    return save_popped(c, source, side)
+
+
+cdef int pop(Context c, list arguments, int side) except -1:
+    cdef Collection source
+    cdef int64_t count
+    if len(arguments) > 3:
+        raise wrong_arity(arguments[0])
+    if len(arguments) == 2:
+        source = open_list(c, arguments[1])
+        return c.reply.null() if source is None else pop_one(c, source, side)
+    count = to_count(arguments[2])
+    source = open_list(c, arguments[1])
+    return c.reply.null_array() if source is None else pop_many(c, source, side, count)
+
+
+cdef int lpop(Context c, list arguments) except -1:
+    return pop(c, arguments, LEFT)
+
+
+cdef int rpop(Context c, list arguments) except -1:
+    return pop(c, arguments, RIGHT)
+
+
+cdef int pop_first(Context c, list arguments, list keys, int side, int64_t count, int64_t timeout_ms) except -1:
+    """Pop from the first of several lists. With a `count` of 0, reply with one element instead of an array."""
+    cdef Collection source = open_first(c, keys, KeyType.TYPE_LIST)
+    if source is not None:
+        c.reply.array(2)
+        c.reply.bulk(source.key)
+        return pop_many(c, source, side, count) if count else pop_one(c, source, side)
+    if timeout_ms == NO_WAIT or not c.may_block:
+        return c.reply.null_array()
+    return block_pop(c, keys, KeyType.TYPE_LIST, timeout_ms, arguments)
+
+
+cdef int blocking_pop(Context c, list arguments, int side) except -1:
+    cdef Py_ssize_t last = len(arguments) - 1
+    return pop_first(c, arguments, arguments[1:last], side, 0, to_timeout_ms(c, arguments[last]))
+
+
+cdef int blpop(Context c, list arguments) except -1:
+    return blocking_pop(c, arguments, LEFT)
+
+
+cdef int brpop(Context c, list arguments) except -1:
+    return blocking_pop(c, arguments, RIGHT)
+
+
+cdef int multi_pop(Context c, list arguments, bint blocks) except -1:
+    cdef Py_ssize_t first = 3 if blocks else 2, end
+    cdef int64_t count = 1, key_count = to_positive(arguments[first - 1], b"ERR numkeys should be greater than 0")
+    cdef int side
+    if key_count >= len(arguments) - first:
+        raise ReplyError(SYNTAX)
+    end = first + key_count
+    side = to_side(arguments[end])
+    if len(arguments) >= end + 3 and is_option(arguments[end + 1], b"count"):
+        count = to_positive(arguments[end + 2], b"ERR count should be greater than 0")
+        if len(arguments) > end + 3:
+            raise ReplyError(SYNTAX)
+    elif len(arguments) > end + 1:
+        raise ReplyError(SYNTAX)
+    return pop_first(
+        c, arguments, arguments[first:end], side, count, to_timeout_ms(c, arguments[1]) if blocks else NO_WAIT)
+
+
+cdef int lmpop(Context c, list arguments) except -1:
+    return multi_pop(c, arguments, False)
+
+
+cdef int blmpop(Context c, list arguments) except -1:
+    return multi_pop(c, arguments, True)
+
+
+# -- moving ------------------------------------------------------------------------------------------------------------
+
+cdef int move(Context c, list arguments, int pop_side, int push_side, int64_t timeout_ms) except -1:
+    cdef list keys = [arguments[1]]
+    cdef Collection target, source = open_first(c, keys, KeyType.TYPE_LIST)
+    cdef bytes element, destination = arguments[2]
+    if source is None:
+        if timeout_ms == NO_WAIT or not c.may_block:
+            return c.reply.null()
+        c.writable(destination)
+        return block_pop(c, keys, KeyType.TYPE_LIST, timeout_ms, arguments)
+    c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
+    target = source if destination == source.key else open_or_create(c, destination, KeyType.TYPE_LIST)
+    element = take(source.items, pop_side)
+    add(target.items, push_side, element)
+    c.notify(destination, EVENT_LPUSH if push_side == LEFT else EVENT_RPUSH)
+    if target is not source:
+        target.save()
+    save_popped(c, source, pop_side)
+    return c.reply.bulk(element)
+
+
+cdef int lmove(Context c, list arguments) except -1:
+    return move(c, arguments, to_side(arguments[3]), to_side(arguments[4]), NO_WAIT)
+
+
+cdef int blmove(Context c, list arguments) except -1:
+    return move(c, arguments, to_side(arguments[3]), to_side(arguments[4]), to_timeout_ms(c, arguments[5]))
+
+
+cdef int rpoplpush(Context c, list arguments) except -1:
+    return move(c, arguments, RIGHT, LEFT, NO_WAIT)
+
+
+cdef int brpoplpush(Context c, list arguments) except -1:
+    return move(c, arguments, RIGHT, LEFT, to_timeout_ms(c, arguments[3]))
+
+
+# -- by position -------------------------------------------------------------------------------------------------------
+
+cdef Py_ssize_t to_position(bytes text, Py_ssize_t length) except -2:
+    """Parse an index, which counts from the end if it is negative. Return -1 if it is out of range."""
+    cdef int64_t index = to_integer(text)
+    if index < 0:
+        index += length
+    return index if 0 <= index < length else -1
+
+
+cdef int llen(Context c, list arguments) except -1:
+    cdef Collection found = open_list(c, arguments[1])
+    return c.reply.integer(0 if found is None else found.items.count)
+
+
+cdef int lindex(Context c, list arguments) except -1:
+    cdef Collection found = open_list(c, arguments[1])
+    cdef Py_ssize_t position = -1 if found is None else to_position(arguments[2], found.items.count)
+    return c.reply.bulk(None if position < 0 else found.items.value_at(position))
+
+
+cdef int lset(Context c, list arguments) except -1:
+    cdef Collection found = open_list(c, arguments[1])
+    cdef Py_ssize_t position
+    if found is None:
+        raise ReplyError(NO_SUCH_KEY)
+    position = to_position(arguments[2], found.items.count)
+    if position < 0:
+        raise ReplyError(b"ERR index out of range")
+    c.check_length(len(arguments[3]))
+    found.items.replace_at(position, arguments[3])
+    c.notify(found.key, EVENT_LSET)
+    found.save()
+    return c.reply.ok()
+
+
+cdef int lrange(Context c, list arguments) except -1:
+    cdef int64_t start = to_integer(arguments[2]), stop = to_integer(arguments[3])
+    cdef Collection found = open_list(c, arguments[1])
+    if found is None or not clamp_range(&start, &stop, found.items.count):
+        return c.reply.array(0)
+    return write_range(c, found.items, LEFT, start, stop)
+
+
+cdef int ltrim(Context c, list arguments) except -1:
+    cdef int64_t start = to_integer(arguments[2]), stop = to_integer(arguments[3])
+    cdef Collection found = open_list(c, arguments[1])
+    if found is not None:
+        clamp_range(&start, &stop, found.items.count)
+        if stop < found.items.count:
+            found.items.delete_range(stop, found.items.count)
+        if start:
+            found.items.delete_range(0, start)
+        c.notify(found.key, EVENT_LTRIM)
+        found.save()
+    return c.reply.ok()
+
+
+# -- by value ----------------------------------------------------------------------------------------------------------
+
+cdef list search(Context c, Tree items, bytes wanted, int side, int64_t skip, int64_t limit, int64_t max_length):
+    """Return the positions of an element, in the order in which a search from `side` finds them.
+
+    Ignore the first `skip`. Stop after `limit` positions or `max_length` comparisons, unless that is 0.
+    """
+    cdef list positions = []
+    cdef Py_ssize_t offset = 0, stop = min(max_length, items.count) if max_length else items.count
+    cdef bytes element
+    while offset < stop:
+        c.workspace.spend(4)
+        for element in read_part(items, side, offset, stop):
+            if element == wanted:
+                skip -= 1
+                if skip < 0:
+                    positions.append(offset if side == LEFT else items.count - 1 - offset)
+                    if len(positions) == limit:
+                        return positions
+            offset += 1
+    return positions
+
+
+cdef int lpos(Context c, list arguments) except -1:
+    cdef int64_t rank = 1, count = -1, max_length = 0
+    cdef Py_ssize_t i, position
+    cdef Collection found
+    cdef list positions = []
+    for i in range(3, len(arguments), 2):
+        if i + 1 == len(arguments):
+            raise ReplyError(SYNTAX)
+        if is_option(arguments[i], b"rank"):
+            rank = to_integer(arguments[i + 1])
+            if not rank:
+                raise ReplyError(
+                    b"ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
+                    b"or use negative to start from the end of the list")
+        elif is_option(arguments[i], b"count"):
+            count = to_count(arguments[i + 1], b"ERR COUNT can't be negative")
+        elif is_option(arguments[i], b"maxlen"):
+            max_length = to_count(arguments[i + 1], b"ERR MAXLEN can't be negative")
+        else:
+            raise ReplyError(SYNTAX)
+    found = open_list(c, arguments[1])
+    if found is not None:
+        positions = search(
+            c, found.items, arguments[2], LEFT if rank > 0 else RIGHT, magnitude(rank) - 1, 1 if count < 0 else count,
+            max_length)
+    if count < 0:
+        return c.reply.integer(positions[0]) if positions else c.reply.null()
+    c.reply.array(len(positions))
+    for position in positions:
+        c.reply.integer(position)
+    return 0
+
+
+cdef int linsert(Context c, list arguments) except -1:
+    cdef bint after = is_option(arguments[2], b"after")
+    cdef Collection found
+    cdef list positions
+    if not after and not is_option(arguments[2], b"before"):
+        raise ReplyError(SYNTAX)
+    found = open_list(c, arguments[1])
+    if found is None:
+        return c.reply.integer(0)
+    positions = search(c, found.items, arguments[3], LEFT, 0, 1, 0)
+    if not positions:
+        return c.reply.integer(-1)
+    c.check_length(len(arguments[4]))
+    found.items.insert_at(<Py_ssize_t>positions[0] + after, b"", arguments[4])
+    c.notify(found.key, EVENT_LINSERT)
+    found.save()
+    return c.reply.integer(found.items.count)
+
+
+cdef int delete_positions(Tree items, list descending) except -1:
+    """Delete elements, and adjacent ones in one step."""
+    cdef Py_ssize_t position, start = <Py_ssize_t>descending[0] + 1, stop = start
+    for position in descending:
+        if position + 1 < start:
+            items.delete_range(start, stop)
+            stop = position + 1
+        start = position
+    return items.delete_range(start, stop)
+
+
+cdef int lrem(Context c, list arguments) except -1:
+    cdef int64_t count = to_integer(arguments[2])
+    cdef Collection found = open_list(c, arguments[1])
+    cdef list positions
+    if found is None:
+        return c.reply.integer(0)
+    positions = search(c, found.items, arguments[3], LEFT if count > 0 else RIGHT, 0, magnitude(count), 0)
+    if count > 0:
+        positions.reverse()
+    if positions:
+        delete_positions(found.items, positions)
+        c.notify(found.key, EVENT_LREM)
+        found.save()
+    return c.reply.integer(len(positions))
+
+
+register(blmove, 6, WRITES | BLOCKS, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.")
+register(blmpop, -5, WRITES | BLOCKS, NO_KEYS, "BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].")
+register(blpop, -3, WRITES | BLOCKS, (1, -2, 1), "BLPOP key [key ...] timeout.")
+register(brpop, -3, WRITES | BLOCKS, (1, -2, 1), "BRPOP key [key ...] timeout.")
+register(brpoplpush, 4, WRITES | BLOCKS, TWO_KEYS, "BRPOPLPUSH source destination timeout.")
+register(lindex, 3, 0, ONE_KEY, "LINDEX key index.")
+register(linsert, 5, WRITES | WRITE_ONLY, ONE_KEY, "LINSERT key BEFORE|AFTER pivot element.")
+register(llen, 2, 0, ONE_KEY, "LLEN key.")
+register(lmove, 5, WRITES, TWO_KEYS, "LMOVE source destination LEFT|RIGHT LEFT|RIGHT.")
+register(lmpop, -4, WRITES, NO_KEYS, "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count].")
+register(lpop, -2, WRITES, ONE_KEY, "LPOP key [count].")
+register(lpos, -3, 0, ONE_KEY, "LPOS key element [RANK rank] [COUNT count] [MAXLEN length].")
+register(lpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSH key element [element ...].")
+register(lpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSHX key element [element ...].")
+register(lrange, 4, 0, ONE_KEY, "LRANGE key start stop.")
+register(lrem, 4, WRITES | WRITE_ONLY, ONE_KEY, "LREM key count element.")
+register(lset, 4, WRITES | WRITE_ONLY, ONE_KEY, "LSET key index element.")
+register(ltrim, 4, WRITES | WRITE_ONLY, ONE_KEY, "LTRIM key start stop.")
+register(rpop, -2, WRITES, ONE_KEY, "RPOP key [count].")
+register(rpoplpush, 3, WRITES, TWO_KEYS, "RPOPLPUSH source destination.")
+register(rpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSH key element [element ...].")
+register(rpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSHX key element [element ...].")

@@ -1,0 +1,304 @@
+"""Set commands."""
+
+cimport cython
+from libc.stdint cimport int64_t, uint64_t
+
+from fastkv._core.codes cimport KeyType
+from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_integer
+from fastkv._core.redis.collection cimport Collection, create_collection, hashed, open_collection, open_or_create
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.events cimport (
+    EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
+)
+from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, write_names
+from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
+from fastkv._core.redis.tree cimport Tree
+
+from fastkv._core.redis.command_table import ALL_KEYS, NO_KEYS, ONE_KEY, TWO_KEYS
+from fastkv._core.redis.errors import SYNTAX, ReplyError
+
+
+cdef inline Tree read_set(Context c, bytes key):
+    cdef Collection found = open_collection(c, key, KeyType.TYPE_SET)
+    return None if found is None else found.items
+
+
+cdef inline Py_ssize_t size_of(Tree members) noexcept:
+    return 0 if members is None else members.count
+
+
+cdef inline bint contains(Tree members, bytes key) except -1:
+    return members is not None and members.find(key) >= 0
+
+
+# -- writing -----------------------------------------------------------------------------------------------------------
+
+cdef int sadd(Context c, list arguments) except -1:
+    cdef Collection target = open_or_create(c, arguments[1], KeyType.TYPE_SET)
+    cdef Py_ssize_t i, added = 0
+    cdef bytes member
+    for i in range(2, len(arguments)):
+        member = arguments[i]
+        c.check_length(len(member))
+        added += target.items.put(hashed(member), b"") is None
+    if added:
+        c.notify(target.key, EVENT_SADD)
+        target.save()
+    return c.reply.integer(added)
+
+
+cdef int srem(Context c, list arguments) except -1:
+    return delete_names(c, arguments, KeyType.TYPE_SET, EVENT_SREM)
+
+
+cdef int smove(Context c, list arguments) except -1:
+    cdef Collection target, source = open_collection(c, arguments[1], KeyType.TYPE_SET)
+    cdef bytes key = hashed(arguments[3])
+    if source is None:
+        return c.reply.integer(0)
+    if source.key == <bytes>arguments[2]:
+        return c.reply.integer(contains(source.items, key))
+    c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
+    target = open_or_create(c, arguments[2], KeyType.TYPE_SET)
+    if source.items.pop(key) is None:
+        return c.reply.integer(0)
+    c.notify(source.key, EVENT_SREM)
+    source.save()
+    if target.items.put(key, b"") is None:
+        c.notify(target.key, EVENT_SADD)
+        target.save()
+    return c.reply.integer(1)
+
+
+cdef int spop(Context c, list arguments) except -1:
+    cdef Collection source
+    cdef Py_ssize_t _, position
+    cdef int64_t count
+    if len(arguments) > 3:
+        raise ReplyError(SYNTAX)
+    count = to_count(arguments[2]) if len(arguments) == 3 else 1
+    source = open_collection(c, arguments[1], KeyType.TYPE_SET)
+    if source is None or not count:
+        return c.reply.set(0) if len(arguments) == 3 else c.reply.null()
+    if len(arguments) == 3:
+        c.reply.set(min(count, source.items.count))
+    c.notify(source.key, EVENT_SPOP)
+    if count >= source.items.count:
+        write_names(c, source.items)
+        c.delete(source.key)
+        return c.notify(source.key, EVENT_DEL)
+    for _ in range(count):
+        position = <Py_ssize_t>(c.random() % <uint64_t>source.items.count)
+        write_name(c, source.items.key_at(position))
+        source.items.delete_range(position, position + 1)
+    return source.save()
+
+
+# -- reading -----------------------------------------------------------------------------------------------------------
+
+cdef int scard(Context c, list arguments) except -1:
+    return c.reply.integer(size_of(read_set(c, arguments[1])))
+
+
+cdef int sismember(Context c, list arguments) except -1:
+    return c.reply.integer(contains(read_set(c, arguments[1]), hashed(arguments[2])))
+
+
+cdef int smismember(Context c, list arguments) except -1:
+    cdef Tree members = read_set(c, arguments[1])
+    cdef Py_ssize_t i
+    c.reply.array(len(arguments) - 2)
+    for i in range(2, len(arguments)):
+        c.reply.integer(contains(members, hashed(arguments[i])))
+    return 0
+
+
+cdef int smembers(Context c, list arguments) except -1:
+    cdef Tree members = read_set(c, arguments[1])
+    c.reply.set(size_of(members))
+    return 0 if members is None else write_names(c, members)
+
+
+cdef int srandmember(Context c, list arguments) except -1:
+    cdef Py_ssize_t position
+    cdef int64_t count
+    cdef Tree members
+    cdef list positions
+    if len(arguments) > 3:
+        raise ReplyError(SYNTAX)
+    count = to_sample_count(arguments[2]) if len(arguments) == 3 else 1
+    members = read_set(c, arguments[1])
+    positions = random_positions(c, size_of(members), count)
+    if len(arguments) == 3:
+        c.reply.array(len(positions))
+    elif members is None:
+        c.reply.null()
+    for position in positions:
+        write_name(c, members.key_at(position))
+    return 0
+
+
+cdef int sscan(Context c, list arguments) except -1:
+    cdef uint64_t cursor = to_cursor(arguments[2])
+    cdef list found = scan_page(c, read_set(c, arguments[1]), arguments, &cursor)[::2]
+    begin_scan_reply(c, cursor, len(found))
+    return c.reply.bulks(found)
+
+
+# -- intersection, union and difference --------------------------------------------------------------------------------
+
+@cython.final
+cdef class Result:
+    """Receives the hashed members that an operation produces: for a reply, for a new set, or only to count them."""
+
+    cdef Context c
+    cdef dict members               # for a reply
+    cdef Tree stored                # for a new set
+    cdef Py_ssize_t nbytes
+    cdef int64_t count              # of the calls of `add`
+    cdef int64_t limit              # an operation stops at this `count`, unless it is 0
+
+    def __cinit__(self, Context c):
+        self.c = c
+
+    cdef int add(self, bytes key) except -1:
+        self.count += 1
+        self.c.workspace.spend(1)
+        if self.stored is not None:
+            self.stored.put(key, b"")
+        elif self.members is not None and key not in self.members:
+            self.members[key] = None
+            self.nbytes += len(key)
+            self.c.reply.check_limit(self.nbytes)
+        return 0
+
+
+# `sets` has a Tree for each key, or None if the key is missing.
+ctypedef int (*Operation)(list sets, Result result) except -1
+
+
+cdef int select(Tree members, list others, bint in_others, Result result) except -1:
+    """Add the members that are in all of the other sets, or in none of them."""
+    cdef Py_ssize_t start
+    cdef bytes key
+    cdef Tree other
+    for start in range(0, size_of(members), PART):
+        for key in members.keys(start, min(start + PART, members.count)):
+            for other in others:
+                if contains(other, key) != in_others:
+                    break
+            else:
+                result.add(key)
+                if result.count == result.limit:
+                    return 0
+    return 0
+
+
+cdef int intersection(list sets, Result result) except -1:
+    cdef Py_ssize_t i, smallest = 0
+    for i in range(len(sets)):
+        if size_of(sets[i]) < size_of(sets[smallest]):
+            smallest = i
+    return select(sets[smallest], sets[:smallest] + sets[smallest + 1:], True, result)
+
+
+cdef int union_(list sets, Result result) except -1:
+    cdef Tree members
+    for members in sets:
+        select(members, [], True, result)
+    return 0
+
+
+cdef int difference(list sets, Result result) except -1:
+    return select(sets[0], [other for other in sets[1:] if other is not None], False, result)
+
+
+cdef list read_sets(Context c, list keys):
+    return [read_set(c, key) for key in keys]
+
+
+cdef int write_result(Context c, list arguments, Operation operation) except -1:
+    cdef Result result = Result(c)
+    cdef bytes key
+    result.members = {}
+    operation(read_sets(c, arguments[1:]), result)
+    c.reply.set(len(result.members))
+    for key in result.members:
+        write_name(c, key)
+    return 0
+
+
+cdef int store_result(Context c, list arguments, Operation operation, int event) except -1:
+    cdef list sets = read_sets(c, arguments[2:])
+    cdef Result result = Result(c)
+    cdef Collection target
+    c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
+    target = create_collection(c, arguments[1], KeyType.TYPE_SET)
+    result.stored = target.items
+    operation(sets, result)
+    if result.count:
+        c.notify(target.key, event)
+    target.save()
+    return c.reply.integer(target.items.count)
+
+
+cdef int sinter(Context c, list arguments) except -1:
+    return write_result(c, arguments, intersection)
+
+
+cdef int sunion(Context c, list arguments) except -1:
+    return write_result(c, arguments, union_)
+
+
+cdef int sdiff(Context c, list arguments) except -1:
+    return write_result(c, arguments, difference)
+
+
+cdef int sinterstore(Context c, list arguments) except -1:
+    return store_result(c, arguments, intersection, EVENT_SINTERSTORE)
+
+
+cdef int sunionstore(Context c, list arguments) except -1:
+    return store_result(c, arguments, union_, EVENT_SUNIONSTORE)
+
+
+cdef int sdiffstore(Context c, list arguments) except -1:
+    return store_result(c, arguments, difference, EVENT_SDIFFSTORE)
+
+
+cdef int sintercard(Context c, list arguments) except -1:
+    cdef bytes no_keys = b"ERR numkeys should be greater than 0"
+    cdef int64_t key_count = to_integer(arguments[1], no_keys)
+    cdef Result result = Result(c)
+    cdef Py_ssize_t i
+    if key_count < 1:
+        raise ReplyError(no_keys)
+    if key_count > len(arguments) - 2:
+        raise ReplyError(b"ERR Number of keys can't be greater than number of args")
+    for i in range(2 + key_count, len(arguments), 2):
+        if i + 1 == len(arguments) or not is_option(arguments[i], b"limit"):
+            raise ReplyError(SYNTAX)
+        result.limit = to_count(arguments[i + 1], b"ERR LIMIT can't be negative")
+    intersection(read_sets(c, arguments[2:2 + key_count]), result)
+    return c.reply.integer(result.count)
+
+
+register(sadd, -3, WRITES | WRITE_ONLY, ONE_KEY, "SADD key member [member ...].")
+register(scard, 2, 0, ONE_KEY, "SCARD key.")
+register(sdiff, -2, 0, ALL_KEYS, "SDIFF key [key ...].")
+register(sdiffstore, -3, WRITES, ALL_KEYS, "SDIFFSTORE destination key [key ...].")
+register(sinter, -2, 0, ALL_KEYS, "SINTER key [key ...].")
+register(sintercard, -3, 0, NO_KEYS, "SINTERCARD numkeys key [key ...] [LIMIT limit].")
+register(sinterstore, -3, WRITES, ALL_KEYS, "SINTERSTORE destination key [key ...].")
+register(sismember, 3, 0, ONE_KEY, "SISMEMBER key member.")
+register(smembers, 2, 0, ONE_KEY, "SMEMBERS key.")
+register(smismember, -3, 0, ONE_KEY, "SMISMEMBER key member [member ...].")
+register(smove, 4, WRITES, TWO_KEYS, "SMOVE source destination member.")
+register(spop, -2, WRITES, ONE_KEY, "SPOP key [count].")
+register(srandmember, -2, 0, ONE_KEY, "SRANDMEMBER key [count].")
+register(srem, -3, WRITES | WRITE_ONLY, ONE_KEY, "SREM key member [member ...].")
+register(sscan, -3, 0, ONE_KEY, "SSCAN key cursor [MATCH pattern] [COUNT count].")
+register(sunion, -2, 0, ALL_KEYS, "SUNION key [key ...].")
+register(sunionstore, -3, WRITES, ALL_KEYS, "SUNIONSTORE destination key [key ...].")

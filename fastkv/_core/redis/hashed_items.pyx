@@ -1,0 +1,33 @@
+"""What the commands of hashes and sets share."""
+
+from libc.stdint cimport uint8_t
+
+from fastkv._core.redis.collection cimport Collection, HASH_BYTES, hashed, open_collection
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.tree cimport Tree
+
+
+cdef int write_name(Context c, bytes key) except -1:
+    cdef const uint8_t* at = key
+    return c.reply.bulk_span(at + HASH_BYTES, len(key) - HASH_BYTES)
+
+
+cdef int write_names(Context c, Tree tree) except -1:
+    cdef Py_ssize_t start
+    cdef bytes key
+    for start in range(0, tree.count, PART):
+        for key in tree.keys(start, min(start + PART, tree.count)):
+            write_name(c, key)
+    return 0
+
+
+cdef int delete_names(Context c, list arguments, uint8_t key_type, int event) except -1:
+    cdef Collection found = open_collection(c, arguments[1], key_type)
+    cdef Py_ssize_t i, deleted = 0
+    if found is not None:
+        for i in range(2, len(arguments)):
+            deleted += found.items.pop(hashed(arguments[i])) is not None
+    if deleted:
+        c.notify(found.key, event)
+        found.save()
+    return c.reply.integer(deleted)
