@@ -6,7 +6,7 @@ from fastkv._core.redis.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 
 
-# Return the collection at the first of `keys` that exists, or None. A command that was blocked gets the one that woke it.
+# Return the collection at the first of `keys` that exists, or None. A woken command gets the one that woke it.
 cdef Collection open_first(Context c, list keys, uint8_t key_type)
 # Like `Context.block`, but first check the write permission that the pop will need.
 cdef int block_pop(Context c, list keys, uint8_t key_type, int64_t timeout_ms, list arguments) except -1
