@@ -267,6 +267,10 @@ class ClusterTime:
         self._last_index, _ = self._raft.propose(builder.take())
         self._last_ms, self._grants_index = now_ms, None
 
+    def proposed_deadlines(self) -> None:
+        """Record that the last entry may set deadlines, so that the time does not catch up before it is applied."""
+        self._grants_index = None
+
     @property
     def has_due_expiry(self) -> bool:
         """Whether a deadline has passed that no time entry covers yet. New commands must not see such a key."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.command_path import CommandPath
 from fastkv.node.eligibility import LeaderEligibility
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.reads import ReadPath
@@ -27,6 +28,7 @@ class IdleTracker:
         fetch: SnapshotFetcher,
         installer: SnapshotInstaller,
         eligibility: LeaderEligibility,
+        commands: CommandPath,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -37,6 +39,7 @@ class IdleTracker:
         self._fetch = fetch
         self._installer = installer
         self._eligibility = eligibility
+        self._commands = commands
         self._state = (0, 0)
         self._settled = False
 
@@ -50,7 +53,7 @@ class IdleTracker:
     @property
     def busy(self) -> bool:
         """Whether any request is waiting for this node's response."""
-        return bool(len(self._writes) or self._reads.waiting)
+        return bool(len(self._writes) or self._reads.waiting) or self._commands.busy
 
     def sleep_ticks(self) -> int:
         """Return how many ticks the node may sleep if nothing happens; 1 while it has work."""
@@ -63,4 +66,4 @@ class IdleTracker:
         if not self._settled or self._machine.table.is_flushing:
             return 1        # checkpoints, log compaction and the cache need every tick
         until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms
-        return max(1, int(min(self._parameters.idle_ticks, until_expiry)))
+        return max(1, int(min(self._parameters.idle_ticks, until_expiry, self._commands.ticks_until_timer())))

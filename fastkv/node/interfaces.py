@@ -103,6 +103,14 @@ class NodeParameters:
     """The maximum number of open watches."""
     prompt_watches: bool = False
     """Whether a follower with watches asks for the commit index instead of waiting for it."""
+    peer_frame_bytes: int = 64 << 20
+    """The largest frame that a peer accepts."""
+    command_limit_bytes: int = 32 << 20
+    """The maximum size of the writes and the reply of one Redis request that the leader executes."""
+    command_slice_bytes: int = 4 << 20
+    """No further Redis request joins an entry of this size. Twice this and `command_limit_bytes` must fit a frame."""
+    client_reply_bytes: int = 32 << 20
+    """Pipelined Redis commands are refused once the replies to a client within one batch exceed this."""
     databases: int = 16
     """Clients may use the databases with lower numbers."""
     watch_unread_bytes: int = 1 << 20

@@ -17,8 +17,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from fastkv._core.codes import Opcode, Status
+from fastkv._core.frontend.command_ingress import CommandIngress
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
+from fastkv._core.redis.engine import Engine
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
@@ -29,6 +31,8 @@ from fastkv.node.applier import Applier
 from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.batching import WriteBatcher
 from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.command_leader import CommandLeader
+from fastkv.node.command_path import CommandPath
 from fastkv.node.eligibility import LeaderEligibility
 from fastkv.node.gossip import Gossip
 from fastkv.node.hash_check import HashChecker
@@ -48,6 +52,7 @@ from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
+from fastkv.wire.commands import decode_execute
 from fastkv.wire.peer import decode_append, decode_forward, decode_raft
 
 _APPEND: Final = int(Opcode.APPEND)
@@ -119,7 +124,20 @@ class Node:
         self.guard = guard = AuthGuard(raft, machine)
         self.batcher = WriteBatcher(raft, self.ingress, guard)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
-        self._applier = Applier(raft, machine, self._writes, self.time, self._membership_committed, guard.changed)
+        self._applier = Applier(raft, machine, self._writes, self.time, self._membership_committed, self._auth_changed)
+        engine = Engine(
+            machine.table, value_limit_bytes=value_limit_bytes, write_limit_bytes=parameters.command_limit_bytes,
+            client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
+            seed=(parameters.disk ^ clock()) % (1 << 64),
+        )  # fmt: skip
+        self._command_leader = CommandLeader(
+            parameters, raft, machine, transport, self.ingress, engine,
+            time=self.time, guard=guard, writes=self._writes, gossip=self._gossip,
+        )  # fmt: skip
+        self.commands = CommandPath(
+            parameters, raft, machine, transport, CommandIngress(self.ingress, engine, self._reads.read_time),
+            self._command_leader, guard=guard, writes=self._writes, clock=clock,
+        )  # fmt: skip
         guard.attach(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
         machine.disk_reader.on_done = wake
@@ -147,7 +165,7 @@ class Node:
         self._admission = AdmissionControl(self.ingress, machine, log, self._writes, self._hash_checker)
         self.idle = IdleTracker(
             parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installer,
-            self._eligibility,
+            self._eligibility, self.commands,
         )  # fmt: skip
         self._status = StatusBuilder(
             parameters, raft, machine, log, self.ingress,
@@ -189,6 +207,7 @@ class Node:
         self.watches.tick(passed, has_leader=bool(self.leadership.leader))
         self._writes.expire(self.now)
         self._reads.expire(self.now)
+        has_commands = self.commands.tick(self.now)
         self._admin.expire(self.now)
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
@@ -206,7 +225,7 @@ class Node:
             self._wake()
         elif (
             self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry
-            or self.watches.has_backlog
+            or self.watches.has_backlog or has_commands
         ):  # fmt: skip
             self._wake()
         self.transport.flush()
@@ -243,6 +262,10 @@ class Node:
             self._writes.handle_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
         elif opcode == Opcode.FORWARD_REPLY:
             self._writes.handle_forward_reply(node_id, request_id, code, body)
+        elif opcode == Opcode.EXECUTE:
+            self._command_leader.receive(node_id, decode_execute(request_id, code, body), self.now)
+        elif opcode == Opcode.EXECUTE_REPLY:
+            self.commands.handle_reply(request_id, code, body)
         elif opcode == Opcode.PEER_STATUS:
             status = self._gossip.handle_status(node_id, body, self.now)
             if status.time is not None:
@@ -277,6 +300,7 @@ class Node:
         """Handle a broken link to a peer. Frames sent on it may or may not have arrived."""
         self.raft.unreachable(node_id)
         self._writes.peer_lost(node_id)
+        self._command_leader.peer_lost(node_id)
         self._admin.peer_lost(node_id)
         self._fetch.peer_lost(node_id)
         self._wake()
@@ -286,6 +310,7 @@ class Node:
         if not self._members.linked(node_id, disk):
             return False
         self._gossip.broadcast_soon()
+        self.commands.peer_linked(node_id)
         self._wake()
         return True
 
@@ -316,6 +341,7 @@ class Node:
         """Fail all pending requests at shutdown."""
         self.ingress.refuse_writes = self.ingress.refuse_reads = Status.SHUTTING_DOWN
         self._take_requests()
+        self.commands.stop()
         self._writes.stop()
         self._admin.stop()
         self._reads.refuse_all(Status.SHUTTING_DOWN)
@@ -337,10 +363,13 @@ class Node:
             self._take_requests()
         if self._applier.committed:
             self._applier.apply_pending()
+        self.commands.advance(self.now)
         self._reads.start(self.now)
         while raft.has_ready():
             ready = raft.take_ready()
             self._process_ready(ready)
+            if ready.committed or ready.leadership is not None:
+                self.commands.advance(self.now)
             self._reads.serve()
             self._reads.start(self.now)
             if ready.has_more:      # continue in the next pump, so that heartbeats are handled in between
@@ -417,8 +446,13 @@ class Node:
         self.time.applied(self.machine.applied_term)
         self.watches.restart()
         self._membership_committed()
-        self.guard.changed()
+        self.commands.installed()
+        self._auth_changed()
         self._wake()
+
+    def _auth_changed(self) -> None:
+        self.commands.auth_changed()
+        self.guard.changed()
 
     def mark_corrupt(self, reason: str) -> None:
         """Mark the store as corrupt, and serve nothing until a snapshot replaces it."""

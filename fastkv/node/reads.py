@@ -156,6 +156,10 @@ class ReadPath:
             return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
         return self._raft.applied_index + 1, batch, deadline, 0
 
+    def read_time(self) -> tuple[int, bool]:
+        """Return the cluster time for a read, and whether the log can delete the keys that have expired by then."""
+        return self._time.expiry_ms, self._time.known and not self._machine.over_limit
+
     def serve_by_lease(self, now: int) -> None:
         """Serve lease reads without a round: those that request it, or all of them with `lease_reads`.
 

@@ -58,6 +58,8 @@ class WritePath:
         self._results = WriteBuffer()
         self.version = 0
         """The cluster's protocol version."""
+        self.held = False
+        """Whether the leader holds writes back, because Redis commands wait for the log to be applied."""
         self.failed = 0
         """The number of writes that were rejected, or that failed with an unknown outcome."""
 
@@ -75,7 +77,7 @@ class WritePath:
 
     def submit(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
         """Accept a batch from local clients. It waits until the cluster reaches protocol `version`."""
-        if self._waiting and self._raft.leader and not self._machine.over_limit:
+        if self._waiting and self._raft.leader and not self._machine.over_limit and not self.held:
             self._route_waiting()       # queued batches go first
         arrived = self._new_waiting_batch(batch, waiters, now)
         arrived.version, arrived.stamp = version, self._guard.stamp
@@ -90,7 +92,7 @@ class WritePath:
         raft, behind = self._raft, self._machine.over_limit
         is_leader = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
-        early = waiting.version > self.version
+        early = waiting.version > self.version or (is_leader and self.held)
         early = early or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
         early = early or (is_leader and waiting.stamp > 0 and not self._guard.is_settled)
         if is_leader and not behind and not early and not self._guard.accepts(waiting.stamp):
@@ -211,6 +213,12 @@ class WritePath:
     def peer_lost(self, node_id: str) -> None:
         """Fail the writes forwarded to a node whose link broke, because its replies may never arrive."""
         self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader == node_id)
+
+    def release(self) -> None:
+        """Propose the writes that were `held`."""
+        if self.held:
+            self.held = False
+            self._route_waiting()
 
     def _route_waiting(self) -> None:
         waiting, self._waiting = self._waiting, deque()

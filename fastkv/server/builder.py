@@ -259,6 +259,7 @@ class NodeBuilder:
     def _parameters(self) -> NodeParameters:
         raft, limits = self._config.raft, self._config.limits
         own = self._config.cluster.nodes[self._config.node_id]
+        command_bytes = max(limits.client_frame_bytes, limits.peer_frame_bytes // 2)
         return NodeParameters(
             node_id=self._config.node_id,
             disk=self._directory.disk,
@@ -278,6 +279,10 @@ class NodeBuilder:
             idle_ticks=self._ticks(IDLE_MS),
             max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
+            peer_frame_bytes=limits.peer_frame_bytes,
+            command_limit_bytes=command_bytes,
+            command_slice_bytes=max(1, min(4 << 20, (limits.peer_frame_bytes - command_bytes) // 4)),
+            client_reply_bytes=4 * limits.output_bytes,
             databases=limits.databases,
             prompt_watches=bool(self._config.server.etcd_port),
             watch_unread_bytes=limits.watch_bytes,

@@ -5,17 +5,22 @@ requests join the next read round, and this node then executes them on its own s
 """
 
 cimport cython
+from libc.stdint cimport uint16_t, uint64_t
 
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
-from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, start_position
+from fastkv._core.frontend.replies cimport Sink, Waiter
+from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, skip_position, start_position
 from fastkv._core.redis.requests cimport CommandBatch, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.memtable cimport PREFETCH_BATCH
 
 from fastkv._core.redis.errors import KeyExpired
 from fastkv._core.state.store_lookup import WouldBlock
+
+cdef enum:
+    MAX_EXPIRY_WAIT_MS = 5000
 
 
 @cython.final
@@ -81,12 +86,16 @@ cdef class CommandIngress:
 
 @cython.final
 cdef class ReadJob:
-    """A closed batch of reads. It continues in a later round if it takes long, or finds an expired key."""
+    """A closed batch of reads, or one read of it that waits for an expired key to be deleted.
+
+    A job that takes long continues in a later round.
+    """
 
     cdef CommandIngress owner
     cdef CommandBatch batch
     cdef Position position
     cdef bint stale
+    cdef uint64_t waits_until_ms        # for a single read; otherwise 0
 
     def __init__(self, CommandIngress owner, CommandBatch batch, bint stale):
         self.owner, self.batch, self.stale = owner, batch, stale
@@ -100,6 +109,8 @@ cdef class ReadJob:
         if self.position.cursor.at == NULL:
             start_position(&self.position, self.batch.requests.data, self.batch.requests.length)
         now_ms, can_expire = self.owner.read_time()
+        if 0 < self.waits_until_ms < now_ms:
+            return self.fail(Status.TIMEOUT)
         if not self.stale:
             on_expired = WAIT_FOR_EXPIRY if can_expire else SHOW_EXPIRED
         engine.workspace.reset(now_ms, on_expired)
@@ -111,16 +122,31 @@ cdef class ReadJob:
                 if not self.position.index % PREFETCH_BATCH:
                     engine.read_ahead(self.position, PREFETCH_BATCH, False)
                 engine.reply.length = 0
-                engine.execute(&self.position)
+                try:
+                    engine.execute(&self.position)
+                except KeyExpired:
+                    self.postpone_next(now_ms)
+                    continue
                 nbytes += engine.reply.length
                 deliver_reply(self.batch.waiters, self.position.index - 1, engine.reply.data)
         except WouldBlock as cold:
             ingress.table.defer(cold.args[0], self.serve, self.fail)
-        except KeyExpired:
-            ingress.add_read_task(self.serve, self.fail)
         finally:
             engine.reply.clear()
 
-    def fail(self, status):
+    cdef int postpone_next(self, uint64_t now_ms) except -1:
+        """Leave the next request to a job of its own in the next round, so that it delays no other."""
+        cdef ReadJob single = ReadJob(self.owner, self.batch, False)
+        single.position, single.waits_until_ms = self.position, self.waits_until_ms or now_ms + MAX_EXPIRY_WAIT_MS
+        skip_position(&self.position)
+        single.position.cursor.end = self.position.cursor.at
+        self.owner.ingress.add_read_task(single.serve, single.fail)
+        return 0
+
+    def fail(self, uint16_t status):
         """Fail the remaining requests."""
-        self.batch.waiters.fail(status, self.position.index)
+        cdef Waiter* waiter = &self.batch.waiters.items[self.position.index]
+        if self.waits_until_ms:
+            self.owner.ingress.reject(<Sink>waiter.sink, waiter.request_id, waiter.opcode, status)
+        else:
+            self.batch.waiters.fail(status, self.position.index)

@@ -3,6 +3,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol, final, type_check_only
 
 from fastkv._core.frontend.base_connection import BaseConnection
+from fastkv._core.frontend.command_ingress import CommandIngress
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
@@ -15,6 +16,7 @@ class Owner(Protocol):
     def connection_lost(self, connection: RedisConnection) -> None: ...
     def command(self, connection: RedisConnection, arguments: Sequence[bytes], status: int = ...) -> None: ...
     def rejected(self, connection: RedisConnection, name: bytes) -> None: ...
+    def input_closed(self, connection: RedisConnection) -> None: ...
     def encode_error(self, status: int, text: bytes) -> bytes: ...
     def protocol_error(self, connection: RedisConnection, text: str) -> bytes: ...
 
@@ -22,12 +24,14 @@ class Owner(Protocol):
 class RedisConnection(BaseConnection, asyncio.BufferedProtocol):
     wrote: bool
     used_db: bool
+    client_id: int
     def __init__(
         self,
         outbox: Outbox,
         ingress: Ingress,
         owner: Owner,
         *,
+        commands: CommandIngress,
         request_limit_bytes: int,
         output_limit_bytes: int,
         pipeline_limit_bytes: int = ...,

@@ -1,11 +1,12 @@
 """A Redis client's connection. Its commands appear to execute strictly in order.
 
-Fast-path commands (`redis_fast_path.pyx`) go directly to the ingress, without a Python object per command, and join the
-same batches as all other requests. The remaining commands are passed to the owner one at a time, as Python calls.
+Commands on keys go directly into the engine's batches (`command_ingress.pyx`), without a Python object per command.
+This is the *fast path*. The remaining commands are passed to the owner one at a time, as Python calls. A cluster that
+cannot log effects yet takes the simplest writes as ordinary log entries (`redis_fast_path.pyx`).
 
 Clients pipeline `SET x`, `GET x` and expect the new value. A node's batches are not ordered among each other, but the
 commands within a batch are. So all in-flight fast-path commands of a connection belong to one batch, and the next
-command waits in the receive buffer until they are answered.
+command waits in the receive buffer until they are answered. A read that follows a write joins the write's batch.
 
 Many clients send a whole pipeline before they read, and resend it if sending blocks. So the connection keeps receiving
 while commands wait, up to `pipeline_limit_bytes`. If the client still reads nothing then, the connection *rejects* its
@@ -23,7 +24,8 @@ from asyncio import get_running_loop
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport Consistency, DATABASE_MIN_VERSION, Opcode, Status
+from fastkv._core.codes cimport DATABASE_MIN_VERSION, EFFECTS_MIN_VERSION, Opcode, Status
+from fastkv._core.frontend.command_ingress cimport CommandIngress
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.redis_fast_path cimport FastCommand, encode_mset, parse_fast_command, write_fast_reply
@@ -33,6 +35,9 @@ from fastkv._core.frontend.resp cimport RequestReader
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
 from fastkv._core.operations cimport operation_by_opcode
+from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.context cimport BLOCKS, Command, NAMES_SCRIPT, NESTED, WRITES, WRITE_ONLY
+from fastkv._core.redis.requests cimport Client, CommandBatch, ENCODED_REPLY
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.resp import RespProtocolError
@@ -47,7 +52,7 @@ QUIET_S = 0.25
 
 cdef enum:
     MAX_WRITE_BYTES = 1 << 18       # in flight per connection; a longer pipeline waits instead of being rejected
-    MAX_IN_FLIGHT = 1 << 12         # GETs and PINGs without a reply
+    MAX_IN_FLIGHT = 1 << 12         # commands without a reply
     SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
     CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
@@ -68,12 +73,15 @@ cdef class RedisConnection(BaseConnection):
     * `command(connection, arguments, status)`: the same for a command that exceeds a limit, which the owner rejects;
     * `rejected(connection, name)`: commands were rejected; `name` is the last of TRANSACTION_COMMANDS among them;
       if one of them was SELECT, a call with that name comes first;
+    * `input_closed(connection)`: the client has stopped sending while the owner is executing a command;
     * `encode_error(status, text)`: the owner returns the encoded error reply;
     * `protocol_error(connection, text)`: the input is invalid; the owner returns the last bytes to send.
     """
 
     cdef RequestReader reader
     cdef Ingress ingress
+    cdef CommandIngress commands
+    cdef public uint64_t client_id      # identifies the connection to the leader
     cdef object owner
     cdef bint busy                      # the owner is executing a command
     cdef bint closing                   # no more commands are dispatched
@@ -98,22 +106,23 @@ cdef class RedisConnection(BaseConnection):
     cdef bint rejected_select           # likewise
     cdef uint8_t protocol               # RESP version: 2 or 3
     cdef object batch                   # the ingress batch that holds the in-flight fast-path commands
-    cdef Py_ssize_t batch_bytes         # their size, including the expected replies
+    cdef Py_ssize_t batch_bytes         # their size
+    cdef Py_ssize_t expected_bytes      # the estimated size of their replies
     cdef bint batch_reads               # whether they are reads
     cdef int batch_ticks                # how often `tick` has found them unanswered
-    cdef Py_ssize_t value_bytes         # estimated size of the next value, from recent values
+    cdef Py_ssize_t value_bytes         # estimated size of the next reply, from recent ones
     cdef uint64_t dispatched            # number of commands dispatched
     cdef uint64_t replied               # how many of them have their replies in `out`, or sent
     cdef dict out_of_order              # replies that wait for earlier ones, by command number
     cdef Py_ssize_t out_of_order_bytes  # their total length
 
     def __init__(
-        self, Outbox outbox not None, Ingress ingress not None, owner, *,
+        self, Outbox outbox not None, Ingress ingress not None, owner, *, CommandIngress commands not None,
         Py_ssize_t request_limit_bytes, Py_ssize_t output_limit_bytes, Py_ssize_t pipeline_limit_bytes=64 << 20,
     ):
         BaseConnection.__init__(self, outbox, output_limit_bytes)
         self.reader = RequestReader(request_limit_bytes)
-        self.ingress = ingress
+        self.ingress, self.commands = ingress, commands
         self.owner = owner
         self.pipeline_limit_bytes = pipeline_limit_bytes
         self.busy = self.closing = self.eof = self.fast_path = self.stale = self.wrote = False
@@ -130,7 +139,7 @@ cdef class RedisConnection(BaseConnection):
         self.owner.connection_made(self)
 
     def connection_lost(self, exc):
-        self.closing = True
+        self.closing, self.batch = True, None       # the batch's waiters refer to this connection
         self.forget_transport()
         self.owner.connection_lost(self)
 
@@ -155,6 +164,8 @@ cdef class RedisConnection(BaseConnection):
     def eof_received(self):
         """Stay open while replies are pending: a client such as `printf … | nc` half-closes and then reads them."""
         self.eof = True
+        if self.busy:
+            self.owner.input_closed(self)
         return self.direct and (self.replied != self.dispatched or self.has_backlog())
 
     def pause_writing(self):
@@ -287,15 +298,20 @@ cdef class RedisConnection(BaseConnection):
         """Dispatch the next command. Returns False if it must wait for the commands in flight."""
         cdef bint idle = self.replied == self.dispatched
         cdef FastCommand fast
+        cdef Command command
         cdef list arguments
         cdef uint16_t status = Status.OK
         if self.reader.start + self.reader.parsed_bytes < self.reader.end:
             self.pipelined = True
-        if self.fast_path and not self.reader.oversized and parse_fast_command(
-                self.reader.data + self.reader.start, self.reader.arguments, self.reader.count,
-                self.ingress.value_limit_bytes, &fast) and fast.since <= self.ingress.protocol_version:
-            fast.command.db = self.db
-            return self.dispatch_fast(&fast, idle)
+        if self.fast_path and not self.reader.oversized:
+            command = self.fast_command()
+            if command is not None:
+                return self.dispatch_to_engine(command, idle)
+            if parse_fast_command(
+                    self.reader.data + self.reader.start, self.reader.arguments, self.reader.count,
+                    self.ingress.value_limit_bytes, &fast) and fast.since <= self.ingress.protocol_version:
+                fast.command.db = self.db
+                return self.dispatch_fast(&fast, idle)
         if not idle:
             return False
         if self.limited and not self.begin_request():
@@ -310,38 +326,87 @@ cdef class RedisConnection(BaseConnection):
             self.owner.command(self, arguments)
         else:
             self.owner.command(self, arguments, status)     # only the owner knows what it means for a transaction
+        if self.eof and self.busy:
+            self.owner.input_closed(self)
         return True
 
-    cdef bint dispatch_fast(self, const FastCommand* fast, bint idle) except -1:
+    cdef Command fast_command(self):
+        """Return the next command if it can go to the engine without the owner. Otherwise return None."""
+        cdef Command command = find_command(
+            self.reader.data + self.reader.start + self.reader.arguments[0].at, self.reader.arguments[0].nbytes)
+        if command is None or command.traits & (BLOCKS | NESTED) or not command.accepts(self.reader.count):
+            return None
+        if command.traits & WRITES and self.ingress.protocol_version < EFFECTS_MIN_VERSION:
+            return None
+        if command.traits & NAMES_SCRIPT and self.commands.engine.scripts.source(self.reader.argument(1)) is None:
+            return None             # the owner fetches the script from another node
+        return command
+
+    cdef bint dispatch_to_engine(self, Command command, bint idle) except -1:
         cdef uint64_t number = self.dispatched
-        cdef bint reads = fast.opcode == Opcode.GET
-        cdef Py_ssize_t limit_bytes = self.output_limit_bytes if reads else MAX_WRITE_BYTES
-        cdef object batch
-        if (reads or fast.opcode == Opcode.PING) and self.dispatched - self.replied >= MAX_IN_FLIGHT:
+        cdef bint writes = command.traits & WRITES, stale = False
+        cdef CommandBatch batch
+        if idle:
+            self.batch, self.batch_reads = None, not writes
+            self.batch_bytes = self.expected_bytes = self.batch_ticks = 0
+            stale = self.stale and not writes and not self.wrote
+        elif not self.can_join_batch(writes):
             return False
+        self.dispatched += 1
+        self.used_db = True
+        self.wrote = self.wrote or writes
+        if self.limited and not self.begin_request():
+            self.reply_rate_limited(number, command.metric)
+            self.reader.advance()
+            return True
+        if stale:
+            batch = CommandBatch()
+        else:
+            batch = self.commands.open_reads() if self.batch_reads else self.commands.open_writes()
+        if batch is None:
+            self.ingress.reject(self, number, command.metric, self.commands.refusal(not self.batch_reads))
+        else:
+            batch.begin(self, number, command.metric, Client(self.client_id, NULL, 0, self.db, self.protocol, 0))
+            batch.append_parsed(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
+            if command.traits & NAMES_SCRIPT:
+                batch.scripts.add(self.reader.argument(1).lower())
+            self.batch = batch
+            self.batch_bytes += self.reader.parsed_bytes
+            self.expected_bytes += 0 if command.traits & WRITE_ONLY else self.value_bytes
+        self.reader.advance()
+        if stale:
+            self.commands.serve_stale(batch)
+            if self.out.length > self.output_limit_bytes:
+                self.send()         # the transport calls `pause_writing` if too much is unread
+        return True
+
+    cdef bint can_join_batch(self, bint writes) noexcept:
+        """Return whether the next command may join the commands in flight."""
+        return (
+            type(self.batch) is CommandBatch and self.commands.is_open(<CommandBatch>self.batch)
+            and not (writes and self.batch_reads) and self.dispatched - self.replied < MAX_IN_FLIGHT
+            and self.batch_bytes <= MAX_WRITE_BYTES and self.expected_bytes <= self.output_limit_bytes)
+
+    cdef bint dispatch_fast(self, const FastCommand* fast, bint idle) except -1:
+        """Dispatch PING, or a write to a cluster that cannot log effects."""
+        cdef uint64_t number = self.dispatched
         if fast.opcode == Opcode.PING:
+            if self.dispatched - self.replied >= MAX_IN_FLIGHT:
+                return False
             self.dispatched += 1
             record_reply(&self.stats.counts, Opcode.PING, Status.OK, self.stats.counts.now_us)
             self.queue_reply(number, b"+PONG\r\n")
             self.reader.advance()
             return True
-        batch = self.ingress.reads if reads else self.ingress.writes
         if idle:
-            self.batch, self.batch_bytes, self.batch_reads, self.batch_ticks = batch, 0, reads, 0
-        elif batch is not self.batch or self.batch_bytes > limit_bytes:
+            self.batch, self.batch_bytes, self.batch_reads, self.batch_ticks = self.ingress.writes, 0, False, 0
+        elif self.ingress.writes is not self.batch or self.batch_bytes > MAX_WRITE_BYTES:
             return False
-        self.batch_bytes += self.reader.parsed_bytes + (self.value_bytes if reads else 0)
+        self.batch_bytes += self.reader.parsed_bytes
         self.dispatched += 1
         self.used_db = True
         if self.limited and not self.begin_request():
             self.reply_rate_limited(number, fast.opcode)
-        elif reads and self.stale and idle and not self.wrote:
-            self.ingress.read_key(self, number, Consistency.STALE_READ, self.db, fast.command.key, fast.command.key_len)
-            if self.out.length > self.output_limit_bytes:
-                self.send()         # the transport calls `pause_writing` if too much is unread
-        elif reads:
-            self.ingress.read_key(
-                self, number, Consistency.LINEARIZABLE, self.db, fast.command.key, fast.command.key_len)
         else:
             self.write(number, fast)
         self.reader.advance()
@@ -369,31 +434,43 @@ cdef class RedisConnection(BaseConnection):
     ) except -1:
         """Reply to a fast-path command. `request_id` is the command's number."""
         cdef WriteBuffer buffer
-        if status == Status.OK and opcode == Opcode.GET and self.is_congested(self.out_of_order_bytes):
-            status, body_bytes = Status.OVERLOADED, 0       # the values are far longer than `value_bytes` predicted
+        if status == Status.OK and self.batch_reads and self.is_congested(self.out_of_order_bytes):
+            status, flags, body_bytes = Status.OVERLOADED, 0, 0     # the replies are far longer than predicted
         record_reply(&self.stats.counts, opcode, status, received_us)
         if self.in_flight:
             self.end_request()
         if self.transport is None or request_id < self.replied:
             return 0                # the client has disconnected, or `tick` has already replied
+        if flags & ENCODED_REPLY:
+            return self.write_encoded(request_id, body, body_bytes)
         if opcode == Opcode.INCR and status == Status.VALUE_TOO_LARGE:
             self.queue_reply(request_id, b"-ERR increment or decrement would overflow\r\n")
             return self.mark_dirty()
         if status > Status.KEY_NOT_FOUND:
             self.queue_reply(request_id, self.owner.encode_error(status, (<char*>body)[:body_bytes]))
             return self.mark_dirty()
-        if opcode == Opcode.GET:
-            self.wrote = False
-            self.value_bytes = max(body_bytes, self.value_bytes - (self.value_bytes >> 3))
         if request_id == self.replied:
-            write_fast_reply(self.out, self.protocol, opcode, status, body, body_bytes)
+            write_fast_reply(self.out, opcode, status, body)
             self.replied += 1
             if self.out_of_order:
                 self.write_ready_replies()
         else:
             buffer = WriteBuffer()
-            write_fast_reply(buffer, self.protocol, opcode, status, body, body_bytes)
+            write_fast_reply(buffer, opcode, status, body)
             self.put_in_order(request_id, buffer.take())
+        return self.mark_dirty()
+
+    cdef int write_encoded(self, uint64_t number, const uint8_t* reply, Py_ssize_t nbytes) except -1:
+        """Pass on a reply of the engine."""
+        self.wrote = self.wrote and not self.batch_reads
+        self.value_bytes = max(nbytes, self.value_bytes - (self.value_bytes >> 3))
+        if number != self.replied or nbytes > LONG_REPLY_BYTES:
+            self.put_in_order(number, (<const char*>reply)[:nbytes])
+        else:
+            self.out.put(reply, nbytes)
+            self.replied += 1
+            if self.out_of_order:
+                self.write_ready_replies()
         return self.mark_dirty()
 
     cdef int queue_reply(self, uint64_t number, bytes data) except -1:

@@ -21,6 +21,4 @@ cdef bint parse_fast_command(
 # Return the transaction body for a fast-path MSET, for which `out.command` is not set.
 cdef WriteBuffer encode_mset(const uint8_t* request, const Argument* arguments, Py_ssize_t count)
 # Write the RESP reply for a successful command. `body` is the node's result.
-cdef int write_fast_reply(
-    WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
-) except -1
+cdef int write_fast_reply(WriteBuffer out, uint8_t opcode, uint16_t status, const uint8_t* body) except -1

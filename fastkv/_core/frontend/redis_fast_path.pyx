@@ -1,18 +1,19 @@
-"""The Redis commands that a connection executes without Python. Each maps to one request to the node.
+"""PING, and the Redis writes that map to one ordinary log entry. A cluster below EFFECTS_MIN_VERSION executes these so.
 
-    GET key · SET key value [EX seconds | PX milliseconds] · SETEX key seconds value · PSETEX key milliseconds value ·
-    DEL key · INCR DECR key · INCRBY DECRBY key number · MSET key value … · PING
+    SET key value [EX seconds | PX milliseconds] · SETEX key seconds value · PSETEX key milliseconds value ·
+    DEL key · INCR DECR key · INCRBY DECRBY key number · MSET key value …
 
-A command with any other option, or with an error, is left to `api/redis`, which implements the full syntax.
+A command with any other option, or with an error, is left to the engine. All but PING can be deleted once no supported
+cluster version is that old.
 """
 
 from libc.stdint cimport INT64_MIN, int16_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     COMMAND_HEADER_BYTES, CommandFlag, LEASE_MIN_VERSION, LONG_KEY_MIN_VERSION, MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES,
-    Opcode, RECORD_HEADER_BYTES, STRICT_INCR_MIN_VERSION, Status, TXN_MIN_VERSION,
+    Opcode, STRICT_INCR_MIN_VERSION, Status, TXN_MIN_VERSION,
 )
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
@@ -46,21 +47,20 @@ cdef inline uint64_t pack_name(const uint8_t* text, Py_ssize_t nbytes) noexcept 
 
 
 cdef enum:
-    ROWS = 11
+    ROWS = 10
     SET = 1                         # row indexes
-    MSET = 10
+    MSET = 9
 
 cdef Row[ROWS] TABLE
-TABLE[0] = Row(pack_name(b"get", 3), Opcode.GET, 2, 0)
+TABLE[0] = Row(pack_name(b"ping", 4), Opcode.PING, 1, 0)
 TABLE[SET] = Row(pack_name(b"set", 3), Opcode.PUT, 3, 0)            # or 5, with a TTL
 TABLE[2] = Row(pack_name(b"incr", 4), Opcode.INCR, 2, 1)
 TABLE[3] = Row(pack_name(b"decr", 4), Opcode.INCR, 2, -1)
 TABLE[4] = Row(pack_name(b"incrby", 6), Opcode.INCR, 3, 1)
 TABLE[5] = Row(pack_name(b"decrby", 6), Opcode.INCR, 3, -1)
 TABLE[6] = Row(pack_name(b"del", 3), Opcode.DELETE, 2, 0)
-TABLE[7] = Row(pack_name(b"ping", 4), Opcode.PING, 1, 0)
-TABLE[8] = Row(pack_name(b"setex", 5), Opcode.PUT, 4, 1000)
-TABLE[9] = Row(pack_name(b"psetex", 6), Opcode.PUT, 4, 1)
+TABLE[7] = Row(pack_name(b"setex", 5), Opcode.PUT, 4, 1000)
+TABLE[8] = Row(pack_name(b"psetex", 6), Opcode.PUT, 4, 1)
 TABLE[MSET] = Row(pack_name(b"mset", 4), Opcode.TXN, 3, 0)          # or more pairs
 
 cdef uint64_t EX = pack_name(b"ex", 2)
@@ -183,32 +183,11 @@ cdef bint parse_fast_command(
     return True
 
 
-cdef int write_number(WriteBuffer out, uint8_t kind, int64_t number) except -1:
-    """Write a RESP line with a number: an integer reply, or the length of a bulk string."""
+cdef int write_fast_reply(WriteBuffer out, uint8_t opcode, uint16_t status, const uint8_t* body) except -1:
     cdef uint8_t[24] line
-    cdef size_t nbytes = 1 + write_decimal(number, line + 1)
-    line[0] = kind
-    line[nbytes] = b"\r"
-    line[nbytes + 1] = b"\n"
-    return out.put(line, nbytes + 2)
-
-
-cdef int write_fast_reply(
-    WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
-) except -1:
-    cdef uint8_t* at
+    cdef size_t nbytes
     if opcode == Opcode.PUT or opcode == Opcode.TXN:
         return out.put(<const uint8_t*>b"+OK\r\n", 5)
-    if opcode == Opcode.DELETE:
-        return write_number(out, b":", status == Status.OK)
-    if opcode == Opcode.INCR:
-        return write_number(out, b":", <int64_t>load_u64(body))
-    if status == Status.KEY_NOT_FOUND:
-        return out.put(<const uint8_t*>(b"_\r\n" if protocol == 3 else b"$-1\r\n"), 3 if protocol == 3 else 5)
-    body_bytes -= RECORD_HEADER_BYTES
-    write_number(out, b"$", body_bytes)
-    at = out.extend(body_bytes + 2)
-    memcpy(at, body + RECORD_HEADER_BYTES, body_bytes)
-    at[body_bytes] = b"\r"
-    at[body_bytes + 1] = b"\n"
-    return 0
+    nbytes = 1 + write_decimal(<int64_t>load_u64(body) if opcode == Opcode.INCR else status == Status.OK, line + 1)
+    line[0], line[nbytes], line[nbytes + 1] = b":", b"\r", b"\n"
+    return out.put(line, nbytes + 2)

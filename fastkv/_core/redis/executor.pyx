@@ -68,10 +68,10 @@ cdef class Executor:
     cdef readonly Py_ssize_t blocked_count
     cdef readonly list dropped      # cancelled jobs that would have blocked; the owner empties it
 
-    def __init__(self, Engine engine not None):
+    def __init__(self, Engine engine not None, Py_ssize_t slice_bytes=SLICE_BYTES):
         self.engine, self.workspace, self.collector = engine, engine.workspace, GarbageCollector(engine.workspace)
         self.queue, self.woken, self.dropped = deque(), deque(), []
-        self.slice_bytes = min(SLICE_BYTES, self.workspace.limit_bytes // 8)
+        self.slice_bytes = slice_bytes
 
     @property
     def has_jobs(self):

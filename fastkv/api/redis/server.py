@@ -133,6 +133,7 @@ class RedisServer:
             self._node.outbox,
             self._node.ingress,
             self,
+            commands=self._node.commands.ingress,
             request_limit_bytes=limits.client_frame_bytes,
             output_limit_bytes=limits.output_bytes,
             pipeline_limit_bytes=limits.pipeline_bytes,
@@ -183,6 +184,9 @@ class RedisServer:
         session = self.connections[connection]
         multi.after_rejection(session, name)
         self._sync_session(connection, session)
+
+    def input_closed(self, connection: RedisConnection) -> None:
+        """Handle a client that stops sending during a command."""
 
     def encode_error(self, status: int, text: bytes) -> bytes:
         """Encode the error reply for a cluster status."""

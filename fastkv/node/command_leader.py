@@ -1,0 +1,272 @@
+"""The leader's side of Redis commands: it executes each batch at most once in its term, and logs the effects.
+
+Commands run only when the whole log is applied, and their entry is appended next. So the entry needs no comparisons,
+and is never retried. While commands wait for that moment, other writes are held back, and they follow the entry.
+
+A batch gets outcomes through the log, or a *refusal*, which proves that the rest of it will never be executed.
+`command_path` is the other side.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.redis.engine import Engine
+from fastkv._core.redis.executor import Executor, Job
+from fastkv._core.redis.requests import split_outcomes
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.gossip import Gossip
+from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.write_path import WritePath
+from fastkv.raft import LEADER, Raft
+from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
+
+MAX_REFUSALS: Final = 1 << 16
+"""The refusals that are kept for each origin, to repeat one whose frame was lost."""
+SILENT_TIMEOUTS: Final = 3
+"""An origin repeats its blocked commands once per request timeout. After this many without a frame, it is gone."""
+
+
+class _Origin:
+    """What the leader knows about the batches of one process."""
+
+    def __init__(self, node_id: str) -> None:
+        self.node_id = node_id
+        self.heard_at = self.floor = 0
+        self.seen: set[int] = set()
+        """The IDs from `floor` on that have been received, in the order of `arrivals`."""
+        self.arrivals: deque[int] = deque()
+        self.jobs: dict[int, Job] = {}
+        """The batches whose last outcome is not applied yet."""
+        self.refusals: dict[int, tuple[int, int]] = {}
+        """(executed requests, status) by ID."""
+
+    def admit(self, batch_id: int, floor: int) -> bool:
+        """Return whether a batch is new, and remember it."""
+        self.floor = max(self.floor, floor)
+        while self.arrivals and self.arrivals[0] < self.floor:
+            self.seen.remove(self.arrivals.popleft())
+        if batch_id < self.floor or batch_id in self.seen:
+            return False
+        self.seen.add(batch_id)
+        self.arrivals.append(batch_id)
+        return True
+
+
+class CommandLeader:
+    """Executes the batches of all nodes while this node leads."""
+
+    def __init__(
+        self,
+        parameters: NodeParameters,
+        raft: Raft,
+        machine: StateMachine,
+        transport: Transport,
+        ingress: Ingress,
+        engine: Engine,
+        *,
+        time: ClusterTime,
+        guard: AuthGuard,
+        writes: WritePath,
+        gossip: Gossip,
+    ) -> None:
+        self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
+        self._ingress, self._engine, self._time, self._guard = ingress, engine, time, guard
+        self._writes, self._gossip = writes, gossip
+        self._table = machine.table
+        self._executor = Executor(engine, parameters.command_slice_bytes)
+        self._origins: dict[int, _Origin] = {}
+        self._term = 0
+        """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
+        self._stamped: list[Job] = []
+        """The new jobs whose permissions may be outdated."""
+        self._auth_version = self._ticket = self._ran_at = self._recheck_at = self._entry_index = 0
+        self._has_foreign_entries = False
+        self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
+
+    @property
+    def busy(self) -> bool:
+        """Whether commands or garbage wait to be processed."""
+        return self._term > 0 and (self._executor.has_jobs or self._has_garbage)
+
+    @property
+    def _has_garbage(self) -> bool:
+        return self._table.has_garbage and self._writes.version >= EFFECTS_MIN_VERSION
+
+    @property
+    def is_waiting_for_log(self) -> bool:
+        """Whether this node leads, and has entries to apply before it can execute anything."""
+        return self._raft.role == LEADER and self._machine.applied_index < self._raft.log.last_index
+
+    def follow_raft(self) -> None:
+        """Refuse all jobs if this node has lost the term in which it accepted them."""
+        term = self._raft.term if self._raft.role == LEADER else 0
+        if term != self._term:
+            self._refuse_jobs(lambda job: True, Status.NOT_LEADER)
+            self._origins, self._term, self._ran_at = {}, term, 0
+            self._writes.held = False
+
+    # -- batches -------------------------------------------------------------------------------------------------------
+
+    def receive(self, node_id: str, message: Execute, now: int) -> None:
+        """Queue a batch, unless it is for another term or a duplicate."""
+        self.follow_raft()
+        if not self._term or message.term != self._term:
+            return      # it may have been executed in its term, so only the log can tell
+        origin = self._origins.get(message.origin)
+        if origin is None:
+            origin = self._origins[message.origin] = _Origin(node_id)
+        origin.heard_at = now
+        if not origin.admit(message.batch_id, message.floor):
+            self._handle_duplicate(origin, message)
+            return
+        job = Job(message.origin, message.batch_id, message.requests, message.skip, message.stamp)
+        job.cancelled = message.cancel
+        if self._ingress.refuse_writes:
+            self._refuse(job, self._ingress.refuse_writes)
+        elif self._executor.queued_bytes > self._parameters.waiting_limit_bytes:
+            self._refuse(job, Status.OVERLOADED)
+        else:
+            for source in message.scripts:
+                self._engine.scripts.add(source)
+            if not self._executor.has_jobs:
+                self._ran_at = now
+            origin.jobs[message.batch_id] = job
+            self._executor.submit(job)
+            if message.stamp:
+                self._stamped.append(job)
+
+    def _handle_duplicate(self, origin: _Origin, message: Execute) -> None:
+        job, refusal = origin.jobs.get(message.batch_id), origin.refusals.get(message.batch_id)
+        if refusal is not None:
+            self._send_refusal(origin, message.origin, message.batch_id, refusal)
+        elif job is not None and message.cancel:
+            job.cancelled = True
+            if job.is_blocked:
+                self._executor.unblock(job)
+                self._refuse(job, Status.TIMEOUT)
+
+    def _refuse_jobs(self, predicate: Callable[[Job], bool], status: int) -> None:
+        for job in self._executor.remove(predicate):
+            self._refuse(job, status)
+
+    def _refuse(self, job: Job, status: int) -> None:
+        origin = self._origins[job.origin]
+        origin.jobs.pop(job.batch_id, None)
+        refusal = (job.executed, int(status))
+        if origin.node_id != self._raft.node_id:
+            if len(origin.refusals) >= MAX_REFUSALS:
+                origin.refusals = dict(list(origin.refusals.items())[MAX_REFUSALS // 2 :])
+            origin.refusals[job.batch_id] = refusal
+        self._send_refusal(origin, job.origin, job.batch_id, refusal)
+
+    def _send_refusal(self, origin: _Origin, origin_id: int, batch_id: int, refusal: tuple[int, int]) -> None:
+        if origin.node_id == self._raft.node_id:
+            self.on_local_refusal(batch_id, refusal[0], refusal[1])
+        else:
+            self._transport.send(origin.node_id, encode_refusal(origin_id, batch_id, refusal[0], refusal[1]))
+
+    def applied(self, outcomes: bytes) -> None:
+        """Send applied outcomes to their nodes, which would otherwise learn of the commit only later."""
+        if not self._origins:
+            return
+        for origin_id, batch_id, first, count, payload in split_outcomes(outcomes, self._origins):
+            origin = self._origins[origin_id]
+            job = origin.jobs.get(batch_id)
+            if job is not None and job.finished:
+                del origin.jobs[batch_id]
+            if origin.node_id != self._raft.node_id:
+                self._transport.send(origin.node_id, encode_outcome(origin_id, batch_id, first, count, payload))
+
+    # -- execution -----------------------------------------------------------------------------------------------------
+
+    def run(self, now: int) -> None:
+        """Execute the queued commands and propose their entry, or hold other writes back until that is possible."""
+        if not self.busy:
+            if self._writes.held:
+                self._writes.release()
+            return
+        raft, machine, executor = self._raft, self._machine, self._executor
+        if (
+            raft.transferee or not self._time.can_propose or machine.over_limit or self._ingress.refuse_writes
+            or self._ticket > machine.disk_reader.done
+        ):  # fmt: skip
+            self._writes.release()
+        elif machine.applied_index < raft.log.last_index:
+            # Garbage waits for a pause in the other writes, but not for ever.
+            self._writes.held = executor.has_jobs or now - self._ran_at > self._parameters.status_ticks
+        else:
+            self._execute(now)
+            self._writes.release()
+
+    def _execute(self, now: int) -> None:
+        executor = self._executor
+        self._check_permissions()
+        self._has_foreign_entries |= self._machine.applied_index != self._entry_index
+        self._ran_at = now
+        entry = executor.run(self._time.now_ms)
+        if entry is not None:
+            self._entry_index, _ = self._raft.propose(entry)
+            self._time.proposed_deadlines()
+        if self._table.fetch_queue:
+            self._ticket = self._machine.disk_reader.request_fetch()
+        elif entry is None and self.busy:
+            self._ingress.request_wake()
+        while executor.dropped:
+            self._refuse(executor.dropped.pop(), Status.TIMEOUT)
+
+    def _check_permissions(self) -> None:
+        """Refuse the jobs that were authorized under other permissions; see `auth_guard`."""
+        guard, version = self._guard, self._table.auth.version
+        if version != self._auth_version or any(not guard.accepts(job.stamp) for job in self._stamped):
+            self._refuse_jobs(lambda job: not guard.accepts(job.stamp), Status.OVERLOADED)
+        self._auth_version = version
+        self._stamped.clear()
+
+    # -- failures ------------------------------------------------------------------------------------------------------
+
+    def peer_lost(self, node_id: str) -> None:
+        """Refuse the jobs of a node that may have died, so that no element is popped for its clients."""
+        self._refuse_jobs(lambda job: self._origins[job.origin].node_id == node_id, Status.NOT_LEADER)
+
+    def peer_linked(self, node_id: str) -> None:
+        """Repeat the refusals that a node may have missed."""
+        for origin_id, origin in self._origins.items():
+            if origin.node_id == node_id:
+                for batch_id, refusal in origin.refusals.items():
+                    self._send_refusal(origin, origin_id, batch_id, refusal)
+
+    def tick(self, now: int) -> None:
+        """Refuse the jobs that cannot run, and those of silent nodes."""
+        if not self._origins:
+            return
+        executor, parameters = self._executor, self._parameters
+        if executor.queued_bytes:
+            if self._ingress.refuse_writes:
+                self._refuse_jobs(lambda job: not job.is_blocked, self._ingress.refuse_writes)
+            elif now - self._ran_at > parameters.leader_wait_ticks // 2:
+                self._refuse_jobs(lambda job: not job.is_blocked, Status.OVERLOADED)
+        if executor.blocked_count and now >= self._recheck_at:
+            self._recheck_at = now + parameters.status_ticks
+            gone = {number for number, origin in self._origins.items() if origin.jobs and self._is_gone(origin, now)}
+            if gone:
+                self._refuse_jobs(lambda job: job.origin in gone, Status.NOT_LEADER)
+            if self._has_foreign_entries or self._machine.applied_index > self._entry_index:
+                self._has_foreign_entries, self._entry_index = False, self._raft.log.last_index
+                executor.wake_all()     # FLUSHALL, an expiry or another API may have deleted a stream
+
+    def _is_gone(self, origin: _Origin, now: int) -> bool:
+        if origin.node_id == self._raft.node_id or now - origin.heard_at <= self._parameters.status_expiry_ticks:
+            return False
+        is_silent = now - origin.heard_at > SILENT_TIMEOUTS * self._parameters.request_timeout_ticks
+        return is_silent or self._gossip.status_of(origin.node_id, now) is None
+
+    def stop(self) -> None:
+        """Refuse all jobs at shutdown."""
+        self._refuse_jobs(lambda job: True, Status.SHUTTING_DOWN)

@@ -1,0 +1,405 @@
+"""A node's own Redis commands, from its clients to the leader and back. Each is executed exactly once.
+
+A batch is sent to the leader of one term, which alone may execute it. The log carries the replies, so this node learns
+the outcome even if that leader dies:
+
+* It applies an entry with the replies, and delivers them. Usually the leader has already sent a copy.
+* It applies an entry of a later term first, or the leader refuses the batch. The requests without a reply were then not
+  executed and never will be, so it sends them again as a new batch.
+
+Within a term, a batch may be repeated freely, because the leader ignores duplicates (`command_leader`). The outcome is
+unknown only if none of this happens in time, or if a snapshot has replaced entries that may have had the replies.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+from typing import Final
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.command_ingress import CommandIngress
+from fastkv._core.redis.requests import CommandBatch, split_outcomes
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.command_leader import CommandLeader
+from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.write_path import WritePath
+from fastkv.raft import Raft
+from fastkv.wire.commands import Execute, decode_refusal, encode_execute
+
+_MS: Final = 1_000_000
+_NEVER: Final = 1 << 62
+
+
+class PendingBatch:
+    """A batch with requests that have no reply yet."""
+
+    def __init__(self, batch: CommandBatch, stamp: int, started_ns: int) -> None:
+        self.batch, self.data, self.stamp, self.started_ns = batch, batch.data, stamp, started_ns
+        self.answered = 0
+        self.batch_id = self.term = 0
+        """The ID and term of the current attempt; 0 while there is none."""
+        self.leader = ""
+        self.leader_deadline = self.deadline = self.repeat_at = 0
+        self.refusal: tuple[int, int] | None = None
+        """(executed requests, status), until the replies of those requests have arrived."""
+        self.has_gap = False
+        """Whether this node has skipped entries during the attempt, by installing a snapshot."""
+        self.is_blocked = False
+        self.timeout_ns = 0
+        """When a blocked command stops waiting; 0 for never."""
+        self.cancelled = False
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every request has its reply."""
+        return self.answered == len(self.batch)
+
+
+class BlockingRequest:
+    """A command that may wait for a key. Status.TIMEOUT means that it has stopped waiting and was not executed."""
+
+    def __init__(self, path: CommandPath, pending: PendingBatch) -> None:
+        self._path, self._pending = path, pending
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the leader has confirmed that it waits."""
+        return self._pending.is_blocked and not self._pending.is_done
+
+    def cancel(self) -> None:
+        """Stop waiting. The leader decides between this and an element, so the real reply may still arrive."""
+        self._path.cancel(self._pending)
+
+
+class CommandPath:
+    """The batches that this node has accepted for the leader. `ingress` and `engine` serve the Redis API."""
+
+    def __init__(
+        self,
+        parameters: NodeParameters,
+        raft: Raft,
+        machine: StateMachine,
+        transport: Transport,
+        ingress: CommandIngress,
+        leader: CommandLeader,
+        *,
+        guard: AuthGuard,
+        writes: WritePath,
+        clock: Callable[[], int],
+    ) -> None:
+        self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
+        self._leader, self._guard, self._writes, self._clock = leader, guard, writes, clock
+        self.ingress, self.engine = ingress, ingress.engine
+        self.on_message: Callable[[bytes, bytes], object] = lambda channel, message: None
+        """Receives the channel and the message of each PUBLISH by a script."""
+        self._effects = machine.table.effects
+        self._effects.collecting = True
+        leader.on_local_refusal = self._refused
+        self._origin = self._last_id = self._now = self._nbytes = 0
+        self._applied_term = machine.applied_term
+        self._unsent: list[PendingBatch] = []
+        self._active: dict[int, PendingBatch] = {}
+        """The batches that have been sent, in the order of their IDs."""
+        self._blocked: dict[int, PendingBatch] = {}
+        self._timers: list[tuple[int, int]] = []
+        """A heap of (tick, batch ID), at which to look at a blocked batch."""
+        self._known_scripts: set[bytes] = set()
+        """The scripts that the leader has received recently."""
+        self._scripts_term = self._scripts_until = 0
+
+    @property
+    def busy(self) -> bool:
+        """Whether any request waits for its reply, other than a blocked one."""
+        return bool(self._unsent or self._active) or self.ingress.has_writes or self._leader.busy
+
+    def ticks_until_timer(self) -> int:
+        """Return the number of ticks until a blocked command needs attention."""
+        return self._timers[0][0] - self._now if self._timers else _NEVER
+
+    def submit_blocking(self, batch: CommandBatch) -> BlockingRequest:
+        """Submit a batch of one command with MAY_BLOCK."""
+        self.ingress.ingress.request_wake()
+        return BlockingRequest(self, self._accept(batch))
+
+    def cancel(self, pending: PendingBatch) -> None:
+        """Ask the leader to end the wait of a blocking command."""
+        if not pending.is_done and not pending.cancelled:
+            pending.cancelled = True
+            self._withdraw(pending)
+            self.ingress.ingress.request_wake()
+
+    def _withdraw(self, pending: PendingBatch) -> None:
+        """Send the cancellation when the node next runs."""
+        if pending.batch_id in self._blocked:
+            heapq.heappush(self._timers, (self._now, pending.batch_id))
+        elif pending.batch_id:
+            pending.repeat_at = self._now
+
+    # -- sending -------------------------------------------------------------------------------------------------------
+
+    def advance(self, now: int) -> None:
+        """Deliver the applied outcomes, send the new batches and, on the leader, execute them."""
+        self._now = now
+        leader = self._leader
+        leader.follow_raft()
+        if self._effects.outcomes or self._effects.messages or self._machine.applied_term != self._applied_term:
+            self._handle_applied()
+        # On the leader, the batch stays open until it can be executed.
+        if self.ingress.has_writes and not leader.is_waiting_for_log:
+            self._accept(self.ingress.take_writes())
+        if self._timers and self._timers[0][0] <= now:
+            self._run_timers()
+        if self._unsent:
+            self._send_unsent()
+        leader.run(now)
+        if self.ingress.has_writes:
+            self._writes.held = True
+        self.ingress.wakes = not (self.ingress.has_writes and self._writes.held)
+
+    def _accept(self, batch: CommandBatch) -> PendingBatch:
+        pending = PendingBatch(batch, self._guard.stamp, self._clock())
+        self._nbytes += len(pending.data)
+        status = self.ingress.ingress.refuse_writes
+        if not status and self._nbytes > max(self._parameters.waiting_limit_bytes, len(pending.data)):
+            status = Status.OVERLOADED
+        if status:
+            self._fail(pending, status)
+        else:
+            self._unsent.append(pending)
+        return pending
+
+    def _send_unsent(self) -> None:
+        unsent, self._unsent = self._unsent, []
+        now, parameters = self._now, self._parameters
+        for pending in unsent:
+            if not pending.deadline:
+                pending.deadline = now + parameters.request_timeout_ticks
+                pending.leader_deadline = now + parameters.leader_wait_ticks
+            if pending.cancelled:
+                self._fail(pending, Status.TIMEOUT)
+            elif pending.stamp != self._guard.stamp:
+                self._fail(pending, Status.OVERLOADED)
+            elif now >= pending.deadline or not self._start_attempt(pending):
+                if now >= min(pending.leader_deadline, pending.deadline):
+                    self._fail(pending, Status.NO_LEADER)
+                else:
+                    self._unsent.append(pending)
+
+    def _start_attempt(self, pending: PendingBatch) -> bool:
+        """Send a batch with a new ID. Return False if it has to wait for a leader."""
+        raft = self._raft
+        if not raft.leader or (raft.leader == pending.leader and self._now < pending.repeat_at):
+            return False
+        self._origin = self._origin or raft.rng.getrandbits(63) + 1
+        self._last_id += 1
+        pending.batch_id, pending.term, pending.leader = self._last_id, raft.term, raft.leader
+        self._active[pending.batch_id] = pending
+        if self._send(pending):
+            return True
+        self._end_attempt(pending)
+        pending.repeat_at = 0
+        return False
+
+    def _send(self, pending: PendingBatch) -> bool:
+        """Send or repeat the current attempt. Return False if there is no link."""
+        pending.repeat_at = self._now + self._parameters.status_expiry_ticks
+        floor = next(iter(self._active), self._last_id + 1)
+        message = Execute(
+            self._origin, pending.batch_id, pending.term, floor, pending.answered, pending.stamp,
+            pending.cancelled or pending.has_gap, pending.data,
+        )  # fmt: skip
+        if pending.leader == self._raft.node_id:
+            self._leader.receive(pending.leader, message, self._now)
+            return True
+        if pending.batch.scripts:
+            message.scripts = self._missing_scripts(pending)
+        frame = encode_execute(message)
+        if len(frame) > self._parameters.peer_frame_bytes:
+            self._fail(pending, Status.TRANSACTION_TOO_LARGE)
+            return True
+        return self._transport.send(pending.leader, frame)
+
+    def _missing_scripts(self, pending: PendingBatch) -> list[bytes]:
+        """Return the sources that the leader may lack, because it has restarted or evicted them."""
+        if self._scripts_term != pending.term or self._now >= self._scripts_until:
+            self._known_scripts.clear()
+            self._scripts_term, self._scripts_until = pending.term, self._now + self._parameters.status_ticks
+        sources = [self.engine.scripts.source(name) for name in sorted(pending.batch.scripts - self._known_scripts)]
+        return [source for source in sources if source is not None]
+
+    # -- outcomes ------------------------------------------------------------------------------------------------------
+
+    def handle_reply(self, batch_id: int, status: int, body: bytes) -> None:
+        """Handle an EXECUTE_REPLY. Raises ValueError if it is invalid."""
+        if status == Status.OK:
+            self._deliver(body)
+            return
+        origin, executed = decode_refusal(body)
+        if origin == self._origin:
+            self._refused(batch_id, executed, status)
+
+    def _handle_applied(self) -> None:
+        effects = self._effects
+        outcomes, messages, effects.outcomes, effects.messages = effects.outcomes, effects.messages, [], []
+        for applied in outcomes:
+            self._leader.applied(applied)
+            if self._active or self._blocked:
+                self._deliver(applied)
+        for channel, message in messages:
+            self.on_message(channel, message)
+        if self._machine.applied_term != self._applied_term:
+            self._applied_term = self._machine.applied_term
+            for pending in self._attempts():
+                if pending.term < self._applied_term and pending.has_gap:
+                    self._fail(pending, Status.OUTCOME_UNKNOWN)
+                elif pending.term < self._applied_term:
+                    self._retry(pending, 0)
+
+    def _attempts(self) -> list[PendingBatch]:
+        """Return the batches that have been sent, oldest first."""
+        return sorted([*self._blocked.values(), *self._active.values()], key=lambda pending: pending.started_ns)
+
+    def _find(self, batch_id: int) -> PendingBatch | None:
+        pending = self._active.get(batch_id)
+        return self._blocked.get(batch_id) if pending is None else pending
+
+    def _deliver(self, outcomes: bytes) -> None:
+        for _, batch_id, first, count, payload in split_outcomes(outcomes, (self._origin,)):
+            pending = self._find(batch_id)
+            if pending is None or first != pending.answered:
+                continue        # a copy, or the log has yet to deliver the replies before these
+            if pending.batch.scripts and pending.term == self._scripts_term:
+                self._known_scripts |= pending.batch.scripts
+            if not count:
+                self._block(pending, payload)
+                continue
+            pending.batch.deliver(payload, first, count)
+            pending.answered += count
+            if pending.is_done:
+                self._finish(pending)
+            elif pending.refusal is not None:
+                self._refused(batch_id, pending.refusal[0], pending.refusal[1])
+
+    def _block(self, pending: PendingBatch, payload: bytes) -> None:
+        if self._active.pop(pending.batch_id, None) is None:
+            return
+        timeout_ms = int.from_bytes(payload[:8], "little")
+        self._nbytes += len(payload) - 8 - len(pending.data)
+        pending.data, pending.is_blocked = payload[8:], True
+        pending.timeout_ns = pending.started_ns + timeout_ms * _MS if timeout_ms else 0
+        pending.repeat_at = self._now + self._parameters.request_timeout_ticks
+        pending.deadline = 0
+        self._blocked[pending.batch_id] = pending
+        self._check_blocked(pending)
+
+    def _refused(self, batch_id: int, executed: int, status: int) -> None:
+        pending = self._find(batch_id)
+        if pending is None:
+            return
+        if executed > pending.answered:
+            pending.refusal = (executed, status)
+        elif status == Status.TIMEOUT:      # cancelled, by the client or after a gap
+            self._retry(pending, 0)
+        elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
+            self._retry(pending, self._now + self._parameters.read_retry_ticks)
+        else:
+            self._fail(pending, status)
+
+    def _retry(self, pending: PendingBatch, not_before: int) -> None:
+        """Queue the requests that provably were not executed. `not_before` applies to the same leader only."""
+        if pending.batch_id in self._blocked:
+            pending.deadline = 0
+        self._end_attempt(pending)
+        pending.repeat_at = not_before
+        self._unsent.append(pending)
+        self.ingress.ingress.request_wake()
+
+    def _end_attempt(self, pending: PendingBatch) -> None:
+        self._active.pop(pending.batch_id, None)
+        self._blocked.pop(pending.batch_id, None)
+        pending.batch_id, pending.refusal, pending.has_gap = 0, None, False
+
+    def _finish(self, pending: PendingBatch) -> None:
+        self._end_attempt(pending)
+        self._nbytes -= len(pending.data)
+
+    def _fail(self, pending: PendingBatch, status: int) -> None:
+        if status != Status.TIMEOUT:
+            self._writes.failed += len(pending.batch) - pending.answered
+        pending.batch.waiters.fail(status, pending.answered)
+        pending.answered = len(pending.batch)
+        self._finish(pending)
+
+    # -- timeouts and failures -----------------------------------------------------------------------------------------
+
+    def tick(self, now: int) -> bool:
+        """Repeat or fail the batches that have waited too long. Return whether the node has to run."""
+        self._now = now
+        self._leader.follow_raft()
+        self._leader.tick(now)
+        if self.ingress.has_writes:
+            self._accept(self.ingress.take_writes())
+        for pending in list(self._active.values()):
+            if now >= pending.deadline:
+                self._fail(pending, Status.OUTCOME_UNKNOWN)
+            elif now >= pending.repeat_at and pending.batch_id:
+                self._send(pending)
+        self._run_timers()
+        return bool(self._unsent) or (self._leader.busy and not self._leader.is_waiting_for_log)
+
+    def _run_timers(self) -> None:
+        while self._timers and self._timers[0][0] <= self._now:
+            blocked = self._blocked.get(heapq.heappop(self._timers)[1])
+            if blocked is not None:
+                self._check_blocked(blocked)
+
+    def _check_blocked(self, pending: PendingBatch) -> None:
+        """End the wait of a blocked command if that is due, repeat it now and then, and set its next timer."""
+        now, parameters = self._now, self._parameters
+        left_ns = pending.timeout_ns - self._clock() if pending.timeout_ns else _NEVER
+        pending.cancelled = pending.cancelled or left_ns <= 0
+        if pending.cancelled or pending.has_gap:
+            if not pending.deadline:
+                pending.deadline, pending.repeat_at = now + parameters.request_timeout_ticks, now
+            elif now >= pending.deadline:
+                self._fail(pending, Status.OUTCOME_UNKNOWN)
+                return
+        if now >= pending.repeat_at:
+            self._send(pending)
+            if not pending.deadline:
+                pending.repeat_at = now + parameters.request_timeout_ticks
+        if pending.batch_id:        # a local leader answers immediately
+            due = pending.deadline or now + 1 + int(min(left_ns, _NEVER) / _MS / parameters.tick_ms)
+            heapq.heappush(self._timers, (max(now + 1, min(due, pending.repeat_at)), pending.batch_id))
+
+    def peer_linked(self, node_id: str) -> None:
+        """Repeat what may have been lost with the previous link to a node."""
+        self._leader.peer_linked(node_id)
+        for pending in self._attempts():
+            if pending.leader == node_id:
+                self._send(pending)
+
+    def auth_changed(self) -> None:
+        """Refuse the open batch, which would get the stamp of the new permissions."""
+        if self._guard.auth_required and self.ingress.has_writes:
+            self.ingress.take_writes().waiters.fail(Status.OVERLOADED)
+
+    def installed(self) -> None:
+        """Handle a snapshot, which may have replaced entries with replies. Only the leader can still send these."""
+        for pending in self._attempts():
+            pending.has_gap = True
+            if pending.batch_id in self._blocked:
+                self._withdraw(pending)
+
+    def stop(self) -> None:
+        """Fail all pending requests at shutdown."""
+        self._handle_applied()
+        self._leader.stop()
+        self.ingress.take_writes().waiters.fail(Status.SHUTTING_DOWN)
+        unsent, self._unsent = self._unsent, []
+        for pending in unsent:
+            self._fail(pending, Status.SHUTTING_DOWN)
+        for pending in self._attempts():
+            self._fail(pending, Status.OUTCOME_UNKNOWN)
