@@ -15,13 +15,17 @@ from typing import Protocol
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
 from fastkv._core.operations import OPERATIONS
+from fastkv._core.redis import commands
+from fastkv._core.redis.command_table import COMMANDS
 
 REQUEST_BOUNDS_S = BOUNDS_S
 """The upper bounds of the histogram buckets, in seconds."""
 
 OTHER = "other"
 """The `op` label of requests that were rejected before their operation was known."""
+commands.load()
 _OPS: dict[int, str] = {
+    **{command.metric: f"redis_{name.decode()}" for name, command in COMMANDS.items()},     # opcodes override some
     **{operation.opcode: operation.name for operation in OPERATIONS},
     Opcode.HELLO: "hello",
     Opcode.PING: "ping",

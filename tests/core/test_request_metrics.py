@@ -16,7 +16,7 @@ from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
 from fastkv._core.log.command import encode_command
 from tests.core.tcp import run, serving
 
-OPCODES, STATUSES = 64, 64
+OPCODES, STATUSES = 256, 64
 """Beyond them nothing is counted by itself."""
 WORK_S = 0.02
 """How long an answer takes here."""
@@ -31,10 +31,9 @@ def test_responses_and_durations_are_counted(answers: list[tuple[int, int, int]]
     sums: Counter[int] = Counter()
     for opcode, status, took_us in answers:
         stats.count(opcode, status, (stats.now_us - took_us) % 2**32)
-        counted = opcode if opcode < OPCODES else 0
-        totals[counted, min(status, STATUSES - 1)] += 1
-        buckets.setdefault(counted, [0] * (len(BOUNDS_S) + 1))[bisect_left(BOUNDS_S, took_us / 1e6)] += 1
-        sums[counted] += took_us
+        totals[opcode, min(status, STATUSES - 1)] += 1
+        buckets.setdefault(opcode, [0] * (len(BOUNDS_S) + 1))[bisect_left(BOUNDS_S, took_us / 1e6)] += 1
+        sums[opcode] += took_us
     assert stats.totals() == totals
     for opcode in buckets:
         counts, total_s = stats.latencies(opcode)
@@ -43,7 +42,7 @@ def test_responses_and_durations_are_counted(answers: list[tuple[int, int, int]]
 
 
 def test_every_opcode_and_status_is_counted_separately() -> None:
-    assert max(opcode for opcode in Opcode if opcode < Opcode.RAFT) < OPCODES
+    assert max(opcode for opcode in Opcode if opcode < Opcode.RAFT) < 64      # higher rows count Redis commands
     assert max(Status) < STATUSES - 1
     with pytest.raises(ValueError, match="it has no histogram"):
         RequestStats().latencies(OPCODES)
