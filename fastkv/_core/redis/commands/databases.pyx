@@ -80,7 +80,7 @@ cdef class Search:
         require_range_reads(c.workspace)
 
     cdef bytes read(self, bytes start, int64_t limit):
-        """Examine `limit` applied keys from `start`, and changed ones among them. Return the last, or None at the end."""
+        """Examine `limit` applied keys from `start`, and changed ones among them. Return the last if more follow."""
         cdef Workspace workspace = self.c.workspace
         cdef KeyBuffer buffer
         cdef bytes items, last = None, first = internal(self.c.db, start), position = first
