@@ -11,7 +11,6 @@ A cursor is only a position in the order of keys, so it does not name a database
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import random
 import re
 from collections.abc import AsyncIterator, Sequence
@@ -21,6 +20,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
+from fastkv._core.redis.commands.databases import cursor_for
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.errors import error_for_status
@@ -36,8 +36,6 @@ FIRST_KEY = b"\0"
 """The smallest possible key."""
 MATCH_STEPS = 4 << 20
 """Matching yields to other clients after this many steps. A key takes at most its length times that of the pattern."""
-EXACT_BITS = 53
-"""Some clients store numbers as doubles, which are exact up to this many bits."""
 DEFAULT_COUNT = 10
 """The number of keys that SCAN examines without COUNT."""
 RANDOMKEY_SAMPLE = 100
@@ -45,12 +43,6 @@ RANDOMKEY_SAMPLE = 100
 MAX_CURSOR = (1 << 64) - 1
 CHANNEL = b"\0scan-cursors"
 """The internal channel on which nodes share the keys of their cursors."""
-
-
-def cursor_for(key: bytes) -> int:
-    """Return the cursor for the position after `key`. It is never 0, which marks the start and the end of a scan."""
-    digest = hashlib.blake2b(key, digest_size=8).digest()
-    return int.from_bytes(digest, "little") >> (64 - EXACT_BITS) or 1
 
 
 def remember_cursor(clients: ClientRegistry, key: bytes) -> None:

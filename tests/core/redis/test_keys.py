@@ -1,0 +1,277 @@
+"""Commands on keys of any type and on whole databases, in the engine."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.codes import MAX_KEYS_PER_ENTRY, Kind, LeaseOp, Status
+from fastkv._core.frontend.acl import Grants
+from fastkv._core.log.command import encode_command
+from fastkv._core.redis.commands.databases import cursor_for
+from fastkv._core.state.store_lookup import WouldBlock
+from fastkv.service.principal import Caller
+from tests.core.redis.differential import installed, kind_only, parse, unordered
+from tests.core.redis.local import LocalEngine, words
+from tests.core.redis.test_strings import KEYS, TIMES, expiry_command, other_type
+from tests.core.test_apply import batch_of
+from tests.core.test_transactions import lease
+from tests.seeds import seeds
+
+OK = b"+OK\r\n"
+DATABASES = [0, 0, 0, 1, 1, 1, 15, 16, -1, "x", "01", 2**31, -(2**31) - 1]
+PATTERNS = ["*", "*", "a*", "?", "[a-b]", "k*k", b"\xff*", "", "\\a", "b"]
+
+
+def key_command(rng):
+    key, other, db = rng.choice(KEYS), rng.choice(KEYS), rng.choice(DATABASES)
+    members = [f"{number:0100}" for number in range(200)]
+    scan_options = [[], ["match", rng.choice(PATTERNS)], ["TYPE", rng.choice(["string", "LIST", "zset", "odd"])]]
+    return rng.choice([
+        ["set", key, "value"],
+        other_type(rng, key),
+        [rng.choice(["rpush", "sadd"]), key, *members],
+        [rng.choice(["del", "unlink", "exists", "touch", "mget"]), *rng.choices([*KEYS, ""], k=rng.randrange(4))],
+        ["type", key],
+        [rng.choice(["rename", "renamenx"]), key, other],
+        ["copy", key, other, *rng.choice([[], ["replace"], ["REPLACE", "db", db], ["db", db], ["db"], ["odd"]])],
+        ["move", key, db],
+        expiry_command(rng, key),
+        ["select", db],
+        ["keys", rng.choice(PATTERNS)],
+        ["scan", 0, "count", 100, *rng.choice(scan_options)],
+        ["scan", *rng.choice([["x"], [0, "count", rng.choice([0, "x"])], [0, "match"], [0, 1, 2]])],
+        rng.choice([["dbsize"], ["randomkey"], ["time"], ["echo", key], ["ping", *KEYS[: rng.randrange(3)]]]),
+        rng.choice([["flushdb"], ["flushall", "ASYNC"], ["flushdb", "odd"], *[["publish", "", "message"]] * 5]),
+    ])  # fmt: skip
+
+
+def object_command(rng):
+    key = rng.choice("abcdefgh")
+    element = rng.choice([rng.randrange(1000)] * 8 + ["text", "x" * 44, "x" * 45, "x" * 64, "x" * 65])
+    many = [number for number in range(rng.choice([1, 128, 129, 512, 513])) for _ in range(2)]
+    return rng.choice([
+        [rng.choice(["set", "sadd", "rpush"]), key, element],
+        [rng.choice(["hset", "zadd"]), key, 10**6 + rng.randrange(10**6), element],
+        [rng.choice(["hset", "zadd", "sadd"]), key, *many],
+        other_type(rng, key),
+        ["del", key],
+        *[["object", "ENCODING", key]] * 3,
+        ["object", rng.choice(["refcount", "idletime", "odd", "help"]), *[key] * rng.randrange(3)],
+        ["memory", "usage", key, *rng.choice([[], ["samples", rng.choice([0, 3, -1, "x"])], ["samples"], ["odd", 1]])],
+    ])  # fmt: skip
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(20, quick=1))
+def test_random_commands_are_answered_as_by_redis(compare, seed):
+    normalise = {"keys": unordered, "scan": lambda reply: (reply.value[0], unordered(reply.value[1]))}
+    normalise |= {"randomkey": kind_only, "time": kind_only}
+    compare(key_command, seed, normalise=TIMES | normalise, events=True)
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(5, quick=1))
+def test_objects_are_described_as_by_redis(compare, seed):
+    estimates = ["object refcount", "object idletime", "object help", "memory"]
+    compare(object_command, seed, count=500, normalise=dict.fromkeys(estimates, kind_only))
+
+
+def fill(redis, count, **options):
+    keys = [b"key:%05d" % number for number in range(count)]
+    for first in range(0, count, 10_000):
+        assert redis("mset", *(word for key in keys[first : first + 10_000] for word in (key, b"v")), **options) == OK
+    return keys
+
+
+def listed(reply):
+    return [each.value for each in reply.value]
+
+
+def test_memory_usage_grows_with_a_collection():
+    redis = LocalEngine()
+    redis("rpush", "list", *[b"x" * 100] * 1000)
+    assert 100_000 <= int(parse(redis("memory usage list")).value) <= 110_000
+
+
+# -- collections, leases and permissions -------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("command", ["rename list other", "move list 1", "expire list 100"])
+def test_moving_or_expiring_a_collection_leaves_its_pages_alone(command):
+    redis = LocalEngine()
+    redis("rpush", "list", *[b"x" * 100] * 5000)
+    pages, before = redis.private_records, redis.log_bytes
+    assert redis(command) in (OK, b":1\r\n")
+    assert redis.private_records == pages
+    assert redis.log_bytes - before < 5000
+
+
+def with_leased(keys):
+    """Return an engine with these keys attached to lease 7."""
+    redis = LocalEngine()
+    redis.now_ms = 1
+    puts = [(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"1", lease=7)) for key in keys]
+    for table in (redis.table, redis.follower):
+        table.apply(batch_of([lease(LeaseOp.GRANT_WITH_ID, 7, 60_000), *puts]), 0, 1 + len(puts), 1)
+    return redis
+
+
+@pytest.mark.parametrize(
+    ("command", "key", "keeps"),
+    [
+        *((command, b"key", True) for command in ("incr key", "append key 1", "setbit key 0 1", "set key 2 keepttl")),
+        *((command, b"key", False) for command in ("set key 2", "getset key 2", "persist key", "expire key 100")),
+        ("rename key new", b"new", True),
+        ("copy key new", b"new", True),
+    ],
+)
+def test_a_key_keeps_its_lease_where_redis_keeps_the_ttl(command, key, keeps):
+    redis = with_leased([b"key"])
+    assert redis("ttl key") == b":-1\r\n"
+    assert not redis(command).startswith(b"-")
+    assert (int.from_bytes(redis.table.get(key)[24:32], "little") == 7) == keeps
+
+
+def test_copies_cannot_overfill_a_lease():
+    redis = with_leased([b"%d" % number for number in range(MAX_KEYS_PER_ENTRY - 1)])
+    assert redis.multi("copy 0 a", "copy 0 b") == b"-ERR a lease is limited to 25000 keys\r\n"
+    assert redis("copy 0 a") == b":1\r\n"
+    assert redis("rename a b") == OK
+
+
+def is_permitted(command, reads, writes):
+    redis, grants = LocalEngine(), Grants("user")
+    redis("mset a 1 b 2")
+    grants.replace(*([(key.encode(), key.encode() + b"\0") for key in keys] for keys in (reads, writes)))
+    request = redis.submit([words([command])], watches=(), caller=Caller("user", grants))
+    redis.run()
+    return request.status != Status.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize(
+    ("command", "reads", "writes"),
+    [
+        *((f"{name} a", "a", "") for name in ("get", "exists", "ttl", "type", "strlen", "bitcount", "watch")),
+        *((command, "", "a") for command in ("set a 1", "set a 1 nx px 9", "del a", "expire a 9", "publish a hi")),
+        *((command, "a", "a") for command in ("incr a", "set a 1 get", "getdel a", "getex a ex 9", "setbit a 0 1")),
+        ("object encoding a", "a", ""),
+        ("mget a b", "ab", ""),
+        ("mset a 1 b 2", "", "ab"),
+        ("rename a b", "a", "ab"),
+        ("copy a b replace", "a", "b"),
+        ("bitop not b a", "a", "b"),
+    ],
+)
+def test_a_command_needs_exactly_these_permissions(command, reads, writes):
+    assert is_permitted(command, reads, writes)
+    for key in reads:
+        assert not is_permitted(command, reads.replace(key, ""), "ab")
+    for key in writes:
+        assert not is_permitted(command, "ab", writes.replace(key, ""))
+
+
+@pytest.mark.parametrize(
+    "command", ["keys *", "keys a*", "scan 0", "randomkey", "flushdb", "flushall", "move a 1", "copy a a db 1"]
+)
+def test_permission_for_the_existing_keys_does_not_cover_a_range_or_another_database(command):
+    assert not is_permitted(command, "ab", "ab")
+
+
+# -- whole databases ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("db", [0, 15])
+def test_range_reads_see_the_transaction_and_hide_expired_keys_and_pages(db):
+    redis = LocalEngine()
+    keys = fill(redis, 600, db=db)
+    redis("set elsewhere 1", db=1)
+    redis("set expired 1 px 5", db=db)
+    redis.now_ms += 5
+    push = ["rpush", "list", *[b"x" * 100] * 500]
+    *_, found, _, size = redis.multi("del key:00300", "set a 1", push, "keys *", "exists expired", "dbsize", db=db)
+    assert listed(parse(found)) == [b"a", *keys[:300], *keys[301:], b"list"]
+    assert size == b":601\r\n"
+
+
+def test_a_scan_returns_each_key_once_while_they_are_deleted():
+    redis = LocalEngine()
+    keys, seen, cursor = fill(redis, 700), [], None
+    while cursor != b"0":
+        cursor, page = parse(redis.multi(["scan", cursor or 0, "count", 300])[0]).value
+        cursor = cursor.value
+        assert 0 < len(page.value) <= 300
+        seen += listed(page)
+        redis("del", seen[-1])
+    assert seen == keys
+
+
+def test_a_scan_finds_a_cursor_that_was_issued_elsewhere_or_else_restarts():
+    redis = LocalEngine()
+    redis("mset first 1 second 2 third 3")
+    found, unknown = redis.multi(["scan", cursor_for(b"second")], ["scan", cursor_for(b"gone")])
+    assert listed(parse(found).value[1]) == [b"third"]
+    assert listed(parse(unknown).value[1]) == [b"first", b"second", b"third"]
+
+
+def test_randomkey_reaches_late_keys_and_skips_deleted_ones():
+    redis = LocalEngine()
+    keys = fill(redis, 1000)
+    chosen = {parse(reply).value for reply in redis.multi(*["randomkey"] * 100)}
+    assert chosen <= set(keys)
+    assert min(chosen) < keys[250] < keys[750] < max(chosen)
+    _, *replies = redis.multi(["del", *keys[:400], *keys[401:]], *["randomkey"] * 10)
+    assert {parse(reply).value for reply in replies} == {keys[400]}
+
+
+def test_a_message_is_published_only_if_its_transaction_commits():
+    redis = LocalEngine()
+    redis.engine.count_subscribers = len
+    assert redis.multi("publish lost 1", ["set", "", 1]).startswith(b"-ERR key length")
+    assert redis.multi("publish news 2", ["publish", b"c" * 5000, 3]) == [b":4\r\n", b":5000\r\n"]
+    assert redis.table.effects.messages == [(b"news", b"2"), (b"c" * 5000, b"3")]
+
+
+def test_time_and_watch_report_the_cluster_time_and_revision():
+    redis = LocalEngine()
+    redis("set key 1")
+    redis.now_ms = 1_800_000_000_123
+    assert listed(parse(redis.multi("time")[0])) == [b"1800000000", b"123000"]
+    assert redis("watch key missing") == b":%d\r\n" % redis.table.revision
+
+
+# -- limits ------------------------------------------------------------------------------------------------------------
+
+
+def test_a_command_changes_up_to_25000_keys_and_is_otherwise_refused_as_a_whole():
+    redis = LocalEngine()
+    keys = [b"%d" % number for number in range(MAX_KEYS_PER_ENTRY + 1)]
+    pairs = [word for key in keys for word in (key, b"v")]
+    refusal = b"-ERR the request would change more than 25000 keys"
+    assert redis("mset", *pairs).startswith(refusal)
+    assert redis.table.user_key_count == 0
+    assert redis("mset", *pairs[2:]) == OK
+    redis("set 0 v", db=1)
+    assert redis.multi("flushall").startswith(refusal)
+    redis("set 0 v")
+    assert redis("del", *keys).startswith(refusal)
+    assert redis("mget", *keys) == b"*25001\r\n" + b"$1\r\nv\r\n" * 25_001
+    assert redis("del", *keys[1:]) == b":25000\r\n"
+    assert redis.table.user_key_count == 2
+
+
+def test_mget_of_cold_keys_waits_for_the_disk_once_and_looks_each_key_up_twice():
+    fetched, lookups = set(), []
+
+    def peek(key):
+        lookups.append(key)
+        if key not in fetched:
+            raise WouldBlock(key)
+
+    redis, keys = LocalEngine(store_peek=peek), [b"%d" % number for number in range(1000)]
+    request = redis.submit([[b"mget", *keys]])
+    assert redis.executor.run(redis.now_ms) is None
+    fetched.update(redis.table.take_fetch_queue())
+    assert fetched == set(keys)
+    redis.run()
+    assert request.reply == b"*1000\r\n" + b"$-1\r\n" * 1000
+    assert len(lookups) <= 2 * len(keys) + 5

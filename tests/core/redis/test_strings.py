@@ -1,0 +1,193 @@
+"""Strings, counters, bits and expiry in the engine."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from tests.core.redis.differential import installed, within
+from tests.core.redis.local import LocalEngine
+from tests.seeds import seeds
+
+KEYS = [b"a", b"b", b"c", b"\xff\0", b"k" * 4096]
+NUMBERS = [
+    b"0", b"1", b"-1", b"7", b"12", b"-12", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808",
+    b"92233720368547758070", b"", b"+1", b"01", b"-0", b" 1", b"1 ", b"x",
+]  # fmt: skip
+FLOATS = [
+    b"0.1", b"-0.1", b"5e3", b"3.0", b"1e-17", b"1e-18", b"1e20", b"123456789.123456789", b"inf", b"-inf", b"nan",
+    b".5", b"5.", b".", b"-.25e1", b"+2", b"1e5000", b"1e-5000", b"1e300", b"1e", b"3.14159265358979323846",
+    b"0e999999", b"0x10",
+]  # fmt: skip
+DATA = [b"", b"hello", b"foobar\r\n", b"\0\xff", b"x" * 70, b"\0" * 20 + b"\1", b"\xff" * 21, *NUMBERS, *FLOATS]
+TIMES = {"ttl": within(60), "pttl": within(60_000), "expiretime": within(60), "pexpiretime": within(60_000)}
+WRONG_TYPES = [["rpush", "x"], ["hset", "f", "v"], ["sadd", "m"], ["zadd", 1, "m"], ["xadd", "1-1", "f", "v"]]
+
+
+def number(rng, limit=20):
+    return rng.choice(NUMBERS) if rng.random() < 0.2 else rng.randint(-limit, limit)
+
+
+def moment(rng, *, in_ms, absolute):
+    """Return a time that is neither soon nor near another, so that the two servers' clocks cannot disagree on it."""
+    if rng.random() < 0.2:
+        return rng.choice([0, -1, -(2**63), "x", "", *[2**63 - 1] * (not absolute or not in_ms)])
+    seconds = rng.randrange(1, 10**6) * 1000
+    if absolute:
+        seconds = int(time.time()) + seconds * rng.choice([1, 1, 1, -1]) + 500
+    return seconds * 1000 if in_ms else seconds
+
+
+def timed_option(rng):
+    name = rng.choice(["EX", "px", "exat", "PXAT"])
+    option = [name, moment(rng, in_ms=name[0] in "pP", absolute=len(name) == 4)]
+    return option[:1] if rng.random() < 0.03 else option
+
+
+def options(rng, *likely):
+    found = []
+    while rng.random() < 0.5:
+        found += timed_option(rng) if rng.random() < 0.4 else [rng.choice([*likely * 3, "get", "persist", "NX", "odd"])]
+    return found
+
+
+def expiry_command(rng, key):
+    name = rng.choice(["expire", "PEXPIRE", "expireat", "pexpireat"])
+    conditions = rng.choices(["nx", "XX", "gt", "LT"] * 2 + ["odd"], k=rng.choice([0, 0, 1, 1, 2]))
+    change = [name, key, moment(rng, in_ms=name[0] in "pP", absolute=name.endswith("at")), *conditions]
+    return rng.choice([change, change, [rng.choice([*TIMES, "persist"]), key]])
+
+
+def other_type(rng, key):
+    name, *rest = rng.choice(WRONG_TYPES)
+    return [name, key, *rest]
+
+
+def string_command(rng):
+    key, data = rng.choice(KEYS), rng.choice(DATA)
+    pairs = [word for _ in range(rng.randint(1, 3)) for word in (rng.choice(KEYS), rng.choice(DATA))]
+    lcs_options = [["len"], ["idx"], ["IDX"], ["minmatchlen", number(rng, 3)], ["withmatchlen"], ["minmatchlen"]]
+    letters = "".join(rng.choices("abc", k=rng.randrange(30)))
+    return rng.choice([
+        ["set", key, data, *options(rng, "nx", "xx", "get", "keepttl")],
+        ["set", key, data, *options(rng, "keepttl")],
+        ["mset", key, letters, rng.choice(KEYS), letters[::-1]],
+        ["getex", key, *options(rng, "persist")],
+        [rng.choice(["setnx", "getset", "append"]), key, data],
+        ["setex", key, moment(rng, in_ms=False, absolute=False), data],
+        ["psetex", key, moment(rng, in_ms=True, absolute=False), data],
+        [rng.choice(["get", "getdel", "strlen", "incr", "decr", "del"]), key],
+        [rng.choice(["incrby", "decrby"]), key, number(rng)],
+        ["incrbyfloat", key, rng.choice(FLOATS + NUMBERS)],
+        [rng.choice(["getrange", "substr"]), key, number(rng), number(rng)],
+        ["setrange", key, number(rng), data],
+        ["mget", *rng.choices(KEYS, k=rng.randint(1, 4))],
+        [rng.choice(["mset", "msetnx"]), *pairs],
+        ["lcs", key, rng.choice(KEYS), *(word for each in rng.sample(lcs_options, rng.randrange(4)) for word in each)],
+        expiry_command(rng, key),
+        expiry_command(rng, key),
+        other_type(rng, key),
+        [rng.choice(["get", "SET", "mset", "msetnx", "getex", "incr"]), *rng.choices("abc", k=rng.randrange(5))],
+    ])  # fmt: skip
+
+
+def bitfield_step(rng):
+    width = rng.choice([1, 2, 5, 8, 13, 32, 62, 63, 64])
+    kind = rng.choice("iu") + str(width) if rng.random() < 0.97 else rng.choice(["i0", "i65", "I8", "u", ""])
+    offset = rng.choice([rng.randrange(100), f"#{rng.randrange(4)}"])
+    if rng.random() < 0.03:
+        offset = rng.choice([-1, "#", "#-1", 2**32, "x"])
+    edge = rng.choice([1, -1]) * 2 ** rng.choice([width - 1, width]) + rng.randint(-1, 1)
+    operand = rng.choice([rng.randint(-9, 9), max(min(edge, 2**63 - 1), -(2**63))])
+    return rng.choice([
+        ["get", kind, offset],
+        ["SET", kind, offset, max(operand, -(2**62))],      # Redis saturates lower values at the field's maximum
+        ["incrby", kind, offset, operand],
+        ["overflow", rng.choice(["wrap", "SAT", "fail"] * 9 + ["odd"])],
+    ])[: 1 if rng.random() < 0.02 else 4]  # fmt: skip
+
+
+def bit_command(rng):
+    key, limit = rng.choice(KEYS), rng.choice([5, 30, 300])
+    bounds = [number(rng, limit), number(rng, limit), rng.choice(["bit", "BYTE", "bit", "odd"]), "more"]
+    bounds = bounds[: rng.choice([0, 1, 2, 2, 3, 3, 3, 4])]
+    steps = [word for _ in range(rng.randrange(5)) for word in bitfield_step(rng)]
+    bit = rng.choice([0, 1] * 5 + [2, "x", "01"])
+    return rng.choice([
+        ["set", key, rng.choice([*DATA[:7], rng.randbytes(rng.randrange(40))])],
+        rng.choice([["del", key], ["expire", key, 10_000], ["ttl", key], ["get", key], other_type(rng, key)]),
+        ["setbit", key, number(rng, limit), bit],
+        ["getbit", key, number(rng, limit)],
+        ["bitcount", key, *bounds],
+        ["bitpos", key, bit, *bounds],
+        ["bitop", rng.choice(["and", "OR", "xor", "not", "odd"]), key, *rng.choices(KEYS, k=rng.randrange(4))],
+        ["bitfield", key, *steps],
+        [rng.choice(["bitfield", "bitfield_ro"]), key, *steps],
+    ])  # fmt: skip
+
+
+@installed
+@pytest.mark.parametrize("generate", [string_command, bit_command])
+@pytest.mark.parametrize("seed", seeds(20, quick=1))
+def test_random_commands_are_answered_as_by_redis(compare, generate, seed):
+    compare(generate, seed, normalise=TIMES)
+
+
+@installed
+@pytest.mark.parametrize("generate", [string_command, bit_command])
+def test_keyspace_events_are_those_of_redis(compare, generate):
+    def command(rng):
+        """Avoid SET with a past deadline, which deletes here, and a BITFIELD that only grows a string."""
+        found = generate(rng)
+        return ["get", "a"] if found[0] != "getex" and {"exat", "PXAT", "fail"} & set(found) else found
+
+    compare(command, 100, normalise=TIMES, events=True)
+
+
+def test_a_key_expires_at_its_deadline():
+    redis = LocalEngine()
+    assert redis("set lock mine nx px 1500") == b"+OK\r\n"
+    redis.now_ms += 1499
+    assert redis.multi("pttl lock", "set lock yours nx px 10") == [b":1\r\n", b"$-1\r\n"]
+    redis.now_ms += 1
+    assert redis.multi("pttl lock", "set lock yours nx keepttl", "pttl lock") == [b":-2\r\n", b"+OK\r\n", b":-1\r\n"]
+
+
+@pytest.mark.parametrize("command", [f"pexpireat key {2**63 - 1}", f"set key 1 ex {2**50}", f"getex key pxat {2**62}"])
+def test_a_deadline_is_capped_at_the_year_9999(command):
+    redis = LocalEngine()
+    redis("set key 1")
+    redis(command)
+    assert redis("pexpiretime key") == b":253402300799999\r\n"
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["append k x", "setrange k 500 x", "setbit k 9 1", "bitfield k incrby u8 80 1", "expire k 9", "getex k ex 9"],
+)
+def test_a_small_edit_of_a_long_string_takes_little_space_in_the_log(command):
+    redis = LocalEngine()
+    redis("set", "k", bytes(100_000))
+    before = redis.log_bytes
+    reply = redis(command)
+    assert 0 < redis.log_bytes - before - len(reply) < 500
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["append key x", "setrange key 100 x", "setrange key 500000000 x", "setbit key 800 0", "bitfield key set u8 793 1"],
+)
+def test_a_string_cannot_grow_beyond_the_limit(command):
+    redis = LocalEngine(value_limit_bytes=100)
+    assert redis("setrange key 99 x") == b":100\r\n"
+    assert redis.multi("set other 1", command).startswith(b"-ERR string exceeds maximum allowed size")
+    assert redis.multi("strlen key", "exists other") == [b":100\r\n", b":0\r\n"]
+
+
+def test_lcs_refuses_a_table_that_is_too_large():
+    redis = LocalEngine()
+    redis("mset", "a", b"x" * 500, "b", b"x" * 501, "long", bytes(1 << 20))
+    assert redis("lcs a a len") == b":500\r\n"
+    assert redis("lcs long missing len") == b":0\r\n"
+    assert redis("lcs a b len").startswith(b"-ERR Insufficient memory")
