@@ -1,30 +1,182 @@
-"""EVAL and EVALSHA, and the script cache of a node."""
+"""EVAL and EVALSHA, and the script cache of a node.
+
+As in Redis, a script that fails keeps its earlier writes. One that exceeds a limit changes nothing.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t
+
+from fastkv._core.redis.arguments cimport to_integer
+from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, WRITES
+from fastkv._core.redis.lua.interpreter cimport Interpreter
+from fastkv._core.redis.workspace cimport Pages, Workspace
 
 import hashlib
+from collections import OrderedDict
+
+from fastkv._core.redis.command_table import NO_KEYS
+from fastkv._core.redis.errors import Abort, ReplyError
+
+MAX_SCRIPTS = 10_000
+MAX_SCRIPT_BYTES = 32 << 20
+"""The limit on the total source size. Beyond either limit, the least recently used script is evicted."""
+
+cdef enum:
+    SHA_BYTES = 40
+    MAX_SHEBANG_BYTES = 1024
+
+cdef bytes NOT_CACHED = b"NOSCRIPT No matching script. Please use EVAL."
+cdef tuple FLAGS = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 
 
+@cython.final
+cdef class Script:
+    cdef bytes name
+    cdef bytes source
+    cdef Py_ssize_t code_offset     # after the shebang; 0 without one, and until it is parsed
+    cdef bint no_writes
+
+    cdef int parse_shebang(self) except -1:
+        cdef Py_ssize_t end = self.source.find(b"\n", 0, MAX_SHEBANG_BYTES)
+        if end < 0:
+            raise ReplyError(b"ERR Invalid script shebang")
+        words = self.source[:end].split()
+        if words[0] != b"#!lua":
+            raise ReplyError(b"ERR Unexpected engine in script shebang: " + words[0])
+        for option in words[1:]:
+            if not option.startswith(b"flags="):
+                raise ReplyError(b"ERR Unknown lua shebang option: " + option)
+            for flag in option[6:].split(b",") if option[6:] else ():
+                if flag not in FLAGS:
+                    raise ReplyError(b"ERR Unexpected flag in script shebang: " + flag)
+                self.no_writes |= flag == b"no-writes"
+        self.code_offset = end
+        return 0
+
+
+@cython.final
 cdef class Scripts:
     """The scripts that a node has received, by their SHA-1 in lower-case hexadecimal."""
 
-    cdef dict sources
+    cdef object cached              # the least recently used first
+    cdef Py_ssize_t nbytes
+    cdef Interpreter interpreter    # None until it is needed
 
     def __cinit__(self):
-        self.sources = {}
+        self.cached = OrderedDict()
+
+    def __len__(self):
+        return len(self.cached)
 
     def add(self, bytes source not None):
         """Cache a script without compiling it, and return its SHA-1."""
-        name = hashlib.sha1(source).hexdigest().encode()
-        self.sources[name] = source
-        return name
+        return self.keep(self.script_for(source))
 
     def load(self, bytes source not None):
-        """Compile and cache a script, and return its SHA-1. Raises ReplyError if it is invalid."""
-        return self.add(source)
+        """Compile and cache a script, and return its SHA-1. Raises ReplyError if it is invalid or exceeds a limit."""
+        cdef Script script = self.script_for(source)
+        try:
+            self.compile(Workspace.__new__(Workspace), script)      # an empty workspace still limits the time
+        except Abort as abort:
+            raise ReplyError(abort.text) from None
+        return self.keep(script)
 
     def source(self, bytes name not None):
         """Return the source of a script, or None if it is not cached. `name` may be in any case."""
-        return self.sources.get(name.lower())
+        cdef Script script = self.find(name)
+        return None if script is None else script.source
 
     def flush(self):
         """Evict all scripts."""
-        self.sources.clear()
+        self.cached.clear()
+        self.nbytes, self.interpreter = 0, None
+
+    cdef Script find(self, bytes name):
+        script = (<dict>self.cached).get(name)
+        return (<dict>self.cached).get(name.lower()) if script is None else script
+
+    cdef Script script_for(self, bytes source):
+        """Return the cached script with this source, or a new one."""
+        cdef bytes name = hashlib.sha1(source).hexdigest().encode()
+        cdef Script script = self.find(name)
+        if script is None:
+            script = Script.__new__(Script)
+            script.name, script.source = name, source
+        return script
+
+    cdef bytes keep(self, Script script):
+        """Cache a script as the most recently used, and return its name."""
+        if script.name in <dict>self.cached:
+            self.cached.move_to_end(script.name)
+            return script.name
+        self.cached[script.name] = script
+        self.nbytes += len(script.source)
+        while len(self.cached) > MAX_SCRIPTS or self.nbytes > MAX_SCRIPT_BYTES:
+            self.nbytes -= len((<Script>self.cached.popitem(last=False)[1]).source)
+        return script.name
+
+    cdef int compile(self, Pages meter, Script script) except -1:
+        """Return the script's function in the interpreter. Replacing a full interpreter frees the evicted scripts."""
+        if not script.code_offset and script.source.startswith(b"#!"):
+            script.parse_shebang()
+        if self.interpreter is None or self.interpreter.is_full():
+            self.interpreter = Interpreter()
+        return self.interpreter.compile(meter, script.name, script.source, script.code_offset)
+
+
+cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) except -1:
+    cdef Scripts scripts = <Scripts>c.scripts
+    cdef bytes given = arguments[1]
+    cdef bint was_read_only = c.read_only
+    cdef Interpreter interpreter
+    cdef int64_t key_count
+    cdef Script script
+    cdef int function
+    if by_name and len(given) != SHA_BYTES:
+        raise ReplyError(NOT_CACHED)
+    key_count = to_integer(arguments[2])
+    if key_count > len(arguments) - 3:
+        raise ReplyError(b"ERR Number of keys can't be greater than number of args")
+    if key_count < 0:
+        raise ReplyError(b"ERR Number of keys can't be negative")
+    c.workspace.spend(10 + len(given) // 64)
+    script = scripts.find(given) if by_name else scripts.script_for(given)
+    if script is None:
+        raise ReplyError(NOT_CACHED)
+    function = scripts.compile(c.workspace, script)
+    scripts.keep(script)
+    if read_only and script.code_offset and not script.no_writes:
+        raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
+    interpreter = scripts.interpreter
+    c.read_only = was_read_only or read_only or script.no_writes
+    try:
+        return interpreter.execute(c, script.name, function, arguments, key_count)
+    finally:
+        c.read_only = was_read_only
+
+
+cdef int eval_source(Context c, list arguments) except -1:
+    return evaluate(c, arguments, False, False)
+
+
+cdef int eval_ro(Context c, list arguments) except -1:
+    return evaluate(c, arguments, False, True)
+
+
+cdef int evalsha(Context c, list arguments) except -1:
+    return evaluate(c, arguments, True, False)
+
+
+cdef int evalsha_ro(Context c, list arguments) except -1:
+    return evaluate(c, arguments, True, True)
+
+
+register(eval_source, -3, WRITES | NO_SCRIPT, NO_KEYS, "EVAL script count key … argument …: run a Lua script.")
+register(eval_ro, -3, NO_SCRIPT, NO_KEYS, "EVAL_RO script count key … argument …: run a Lua script that only reads.")
+register(
+    evalsha, -3, WRITES | NO_SCRIPT | NAMES_SCRIPT, NO_KEYS,
+    "EVALSHA sha1 count key … argument …: run a cached Lua script.")
+register(
+    evalsha_ro, -3, NO_SCRIPT | NAMES_SCRIPT, NO_KEYS,
+    "EVALSHA_RO sha1 count key … argument …: run a cached Lua script that only reads.")

@@ -1,0 +1,43 @@
+# Compiles and runs scripts. See interpreter.pyx.
+
+cimport cython
+
+from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.lua.capi cimport Function
+from fastkv._core.redis.lua.limits cimport Vm
+from fastkv._core.redis.workspace cimport Pages
+
+
+# What the functions that Lua calls know about the current compilation or script. All pointers are borrowed.
+cdef struct Run:
+    Vm vm                           # first, so that its address is that of the whole
+    const char* name
+    const char* source
+    size_t source_bytes
+    void* arguments                 # the list
+    Py_ssize_t key_count
+    int function                    # its index in the registry
+    int client_protocol
+    int script_protocol
+    bint failed                     # the text is an error message, not a reply
+
+
+@cython.final
+cdef class Interpreter:
+    cdef Run run
+    cdef dict functions             # by the script's name: its index in the registry
+    cdef size_t base_bytes          # the memory of the libraries and the compiled scripts
+    cdef Context context
+    cdef Pages meter
+    cdef object interruption
+    cdef double charged_s           # the CPU time up to which the script's work has been counted, or 0
+
+    # Return whether the compiled scripts take so much memory that the interpreter should be replaced.
+    cdef bint is_full(self) noexcept
+    # Compile a script from an offset on, unless that has been done. Raises ReplyError if it is invalid.
+    cdef int compile(self, Pages meter, bytes name, bytes source, Py_ssize_t offset) except -1
+    # Run the function that `compile` returned and write its reply. Keys and arguments start at index 3.
+    cdef int execute(self, Context c, bytes name, int function, list arguments, Py_ssize_t key_count) except -1
+    cdef int call_limited(self, Pages meter, Function function) except -1
+    cdef int charge_time(self) except -1
+    cdef void clean_up(self) noexcept

@@ -1,0 +1,529 @@
+"""Compiles and runs scripts, and implements their `redis` library."""
+
+cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t
+from libc.string cimport memcpy, strcmp, strlen
+
+from fastkv._core.frontend.acl cimport Denial
+from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.lua.binary cimport open_bit, open_struct
+from fastkv._core.redis.lua.capi cimport (
+    Debug, Function, GC_COLLECT, GLOBALS, NUMBER, REGISTRY, RUNTIME_ERROR, STRING, State, TABLE, load_api, lua,
+)
+from fastkv._core.redis.lua.cjson cimport open_cjson, reset_cjson
+from fastkv._core.redis.lua.cmsgpack cimport open_cmsgpack
+from fastkv._core.redis.lua.conversion cimport Protocols, push_error, push_field, push_reply, put_reply, wrap_in_table
+from fastkv._core.redis.lua.limits cimport (
+    BYTES_PER_WORK, INTERRUPTED, MEMORY_BYTES, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, compile_text, define,
+    open_vm, put, release_text, run_limited, spend, vm_of,
+)
+from fastkv._core.redis.lua.sandbox cimport ERROR_HANDLER, GLOBAL_VALUES, open_standard_libraries, protect_globals
+from fastkv._core.redis.reply cimport format_double
+from fastkv._core.redis.workspace cimport Pages
+
+import hashlib
+import logging
+import time
+
+from fastkv._core.redis.errors import Abort, ReplyError
+
+
+cdef extern from "Python.h" nogil:
+    # These macros only read memory, so frames that Lua may leave can use them.
+    void* list_item "PyList_GET_ITEM"(void* items, Py_ssize_t index)
+    Py_ssize_t list_size "PyList_GET_SIZE"(void* items)
+    const char* bytes_data "PyBytes_AS_STRING"(void* data)
+    Py_ssize_t bytes_size "PyBytes_GET_SIZE"(void* data)
+
+
+log = logging.getLogger(__name__)
+
+cdef enum:
+    MAX_COMPILED_BYTES = 16 << 20
+    MAX_ARGUMENT_BYTES = 32 << 20   # of one command; each argument is a copy
+    MAX_REPLY_BYTES = 64 << 20
+    MAX_LOGGED_BYTES = 4096
+    IDLE_GARBAGE_BYTES = 4 << 20
+    FIRST_KEY = 3
+
+cdef tuple LOG_LEVELS = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
+# Commands of Redis that concern a connection or the server, and which the engine therefore does not have.
+cdef frozenset CONNECTION_COMMANDS = frozenset(b"""
+    acl auth bgrewriteaof bgsave client cluster config debug discard exec function hello monitor multi psubscribe
+    punsubscribe quit replicaof reset role save script shutdown slaveof ssubscribe subscribe sunsubscribe unsubscribe
+    unwatch wait watch command info pubsub""".split())
+
+# -- Python work; nothing here may raise a Lua error -------------------------------------------------------------------
+
+
+cdef void interrupt(Vm* vm, object error) noexcept:
+    (<Interpreter>vm.owner).interruption = error
+    vm.outcome = INTERRUPTED
+
+
+cdef bint is_late(Vm* vm) noexcept with gil:
+    try:
+        (<Interpreter>vm.owner).charge_time()
+        (<Interpreter>vm.owner).meter.check_time()
+    except BaseException as error:
+        interrupt(vm, error)
+    return vm.outcome != RUNNING
+
+
+cdef list read_arguments(State L, Vm* vm):
+    """Return the arguments of a Lua function, which are strings and numbers."""
+    cdef list arguments = []
+    cdef size_t nbytes = 0, total = 0
+    cdef const char* text
+    cdef int i
+    for i in range(1, lua.gettop(L) + 1):
+        if lua.type(L, i) == NUMBER:
+            arguments.append(format_double(lua.tonumber(L, i)))
+            continue
+        text = lua.tolstring(L, i, &nbytes)
+        total += nbytes
+        if total > MAX_ARGUMENT_BYTES:
+            raise Abort(b"ERR the arguments of a command exceed %d bytes" % MAX_ARGUMENT_BYTES)
+        arguments.append(text[:nbytes])
+    vm.work += total // BYTES_PER_WORK
+    return arguments
+
+
+cdef const char* refusal(Context c, Command command, list arguments) except? NULL:
+    """Return the error reply if a script may not execute a command, or NULL."""
+    if command is None and (<bytes>arguments[0]).lower() not in CONNECTION_COMMANDS:
+        return "-ERR Unknown Redis command called from script\r\n"
+    if command is not None and not command.accepts(len(arguments)):
+        return "-ERR Wrong number of args calling Redis command from script\r\n"
+    if command is None or command.traits & NO_SCRIPT:
+        return "-ERR This Redis command is not allowed from script\r\n"
+    if c.read_only and command.traits & WRITES:
+        return "-ERR Write commands are not allowed from read-only scripts.\r\n"
+    return NULL
+
+
+cdef const char* execute_command(State L, Run* run) noexcept with gil:
+    """Execute a command and return its reply, which is valid until the next one. Return NULL if interrupted."""
+    cdef Context c = (<Interpreter>run.vm.owner).context
+    cdef Py_ssize_t start = c.reply.length
+    cdef const char* refused
+    cdef Command command
+    cdef list arguments
+    try:
+        arguments = read_arguments(L, &run.vm)
+        command = find_command(<bytes>arguments[0], len(<bytes>arguments[0]))
+        refused = refusal(c, command, arguments)
+        if refused != NULL:
+            return refused
+        c.reply.protocol = run.script_protocol
+        c.run_nested(command, arguments)
+        c.reply.length = start
+        return <const char*>c.reply.data + start
+    except BaseException as error:
+        interrupt(&run.vm, error)
+        return NULL
+
+
+cdef bint is_permitted(Context c, Command command, list arguments) except -1:
+    cdef int first, last, step, access = KeyAccess.WRITES if command.traits & WRITES else 0
+    cdef Denial denial
+    cdef bytes key
+    first, last, step = command.key_spec
+    if not command.traits & WRITE_ONLY:
+        access |= KeyAccess.READS
+    if c.grants is not None and first:
+        for key in arguments[first:last + 1 if last > 0 else len(arguments) + last + 1:step]:
+            if not c.grants.allow_key(access, c.db, key, len(key), &denial):
+                return False
+    return True
+
+
+cdef int check_permission(State L, Vm* vm) noexcept with gil:
+    """Return whether the user may execute a command, or -1 if it is unknown."""
+    cdef Command command
+    try:
+        arguments = read_arguments(L, vm)
+        command = find_command(<bytes>arguments[0], len(<bytes>arguments[0]))
+        return -1 if command is None else is_permitted((<Interpreter>vm.owner).context, command, arguments)
+    except BaseException as error:
+        interrupt(vm, error)
+        return 0
+
+
+cdef void write_sha1(Vm* vm, const char* text, size_t nbytes, char* digest) noexcept with gil:
+    try:
+        hexadecimal = hashlib.sha1(text[:nbytes]).hexdigest().encode()
+        memcpy(digest, <const char*>hexadecimal, 40)
+    except BaseException as error:
+        interrupt(vm, error)
+
+
+cdef void write_log(Vm* vm, int level, const char* text, size_t nbytes) noexcept with gil:
+    try:
+        log.log(LOG_LEVELS[level], "Lua script: %s", text[:nbytes].decode("utf-8", "replace"))
+    except BaseException as error:
+        interrupt(vm, error)
+
+
+# -- the redis library -------------------------------------------------------------------------------------------------
+
+
+cdef int raise_error(State L, const char* text) noexcept nogil:
+    push_error(L, text, strlen(text))
+    return lua.error(L)
+
+
+cdef const char* invalid_command(State L) noexcept nogil:
+    """Return the error reply if the arguments cannot be a command, or NULL."""
+    cdef int i
+    for i in range(1, lua.gettop(L) + 1):
+        if not lua.isstring(L, i):
+            return "-ERR Lua redis lib command arguments must be strings or integers\r\n"
+    if not lua.gettop(L):
+        return "-ERR Please specify at least one argument for this redis lib call\r\n"
+    return NULL
+
+
+cdef bint push_result(State L) noexcept nogil:
+    """Execute a command and push its reply. Return whether it succeeded."""
+    cdef Vm* vm = vm_of(L)
+    cdef const char* reply = invalid_command(L)
+    if reply == NULL:
+        reply = execute_command(L, <Run*>vm)
+    lua.settop(L, 0)
+    if reply == NULL:
+        check_limits(L, vm)
+    push_reply(L, vm, reply)
+    return reply[0] != b"-"
+
+
+cdef int redis_call(State L) noexcept nogil:
+    return 1 if push_result(L) else lua.error(L)
+
+
+cdef int redis_pcall(State L) noexcept nogil:
+    push_result(L)
+    return 1
+
+
+cdef int acl_check_cmd(State L) noexcept nogil:
+    cdef const char* invalid = invalid_command(L)
+    cdef int permitted
+    if invalid != NULL:
+        push_reply(L, vm_of(L), invalid)
+        lua.error(L)
+    permitted = check_permission(L, vm_of(L))
+    if permitted < 0:
+        raise_error(L, "ERR Invalid command passed to redis.acl_check_cmd()")
+    check_limits(L, vm_of(L))
+    lua.pushboolean(L, permitted)
+    return 1
+
+
+cdef int sha1hex(State L) noexcept nogil:
+    cdef char[40] digest
+    cdef size_t nbytes = 0
+    cdef const char* text
+    if lua.gettop(L) != 1:
+        raise_error(L, "ERR wrong number of arguments")
+    text = lua.tolstring(L, 1, &nbytes)
+    write_sha1(vm_of(L), text if nbytes else <const char*>"", nbytes, digest)
+    vm_of(L).work += 10 + nbytes // BYTES_PER_WORK
+    check_limits(L, vm_of(L))
+    lua.pushlstring(L, digest, 40)
+    return 1
+
+
+cdef int redis_log(State L) noexcept nogil:
+    cdef Vm* vm = vm_of(L)
+    cdef size_t nbytes = 0, start = vm.text_bytes
+    cdef const char* text
+    cdef int i
+    if lua.gettop(L) < 2:
+        raise_error(L, "ERR redis.log() requires two arguments or more.")
+    if not lua.isnumber(L, 1):
+        raise_error(L, "ERR First argument must be a number (log level).")
+    if not -1 < lua.tonumber(L, 1) < 4:
+        raise_error(L, "ERR Invalid debug level.")
+    put(L, vm, "", 0)
+    for i in range(2, lua.gettop(L) + 1):
+        text = lua.tolstring(L, i, &nbytes)
+        if text != NULL and vm.text_bytes - start < MAX_LOGGED_BYTES:
+            put(L, vm, " ", i > 2)
+            put(L, vm, text, min(nbytes, <size_t>MAX_LOGGED_BYTES))
+    write_log(vm, <int>lua.tonumber(L, 1), vm.text + start, min(vm.text_bytes - start, <size_t>MAX_LOGGED_BYTES))
+    vm.text_bytes = start
+    check_limits(L, vm)
+    return 0
+
+
+cdef bint has_one_string(State L) noexcept nogil:
+    """Return whether the only argument is a string. If not, push an error."""
+    if lua.gettop(L) == 1 and lua.type(L, 1) == STRING:
+        return True
+    push_reply(L, vm_of(L), "-ERR wrong number or type of arguments\r\n")
+    return False
+
+
+cdef int error_reply(State L) noexcept nogil:
+    cdef const char* text
+    if has_one_string(L):
+        text = lua.tolstring(L, 1, NULL)
+        text += text[0] == b"-"
+        push_error(L, text, strlen(text))
+    return 1
+
+
+cdef int status_reply(State L) noexcept nogil:
+    if has_one_string(L):
+        wrap_in_table(L, "ok")
+    return 1
+
+
+cdef int setresp(State L) noexcept nogil:
+    if lua.gettop(L) != 1:
+        raise_error(L, "ERR redis.setresp() requires one argument.")
+    if not 2 <= lua.tonumber(L, 1) < 4:
+        raise_error(L, "ERR RESP version must be 2 or 3.")
+    (<Run*>vm_of(L)).script_protocol = <int>lua.tonumber(L, 1)
+    return 0
+
+
+cdef int set_repl(State L) noexcept nogil:
+    """Check the flags and ignore them: every write is replicated."""
+    if lua.gettop(L) != 1:
+        raise_error(L, "ERR redis.set_repl() requires two arguments.")
+    if not -1 < lua.tonumber(L, 1) < 4:
+        raise_error(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
+    return 0
+
+
+cdef int return_true(State L) noexcept nogil:
+    lua.pushboolean(L, True)
+    return 1
+
+
+cdef int return_false(State L) noexcept nogil:
+    lua.pushboolean(L, False)
+    return 1
+
+
+cdef int return_nothing(State L) noexcept nogil:
+    return 0
+
+
+cdef void define_number(State L, const char* name, double number) noexcept nogil:
+    lua.pushnumber(L, number)
+    lua.setfield(L, -2, name)
+
+
+cdef void open_redis(State L) noexcept nogil:
+    lua.createtable(L, 0, 0)
+    define(L, "call", redis_call)
+    define(L, "pcall", redis_pcall)
+    define(L, "acl_check_cmd", acl_check_cmd)
+    define(L, "sha1hex", sha1hex)
+    define(L, "log", redis_log)
+    define(L, "error_reply", error_reply)
+    define(L, "status_reply", status_reply)
+    define(L, "setresp", setresp)
+    define(L, "set_repl", set_repl)
+    define(L, "replicate_commands", return_true)
+    define(L, "breakpoint", return_false)
+    define(L, "debug", return_nothing)
+    define_number(L, "LOG_DEBUG", 0)
+    define_number(L, "LOG_VERBOSE", 1)
+    define_number(L, "LOG_NOTICE", 2)
+    define_number(L, "LOG_WARNING", 3)
+    define_number(L, "REPL_NONE", 0)
+    define_number(L, "REPL_AOF", 1)
+    define_number(L, "REPL_SLAVE", 2)
+    define_number(L, "REPL_REPLICA", 2)
+    define_number(L, "REPL_ALL", 3)
+    define_number(L, "REDIS_VERSION_NUM", 0x07000F)
+    lua.pushstring(L, "7.0.15")
+    lua.setfield(L, -2, "REDIS_VERSION")
+    lua.setfield(L, GLOBALS, "redis")
+
+
+# -- compiling and running ---------------------------------------------------------------------------------------------
+
+
+cdef int describe_error(State L) noexcept nogil:
+    """Return the reply's text for an error that ends a script."""
+    cdef Run* run = <Run*>vm_of(L)
+    cdef Debug frame
+    cdef int level
+    if run.vm.outcome != RUNNING:
+        return 1
+    if lua.type(L, 1) != TABLE:
+        lua.getfield(L, GLOBALS, "tostring")
+        lua.insert(L, 1)
+        lua.call(L, 1, 1)
+        lua.pushfstring(L, "ERR %s", lua.tolstring(L, 1, NULL))
+    elif not push_field(L, "err", STRING) and not push_field(L, "err", NUMBER):
+        lua.pushstring(L, "ERR unknown error")
+    for level in range(1, 4):
+        if lua.getstack(L, level, &frame) and lua.getinfo(L, "Sl", &frame) and strcmp(frame.what, "C"):
+            lua.pushfstring(
+                L, "%s script: %s, on %s:%d.", lua.tolstring(L, -1, NULL), run.name, frame.source, frame.currentline)
+            break
+    return 1
+
+
+cdef int open_libraries(State L) noexcept nogil:
+    open_standard_libraries(L)
+    open_redis(L)
+    open_cjson(L)
+    open_cmsgpack(L)
+    open_struct(L)
+    open_bit(L)
+    protect_globals(L)
+    lua.pushcclosure(L, describe_error, 0)
+    lua.rawseti(L, REGISTRY, ERROR_HANDLER)
+    forget_arguments(L)
+    return 0
+
+
+cdef void forget_arguments(State L) noexcept nogil:
+    """Let the collector free KEYS and ARGV. After the first call, this allocates nothing and cannot fail."""
+    lua.rawgeti(L, REGISTRY, GLOBAL_VALUES)
+    lua.pushboolean(L, False)
+    lua.setfield(L, -2, "KEYS")
+    lua.pushboolean(L, False)
+    lua.setfield(L, -2, "ARGV")
+    lua.settop(L, 0)
+
+
+cdef void fail_with_top(State L, Run* run) noexcept nogil:
+    cdef const char* text = lua.tolstring(L, -1, NULL)
+    run.failed, run.vm.text_bytes = True, 0
+    put(L, &run.vm, text, strlen(text))
+
+
+cdef int compile_script(State L) noexcept nogil:
+    cdef Run* run = <Run*>vm_of(L)
+    if compile_text(L, run.source, run.source_bytes, "@user_script"):
+        lua.pushfstring(L, "ERR Error compiling script (new function): %s", lua.tolstring(L, -1, NULL))
+        fail_with_top(L, run)
+    else:
+        run.function = lua.ref(L, REGISTRY)
+    return 0
+
+
+cdef void define_array(State L, Run* run, const char* name, Py_ssize_t start, Py_ssize_t stop) noexcept nogil:
+    cdef Py_ssize_t i
+    cdef void* argument
+    lua.createtable(L, <int>(stop - start), 0)
+    for i in range(start, stop):
+        argument = list_item(run.arguments, i)
+        spend(L, &run.vm, 1 + bytes_size(argument) // BYTES_PER_WORK)
+        lua.pushlstring(L, bytes_data(argument), bytes_size(argument))
+        lua.rawseti(L, -2, <int>(i - start + 1))
+    lua.setfield(L, -2, name)
+
+
+cdef int run_script(State L) noexcept nogil:
+    cdef Run* run = <Run*>vm_of(L)
+    cdef int status
+    reset_cjson(&run.vm)
+    lua.rawgeti(L, REGISTRY, GLOBAL_VALUES)
+    define_array(L, run, "KEYS", FIRST_KEY, FIRST_KEY + run.key_count)
+    define_array(L, run, "ARGV", FIRST_KEY + run.key_count, list_size(run.arguments))
+    lua.rawgeti(L, REGISTRY, ERROR_HANDLER)
+    lua.rawgeti(L, REGISTRY, run.function)
+    status = lua.pcall(L, 0, 1, -2)
+    check_limits(L, &run.vm)
+    run.vm.text_bytes, run.vm.text_limit_bytes = 0, MAX_REPLY_BYTES
+    if not status:
+        put_reply(L, &run.vm, Protocols(run.client_protocol, run.script_protocol), 0)
+        return 0
+    if status != RUNTIME_ERROR or not lua.isstring(L, -1):      # the handler itself has failed
+        lua.pushfstring(L, "ERR Error running script %s, error in error handling", run.name)
+    fail_with_top(L, run)
+    return 0
+
+
+@cython.final
+cdef class Interpreter:
+    """A Lua state. It runs one script at a time, and keeps all that it has compiled."""
+
+    def __cinit__(self):
+        load_api()
+        self.functions = {}
+        self.run.vm.owner, self.run.vm.is_late = <void*>self, is_late
+        if not open_vm(&self.run.vm) or lua.cpcall(self.run.vm.main, open_libraries, NULL):
+            raise MemoryError("cannot create a Lua interpreter")
+        self.base_bytes = self.run.vm.used_bytes
+
+    def __dealloc__(self):
+        close_vm(&self.run.vm)
+
+    cdef bint is_full(self) noexcept:
+        return self.base_bytes > MAX_COMPILED_BYTES
+
+    cdef int compile(self, Pages meter, bytes name, bytes source, Py_ssize_t offset) except -1:
+        cdef size_t before = self.run.vm.used_bytes
+        function = self.functions.get(name)
+        if function is not None:
+            return function
+        self.run.source, self.run.source_bytes = PyBytes_AS_STRING(source) + offset, PyBytes_GET_SIZE(source) - offset
+        try:
+            self.call_limited(meter, compile_script)
+            self.base_bytes += self.run.vm.used_bytes - min(before, self.run.vm.used_bytes)
+            self.functions[name] = self.run.function
+        finally:
+            self.clean_up()
+        return self.run.function
+
+    cdef int execute(self, Context c, bytes name, int function, list arguments, Py_ssize_t key_count) except -1:
+        cdef Run* run = &self.run
+        cdef uint8_t db = c.db
+        run.name, run.function, run.arguments, run.key_count = name, function, <void*>arguments, key_count
+        run.client_protocol, run.script_protocol, run.vm.random_state = c.reply.protocol, 2, c.random()
+        self.context = c
+        try:
+            self.call_limited(c.workspace, run_script)
+            c.reply.check_limit(run.vm.text_bytes)
+            return c.reply.put(<const uint8_t*>run.vm.text, run.vm.text_bytes)
+        finally:
+            self.context, c.db, c.reply.protocol = None, db, run.client_protocol
+            forget_arguments(run.vm.main)
+            self.clean_up()
+
+    cdef int call_limited(self, Pages meter, Function function) except -1:
+        """Call a function within the limits, and raise the exception for its outcome."""
+        cdef Vm* vm = &self.run.vm
+        cdef int status
+        self.meter, self.charged_s, self.run.failed = meter, 0, False
+        status = run_limited(vm, function, self.base_bytes)
+        meter.work += vm.work
+        if self.charged_s:
+            self.charge_time()
+        self.meter = None
+        if vm.outcome == INTERRUPTED:
+            error, self.interruption = self.interruption, None
+            raise error
+        if vm.outcome == OUT_OF_MEMORY:
+            raise Abort(b"ERR not enough memory: a script can use at most %d MiB" % (MEMORY_BYTES >> 20))
+        if status:
+            raise RuntimeError(f"the Lua interpreter failed with status {status}")
+        if self.run.failed:
+            raise ReplyError(vm.text[:vm.text_bytes])
+        return 0
+
+    cdef int charge_time(self) except -1:
+        """Count the CPU time of a slow script as work, so that it ends its batch. Its own count can be far too low."""
+        cdef double now_s = time.thread_time()
+        if self.charged_s and now_s - self.charged_s > 0.001:
+            self.meter.work += <Py_ssize_t>((now_s - self.charged_s) * 1e7)
+        self.charged_s = now_s
+        return 0
+
+    cdef void clean_up(self) noexcept:
+        release_text(&self.run.vm)
+        if self.run.vm.used_bytes > 2 * self.base_bytes + IDLE_GARBAGE_BYTES:
+            lua.gc(self.run.vm.main, GC_COLLECT, 0)

@@ -1,0 +1,406 @@
+"""Scripts: the same replies as from Redis, no way out of the sandbox, and a limit on everything."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+
+from fastkv._core.redis import workspace
+from fastkv._core.redis.commands import scripting
+from fastkv._core.redis.errors import ReplyError
+from tests.core.redis.differential import installed, parse
+from tests.core.redis.local import LocalEngine, words
+
+SCRIPTS = r"""
+return redis.call('get', 'none')
+return redis.call('get', 's')
+return redis.call('incr', 's')
+return redis.pcall('incr', 's')
+return redis.call('nope')
+return redis.pcall('nope')
+return redis.call('get')
+return redis.call('get', 'a', 'b')
+return redis.call()
+return redis.call({})
+return redis.call('set', 'a', true)
+return redis.call('set', 'a', 'b')
+return redis.call('set', 'a', 'b').ok
+return redis.call('set', 'a', 'b', 'ex', '0')
+return redis.call('expire', 's', 5, 'odd')
+return {redis.call('set', 'a', 1.5), redis.call('get', 'a')}
+return {redis.call('set', 'a', 1e19), redis.call('get', 'a'), redis.call('append', 'a', 0.1), redis.call('get', 'a')}
+return redis.call('mget', 's', 'none', 's')
+return redis.call('mget', 's', 'none')[2] == false
+return redis.call('multi')
+return redis.call('eval', 'return 1', 0)
+return redis.call('script', 'load', 'x')
+return redis.call('watch', 'a')
+return redis.call('time')[1] + 0 >= 0
+redis.call('set', 'w', 1) error('x')
+return redis.call('get', 'w')
+return {err = 'MY bad'}
+return {err = ''}
+return {err = 'a\nb'}
+return {ok = 'fine'}
+return redis.error_reply('oops')
+return redis.error_reply('My Error')
+return redis.error_reply('-X y')
+return redis.error_reply('-Xy')
+return redis.error_reply()
+return redis.error_reply(5)
+return redis.status_reply('y')
+return redis.status_reply()
+return redis.sha1hex('')
+return redis.sha1hex()
+return redis.log(redis.LOG_WARNING, 'x')
+return redis.log('x')
+return redis.log(9, 'x')
+return redis.REDIS_VERSION
+return redis.replicate_commands()
+return redis.setresp(3)
+return
+return nil
+return false
+return true
+return 3.7
+return -3.7
+return 1e20
+return 0/0
+return 'a\0b'
+return {1, 2, nil, 4}
+return {nil, 1}
+return {1, {2, 'x', false, true}, 2.9, {}}
+local t = {} t[1] = 1 t.x = 2 return t
+x = 1
+return x
+string.x = 1
+redis.call = 1
+return print
+error('boom')
+error('boom', 0)
+error('boom', 2)
+error(5)
+error({err = 'E boom'})
+local function f() error('deep') end  f()
+local a, b = pcall(error, {err = 'E x'}) return {type(b), b}
+local a, b = pcall(error, 'E x') return b
+local a, b = pcall(error, {1}) return type(b)
+local a, b = pcall(redis.call, 'incr', 's') return b
+return pcall(redis.call, 'nope')
+return #ARGV + nil
+syntax error here
+return (
+return cjson.encode({1, 2, {a = 'x/y'}})
+return cjson.encode({})
+return cjson.encode({a = {b = {}}})
+return cjson.encode({[1] = 1, [3] = 3})
+return cjson.encode({a = 1.5})
+return cjson.encode({b = true})
+return cjson.encode({1, cjson.null})
+return cjson.encode('\195\164\127\1"\\')
+return cjson.encode(0.1)
+return cjson.encode(1/3)
+return cjson.encode(1e300)
+local text = cjson.encode(function() end)
+return cjson.decode('{"a": [1, 2.5, null]}').a[2]
+return cjson.decode('[1, [2, "x"]]')
+return cjson.decode('[null]')[1] == cjson.null
+return {#KEYS, #ARGV, KEYS[1], ARGV[1], ARGV[2]}
+KEYS[1] = 'x' return KEYS[1]
+return KEYS.x
+return ('x'):rep(3)
+return tonumber('5') + 0.5
+return unpack({1, 2})
+return {math.floor(2.5), math.max(1, 2), #tostring({}) > 5, select('#', 1, nil)}
+return table.concat({1, 2}, ',')
+return redis.call('incr', 's', 'x') + 1
+return redis.error_reply('')
+return redis.pcall('set', 'a', -0.0) and redis.call('get', 'a')
+redis.call('select', 1) return {redis.call('get', 's'), redis.call('set', 'a', 1), redis.call('keys', '*')}
+return redis.call('get', 's')
+return redis.call('select', 99)
+return {redis.call('publish', 'channel', 'x'), redis.call('scan', 0, 'match', 's', 'count', 100)}
+redis.setresp(3) return {type(redis.call('get', 'none')), true, false}
+redis.setresp(4)
+redis.setresp()
+return {{double = 3.5}, {double = 1/0}, {double = 1}, {big_number = '12\n3'}, {map = {a = {1}}}, {set = {a = 1}}}
+return {{verbatim_string = {format = 'md', string = 'a\nb'}}, {verbatim_string = {format = 'txt'}, 5}, {map = 1}}
+return {redis.set_repl(redis.REPL_ALL), redis.breakpoint(), redis.REDIS_VERSION_NUM}
+redis.set_repl(9)
+return redis.acl_check_cmd('set', 'a', 1)
+return redis.acl_check_cmd('nope')
+return {xpcall(function() error('x') end, function(text) return text .. '!' end)}
+return {xpcall(function() return 1, 2 end, error)}
+return {xpcall(function() redis.call('incr', 's') end, function(problem) return problem.err end)}
+return loadstring('return ARGV[1]')()
+return {select(2, loadstring('return (', 'name'))}
+return loadstring('x = 1')()
+return loadstring(string.dump(function() return 1 end))()
+local parts = {'1', 'return '} return load(function() return table.remove(parts) end)()
+local f = coroutine.wrap(function(a) coroutine.yield(a) return redis.call('get', 's') end) return {f(1), f()}
+return _G
+return _G.KEYS
+_G.x = 1
+setmetatable(_G, {})
+getmetatable(_G).__index = {}
+rawset(redis, 'call', 1)
+local function f() return 1 + f() end return f()
+error(nil)
+error(setmetatable({err = 'E x'}, {}))
+math.randomseed(7) return {tostring(math.random()), math.random(100), math.random(-5, 5)}
+return math.random(0)
+local t = {3, 1, 2} table.sort(t) table.insert(t, 2, 9) table.insert(t, 7) return {table.remove(t, 1), t}
+local t = {1} table.insert(t, 3, 3) table.insert(t, -1, 4) return {t[-1], t[2], t[3], table.remove({})}
+table.sort({1, 'x'})
+table.insert({}, 1, 2, 3)
+return {('ab'):rep(5), ('ab'):rep(0), ('ab'):rep(-1), (''):rep(9), unpack({1, 2, 3}, 2)}
+return unpack({}, 1, 1e8)
+return {('a.b'):find('.', 1, true), ('abc'):gsub('%w', {a = 1, b = false}), ('abc'):gsub('.', string.upper, 2)}
+return ('abc'):gsub('.', function() return {} end)
+return ('abc'):gsub('b', function(b) return (b:gsub('', cjson.encode)) end)
+cjson.encode({[1000] = 1})
+cjson.encode({0/0})
+cjson.encode({[true] = 1})
+local t = {} t[1] = t cjson.encode(t)
+cjson.decode(('['):rep(1001))
+return {cjson.encode_sparse_array(true), cjson.encode({[99] = 1}), cjson.encode_sparse_array(false)}
+return {cjson.encode_number_precision(3), cjson.encode({1/3, 12345}), cjson.encode_number_precision(14)}
+return {cjson.encode_invalid_numbers('null'), cjson.encode({1/0}), cjson.encode_invalid_numbers('off')}
+cjson.encode_max_depth(0)
+local t = {} t[1] = t return cmsgpack.pack(t)
+return {cmsgpack.pack(('x'):rep(70000)):sub(1, 6), cmsgpack.pack({('x'):rep(300):byte(1, -1)}):sub(1, 6)}
+return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 2), cmsgpack.unpack_one(cmsgpack.pack(1, 2), 1)}
+cmsgpack.unpack_one('', 1)
+cmsgpack.pack()
+""".strip().splitlines()
+"""One in each line. They run in this order, with a key and two arguments."""
+
+SHEBANGS = [
+    "#!lua\nreturn 1", "#!lua", "#!py x\nreturn 1", "#!lua a=b\n", "#!lua flags=\nerror('x')",
+    "#!lua flags=allow-oom,x\n", "#!lua flags=no-writes\nreturn 1",
+    "#!lua flags=allow-stale,no-writes\nreturn redis.call('set', 'a', 1)",
+]  # fmt: skip
+
+
+@pytest.fixture
+def local() -> LocalEngine:
+    return LocalEngine()
+
+
+def sha1(script: str) -> str:
+    return hashlib.sha1(script.encode()).hexdigest()
+
+
+def differences(local, real_redis, commands, protocol=2) -> dict:
+    real_redis(b"reset"), real_redis(b"flushall"), real_redis(b"hello", b"%d" % protocol)
+    replies = {tuple(each): (local(*each, protocol=protocol), real_redis(*words(each))) for each in commands}
+    return {command: (ours, real) for command, (ours, real) in replies.items() if ours != real}
+
+
+@installed
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_scripts_reply_as_in_redis(local, real_redis, protocol):
+    scripts = [*SCRIPTS, *SHEBANGS, "\n\nredis.call('incr', 's')", "\x1bLua"]
+    commands = [["set", "s", "text"], *(["eval", script, 1, "k", "v", "w"] for script in scripts)]
+    assert not differences(local, real_redis, commands, protocol)
+
+
+@installed
+def test_arguments_are_checked_as_in_redis(local, real_redis):
+    commands = [
+        ["eval", "return", "x"], ["eval", "return", -1], ["eval", "return", 2, "a"], ["evalsha", "x", "x"],
+        ["evalsha", "0" * 40, 0], ["evalsha", "0" * 40, "x"], ["eval", "return 7", 0],
+        ["evalsha", sha1("return 7").upper(), 0], ["evalsha_ro", sha1("return 7"), 0], ["eval", "(", 0],
+        ["evalsha", sha1("("), 0], ["eval_ro", "redis.call('del', 'a')", 0], ["eval_ro", "redis.call('get', 'a')", 0],
+        *(["eval_ro", script, 0] for script in SHEBANGS),
+    ]  # fmt: skip
+    assert not differences(local, real_redis, commands)
+
+
+def test_a_script_is_one_transaction(local):
+    assert local("EVAL", "redis.call('set', KEYS[1], 1) redis.call('set', 'other', 2) return 1", 1, "k") == b":1\r\n"
+    assert local.table.revision == 1
+    script = ["EVAL", "redis.call('incr', 'k') redis.call('select', 1) redis.setresp(3) error('x')", 0]
+    failed, *rest = local.multi(script, ["EVAL_RO", "return 1", 0], "INCR k", "GET none")
+    assert failed.startswith(b"-ERR user_script:1: x")
+    assert rest == [b":1\r\n", b":3\r\n", b"$-1\r\n"]
+
+
+def test_random_numbers_differ_between_scripts(local):
+    assert len({local("EVAL", "local x = math.random(1e9) math.randomseed(1) return x", 0) for _ in range(20)}) == 20
+
+
+def test_the_least_recently_used_script_is_evicted(local, monkeypatch):
+    monkeypatch.setattr(scripting, "MAX_SCRIPTS", 2)
+    scripts = local.engine.scripts
+    first, second = scripts.load(b"return 1"), scripts.add(b"return 2")
+    assert local("EVALSHA", first, 0) == b":1\r\n"
+    third = scripts.add(b"return 3")
+    assert [scripts.source(name) for name in (first, second, third)] == [b"return 1", None, b"return 3"]
+    monkeypatch.setattr(scripting, "MAX_SCRIPT_BYTES", 10)
+    scripts.add(b"return 4")
+    assert len(scripts) == 1
+    scripts.flush()
+    assert local("EVALSHA", sha1("return 4"), 0).startswith(b"-NOSCRIPT")
+
+
+def test_compiled_scripts_do_not_use_up_the_memory_of_later_ones(local):
+    for number in range(20):
+        assert local("EVAL", f"return #'{number:02}{'x' * (1 << 20)}' + #('y'):rep(2^23)", 0) == b":9437186\r\n"
+
+
+# -- the sandbox -------------------------------------------------------------------------------------------------------
+
+
+UNAVAILABLE = [
+    "io", "debug", "package", "require", "module", "dofile", "loadfile", "python", "newproxy", "getfenv", "setfenv",
+    "os.execute", "os.getenv",
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("name", UNAVAILABLE)
+def test_sandbox_escapes_are_unavailable(local, name):
+    for script in (f"return type({name})", f"return type(_G.{name})", f"return loadstring('return {name}')()"):
+        reply = local("EVAL", script, 0)
+        assert reply in (b"$3\r\nnil\r\n", b"$-1\r\n") or b"nonexistent global" in reply
+
+
+def test_bytecode_is_not_loaded(local):
+    script = "local parts = {string.dump(function() end)} return load(function() return table.remove(parts) end) == nil"
+    assert local("EVAL", script, 0) == b":1\r\n"
+
+
+def test_scripts_are_isolated_from_each_other(local):
+    for script in (
+        "getmetatable('').__index = {}", "getmetatable(string).__index = {}", "setmetatable(string, {})",
+        "string.rep = nil", "rawset(_G, 'string', 1)", "table.insert(math, 1)", "rawset(getmetatable(''), 1, 1)",
+        "setmetatable(getmetatable(_G), nil)",
+    ):  # fmt: skip
+        assert b"Attempt to modify a readonly table" in local("EVAL", script, 0), script
+    script = """
+        local seen = {('x'):rep(2), cjson.encode(1/3), loadstring('return type(KEYS)')()}
+        cjson.encode_number_precision(1)
+        return seen"""
+    for _ in range(2):
+        assert [each.value for each in parse(local("EVAL", script, 0)).value] == [b"xx", b"0.33333333333333", b"table"]
+
+
+@pytest.mark.parametrize(
+    ("script", "reply"),
+    [
+        ("return setmetatable({1}, {__index = function() while true do end end})", b"*1\r\n:1\r\n"),
+        ("local t = {} t[1] = t return t", b"stack limit"),
+        ("return (('a'):rep(1e5)):find(('a?'):rep(1e5))", b"pattern too complex"),
+        ("return cmsgpack.unpack(('\\145'):rep(1e6))", b"stack overflow"),
+        ("cjson.decode_max_depth(1e9) return cjson.decode(('['):rep(1e6))", b"too many nested"),
+        ("cjson.encode_max_depth(1e9) local t = {} t[1] = t return cjson.encode(t)", b"excessive nesting"),
+        ("local function f() return (('x'):gsub('x', f)) end return f()", b"stack overflow"),
+        ("local function f() return coroutine.wrap(f)() end return f()", b"stack overflow"),
+        ("return unpack({}, -2^31, 2^31 - 1)", b"too many results"),
+        ("return #(''):rep(2^31 - 1)", b":0"),
+        ("error({})", b"unknown error"),
+        ("error(setmetatable({}, {__index = error}))", b"unknown error"),
+        (
+            f"local function f({', '.join(f'p{i}' for i in range(190))}, ...) return 1 end "
+            "for i = 1, 100 do coroutine.wrap(function() f() end)() end collectgarbage() return 5",
+            b":5",
+        ),
+    ],
+    ids=lambda value: str(value)[:40],
+)
+def test_extreme_scripts_do_not_crash_the_process(local, script, reply):
+    assert reply in local("EVAL", script, 0)
+
+
+# -- limits ------------------------------------------------------------------------------------------------------------
+
+SHARED = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end "
+SPARSE = "local t = {" + ", ".join(f"[2^{power}] = 1" for power in range(29, -1, -1)) + "} "
+SLOW = [
+    "while true do end",
+    "while true do pcall(function() while true do end end) end",
+    "local function f() return pcall(f) end while true do f() end",
+    "xpcall(function() while true do end end, function() while true do end end)",
+    "xpcall(error, function() while true do end end)",
+    "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
+    "return setmetatable({}, {__index = function() while true do end end})[1]",
+    "while true do redis.pcall('get', 'a') end",
+    "(('a'):rep(200)):find(('a*'):rep(20) .. 'b')",
+    "(('a'):rep(1e6)):gsub('.-b', '')",
+    "for _ in (('('):rep(1e6)):gmatch('%b()') do end",
+    "(('a'):rep(1e6)):match('[' .. ('b'):rep(1e6) .. ']')",
+    "local a = ('a'):rep(4e6) while true do a:find(('a'):rep(1e5) .. 'b', 1, true) end",
+    "local a = ('\\0'):rep(4e6) local b = a .. 'x' while a < b do end",
+    "local a = ('1'):rep(4e6) while a + 0 do end",
+    "local a = ('a'):rep(4e6) while a .. 'x' do end",
+    "local a, t = ('\\0'):rep(1e6), {} for i = 1, 1e4 do t[i] = a end table.sort(t)",
+    "table.insert({}, -2^31, 1)",
+    SPARSE + "table.remove(t, 1)",
+    SHARED + "cjson.encode(t)",
+    SHARED + "cmsgpack.pack(t)",
+    "loadstring('local a return a' .. (' or a'):rep(1e5))",
+    "while true do collectgarbage() end",
+]
+
+
+@pytest.mark.parametrize("script", SLOW, ids=lambda script: script[-50:])
+def test_a_script_has_a_time_limit(local, monkeypatch, script):
+    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 0.03)
+    assert b"ran for more than 30 ms" in local("EVAL", f"redis.call('set', 'k', 1); {script}", 0)
+    assert local("EVAL", "return redis.call('exists', 'k')", 0) == b":0\r\n"
+
+
+def test_compilation_and_conversion_have_a_time_limit(local, monkeypatch):
+    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 0.03)
+    source = b"local a return a" + b" or a" * 100_000
+    assert b"ran for more than" in local("EVAL", source, 0)
+    assert b"ran for more than" in local("EVAL", SHARED + "return t", 0)
+    with pytest.raises(ReplyError, match="ran for more than"):
+        local.engine.scripts.load(source)
+
+
+def test_garbage_does_not_count_towards_the_memory_limit(local, monkeypatch):
+    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 60)
+    script = "local kept = ('x'):rep(12e6) for i = 1, 30 do local dropped = ('y'):rep(1e6 + i) end return #kept"
+    assert local("EVAL", script, 0) == b":12000000\r\n"
+
+
+OVER_A_LIMIT = {
+    "memory": ("local text = ('x'):rep(1e9)", "not enough memory"),
+    "memory in parts": ("local t = {} for i = 1, 1e9 do t[i] = ARGV[1] .. i end", "not enough memory"),
+    "memory at once": ("local text = table.concat(repeated(ARGV[1], 99))", "not enough memory"),
+    "memory for replies": (
+        "local t = {} for i = 1, 20 do t[i] = redis.call('getrange', 'big', i, -1) end",
+        "not enough memory",
+    ),
+    "memory for JSON": ("cjson.decode('[' .. ('[],'):rep(4e5) .. '1]')", "not enough memory"),
+    "JSON": ("cjson.encode(repeated(ARGV[1], 20))", "not enough memory"),
+    "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "arguments of a command exceed"),
+    "written key": ("redis.call('set', ('k'):rep(4097), 1)", "key length must be"),
+    "read key": ("redis.pcall('get', ('k'):rep(4097))", "key length must be"),
+    "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "exceeds maximum allowed size"),
+}
+CALLERS = {
+    "alone": "f()",
+    "in pcall": "pcall(f)",
+    "in xpcall": "xpcall(f, tostring)",
+    "in a coroutine": "coroutine.resume(coroutine.create(f))",
+}
+
+
+@pytest.mark.parametrize("caller", CALLERS)
+@pytest.mark.parametrize("limit", OVER_A_LIMIT)
+def test_a_script_that_exceeds_a_limit_changes_nothing(local, monkeypatch, limit, caller):
+    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 60)
+    statement, error = OVER_A_LIMIT[limit]
+    big = b"x" * (1 << 20)
+    local("SET", "big", big)
+    script = f"""
+        local function repeated(item, count) local t = {{}} for i = 1, count do t[i] = item end return t end
+        local function f() {statement} end
+        redis.call('incr', KEYS[1])
+        {CALLERS[caller]}
+        return 1"""
+    assert error.encode() in local.multi("INCR m", ["EVAL", script, 1, "n", big])
+    assert local("EVAL", "return redis.call('exists', 'n', 'm')", 0) == b":0\r\n"
