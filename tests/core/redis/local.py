@@ -38,8 +38,10 @@ class Request:
 class LocalEngine:
     """Executes commands as a leader does, and applies each entry to its own table and to that of a follower."""
 
-    def __init__(self, *, value_limit_bytes=4 << 20, write_limit_bytes=32 << 20, databases=16, store_peek=None):
-        self.table, self.follower = Table({}.get, store_peek=store_peek), Table({}.get)
+    def __init__(
+        self, *, value_limit_bytes=4 << 20, write_limit_bytes=32 << 20, databases=16, store_peek=None, tables=None
+    ):
+        self.table, self.follower = tables or (Table({}.get, store_peek=store_peek), Table({}.get))
         self.table.effects.collecting = True
         self.engine = Engine(
             self.table, value_limit_bytes=value_limit_bytes, write_limit_bytes=write_limit_bytes,
@@ -82,16 +84,20 @@ class LocalEngine:
             if entry is None:
                 continue
             self.on_entry(entry)
-            self.entries += 1
-            self.log_bytes += entry.nbytes
-            for table in (self.table, self.follower):
-                table.apply(entry, 0, 1, self.entries)
-            assert self.table.state_hash == self.follower.state_hash
+            self.apply(entry)
             outcomes, self.table.effects.outcomes = b"".join(self.table.effects.outcomes), []
             for _, batch_id, first, count, replies in split_outcomes(outcomes, {ORIGIN}):
                 if count:
                     self._batches.pop(batch_id).deliver(replies, first, count)
             self._outbox.flush()
+
+    def apply(self, entry) -> None:
+        """Apply a batch of one entry to both tables."""
+        self.entries += 1
+        self.log_bytes += entry.nbytes
+        for table in (self.table, self.follower):
+            table.apply(entry, 0, 1, self.entries)
+        assert self.table.state_hash == self.follower.state_hash
 
     @property
     def private_records(self) -> int:

@@ -1,0 +1,45 @@
+"""Patches reproduce any value, and are small for the edits that pages get."""
+
+from __future__ import annotations
+
+import random
+import struct
+
+import pytest
+
+from fastkv._core.state.patch import make_patch, patched
+
+SEGMENT = struct.Struct("<III")
+
+
+def test_a_patch_reproduces_any_value():
+    rng = random.Random(1)
+    for _ in range(3000):
+        alphabet = rng.choice([b"a", b"ab", bytes(range(256))])
+        new = old = bytes(rng.choices(alphabet, k=rng.choice([0, 1, 15, 16, 17, 300, 700])))
+        for _ in range(rng.randrange(4)):
+            at = rng.randint(0, len(new))
+            new = new[:at] + bytes(rng.choices(alphabet, k=rng.randrange(40))) + new[at + rng.randrange(40) :]
+        assert patched(old, make_patch(old, new)) == new
+
+
+@pytest.mark.parametrize("at", [1, 100, 1001, 1800])
+@pytest.mark.parametrize(("removed", "inserted"), [(0, 132), (132, 0), (6, 6), (50, 70)])
+def test_a_patch_holds_little_more_than_the_edit(at, removed, inserted):
+    rng = random.Random(at)
+    old = rng.randbytes(2000)
+    new = bytearray(old[:at] + rng.randbytes(inserted) + old[at + removed :])
+    new[500] ^= 1
+    patch = make_patch(old, bytes(new))
+    assert patched(old, patch) == new
+    assert len(patch) <= inserted + 3 * SEGMENT.size + 2
+
+
+@pytest.mark.parametrize(
+    "patch",
+    [b"\0", SEGMENT.pack(2, 0, 0) + b"a", SEGMENT.pack(0, 2, 2), SEGMENT.pack(0, 0xFFFF_FFFF, 2)],
+    ids=["truncated segment", "truncated literal", "copy past the end", "overflowing offset"],
+)
+def test_an_invalid_patch_is_rejected(patch):
+    with pytest.raises(ValueError, match="invalid patch"):
+        patched(b"old", patch)
