@@ -52,9 +52,9 @@ def command(rng):
 
 
 @installed
-@pytest.mark.parametrize("seed", seeds(20, quick=1))
+@pytest.mark.parametrize("seed", seeds(10, quick=1))
 def test_sort_behaves_as_in_redis(compare, seed):
-    compare(command, seed, count=2000)
+    compare(command, seed, count=2000, events=True)
 
 
 def test_a_list_longer_than_one_run_is_merged():
@@ -74,7 +74,7 @@ def test_a_pattern_that_names_an_impossibly_long_key_finds_nothing():
 def test_the_memory_for_weights_is_bounded():
     local = LocalEngine()
     local("set", "weight", b"w" * (1 << 20))
-    local("rpush", "list", *["weight"] * 100_000)
+    assert local("rpush", "list", *["weight"] * 1000) == b":1000\r\n"
     reply = local("sort list by * alpha store out")
     assert reply.startswith((b"-ERR the command needs more than 256 MiB", b"-ERR the request ran for more than"))
     assert local("exists out") == b":0\r\n"

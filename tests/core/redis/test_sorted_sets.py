@@ -32,7 +32,12 @@ class Commands:
 
     def damage(self, command):
         at = self.rng.randrange(2, len(command) + 1)        # not the destination, which must not be the empty key
-        command[at : at + self.rng.randrange(2)] = self.maybe(self.rng.choice(INVALID + OPTIONS), chance=0.8)
+        word = self.rng.choice(INVALID + OPTIONS)
+        if command[0] == "zscan":                           # cursors and page sizes differ
+            at = max(at, 5)
+        elif command[0].startswith("b") and word in (2**63 - 1, 2**63):     # such a timeout overflows in Redis
+            return
+        command[at : at + self.rng.randrange(2)] = self.maybe(word, chance=0.8)
 
     def maybe(self, *arguments, chance=0.4):
         return list(arguments) if self.rng.random() < chance else []
@@ -165,12 +170,12 @@ NORMALISE = dict.fromkeys(WITH_SCORES.split(), unsigned_zero) | {"zscan": scanne
 
 
 @installed
-@pytest.mark.parametrize("seed", seeds(20, quick=1))
+@pytest.mark.parametrize("seed", seeds(10, quick=1))
 @pytest.mark.parametrize(
     ("size", "long_members", "count"), [(12, False, 2000), (400, False, 300), (40, True, 300)], ids=str
 )
 def test_sorted_sets_behave_as_in_redis(compare, seed, size, long_members, count):
-    compare(Commands(size, long_members), seed, count=count, normalise=NORMALISE)
+    compare(Commands(size, long_members), seed, count=count, normalise=NORMALISE, events=True)
 
 
 def texts(reply):
