@@ -35,7 +35,7 @@ class Commands:
         word = self.rng.choice(INVALID + OPTIONS)
         if command[0] == "zscan":                           # cursors and page sizes differ
             at = max(at, 5)
-        elif command[0].startswith("b") and word in (2**63 - 1, 2**63):     # such a timeout overflows in Redis
+        elif command[0].startswith("b") and word in (2**63 - 1, 2**63, "1e999"):        # the timeout overflows in Redis
             return
         command[at : at + self.rng.randrange(2)] = self.maybe(word, chance=0.8)
 
@@ -208,6 +208,14 @@ def test_blocked_pops_are_served_in_arrival_order():
     assert local("zcard z") == b":0\r\n"
 
 
+def test_a_woken_pop_ignores_its_other_keys():
+    local = LocalEngine()
+    request = local.submit([words(["bzpopmin other z 0"])])
+    local("set other text")
+    local("zadd z 1 a")
+    assert texts(request.reply) == [b"z", b"a", b"1"]
+
+
 def test_random_members_are_distinct_unless_the_count_is_negative():
     local = LocalEngine()
     fill(local, "z", 0, 10)
@@ -265,7 +273,8 @@ def test_a_member_may_be_as_long_as_a_value():
 @pytest.mark.parametrize(("command", "allowed"), [
     ("zadd w 1 m", True), ("zadd w incr 1 m", False), ("zincrby w 1 m", False), ("zadd r 1 m", False),
     ("zrem w r", True), ("zremrangebyrank w 0 -1", True), ("zpopmin w", False), ("zpopmin r", False),
-    ("bzpopmin w2 0", False), ("zunionstore w 1 r", True), ("zunionstore w 2 r w", False), ("zdiffstore r 1 r2", False),
+    ("bzpopmin w2 0", False), ("bzpopmin r2 0", False),
+    ("zunionstore w 1 r", True), ("zunionstore w 2 r w", False), ("zdiffstore r 1 r2", False),
     ("zrangestore w r 0 -1", True), ("zrangestore w2 w 0 -1", False), ("sort r by r* get r* store w", True),
     ("sort r by w*", False), ("sort_ro r alpha get w*->f", False), ("sort r alpha store r2", False),
 ])  # fmt: skip

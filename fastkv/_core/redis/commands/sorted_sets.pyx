@@ -12,6 +12,7 @@ from fastkv._core.redis.collection cimport (
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
+from fastkv._core.redis.pops cimport block_pop, open_first
 from fastkv._core.redis.reply cimport format_double
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
 from fastkv._core.redis.tree cimport Tree
@@ -329,24 +330,14 @@ cdef int zpopmax(Context c, list arguments) except -1:
     return pop(c, arguments, True)
 
 
-cdef Collection open_first(Context c, list keys):
-    """Return the sorted set at the first key that exists, or None."""
-    cdef Collection zset
-    for key in keys:
-        zset = open_collection(c, key, KeyType.TYPE_SORTED_SET)
-        if zset is not None:
-            return zset
-    return None
-
-
 cdef int wait_for_members(Context c, list keys, int64_t timeout_ms, list arguments) except -1:
-    return c.block(keys, KeyType.TYPE_SORTED_SET, timeout_ms, arguments) if c.may_block else c.reply.null_array()
+    return block_pop(c, keys, KeyType.TYPE_SORTED_SET, timeout_ms, arguments) if c.may_block else c.reply.null_array()
 
 
 cdef int blocking_pop(Context c, list arguments, bint highest) except -1:
     cdef int64_t timeout_ms = to_timeout_ms(c, arguments[len(arguments) - 1])
     cdef list keys = arguments[1:len(arguments) - 1]
-    cdef Collection zset = open_first(c, keys)
+    cdef Collection zset = open_first(c, keys, KeyType.TYPE_SORTED_SET)
     if zset is None:
         return wait_for_members(c, keys, timeout_ms, arguments)
     c.reply.array(3)
@@ -388,7 +379,7 @@ cdef int multi_pop(Context c, list arguments, bint blocking) except -1:
         raise ReplyError(SYNTAX)
     timeout_ms = to_timeout_ms(c, arguments[1]) if blocking else 0
     keys = arguments[first:first + key_count]
-    zset = open_first(c, keys)
+    zset = open_first(c, keys, KeyType.TYPE_SORTED_SET)
     if zset is None:
         return wait_for_members(c, keys, timeout_ms, arguments) if blocking else c.reply.null_array()
     count = min(count, zset.items.count)
