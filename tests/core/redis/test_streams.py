@@ -7,9 +7,11 @@ import random
 
 import pytest
 
-from fastkv._core.codes import RECORD_HEADER_BYTES
+from fastkv._core.codes import RECORD_HEADER_BYTES, Status
+from fastkv._core.frontend.acl import Grants
 from fastkv._core.redis.commands.stream_state import describe_stream, read_entries
 from fastkv._core.redis.workspace import Workspace
+from fastkv.service.principal import Caller
 from tests.core.redis.differential import Comparison, Parsed, installed, kind_only, parse
 from tests.core.redis.local import LocalEngine, words
 from tests.seeds import seeds
@@ -169,7 +171,7 @@ class Commands:
 @installed
 @pytest.mark.parametrize("seed", seeds(4))
 def test_commands_match_redis(compare, seed):
-    compare(Commands(random.Random(seed), large=seed % 2), seed, count=1500, normalise=NORMALISE)
+    compare(Commands(random.Random(seed), large=seed % 2), seed, count=1500, normalise=NORMALISE, events=True)
 
 
 @installed
@@ -265,6 +267,23 @@ def test_fields_and_names_are_limited_like_values():
         assert local(command.format("x" * 101)).startswith(b"-ERR string exceeds")
 
 
+@pytest.mark.parametrize(
+    ("command", "allowed_keys"),
+    [
+        ("xadd {} * f v", "bw"), ("xack {} g 1", "bw"), ("xgroup create {} h 0", "bw"), ("xread streams {} 0", "br"),
+        ("xinfo stream {}", "br"), ("xreadgroup group g c block 0 streams {} >", "b"), ("xclaim {} g c 0 1 force", "b"),
+    ],
+)  # fmt: skip
+def test_permissions(local, command, allowed_keys):
+    grants = Grants("user")
+    grants.replace([(b"b", b"c"), (b"r", b"s")], [(b"b", b"c"), (b"w", b"x")])      # both, read only and write only
+    for key in "brw":
+        local.multi(f"xadd {key} 1 f v", f"xgroup create {key} g $")
+        request = local.submit([words([command.format(key)])], caller=Caller("user", grants))
+        local.run()
+        assert (request.status != Status.PERMISSION_DENIED) == (key in allowed_keys), key
+
+
 def test_trimming_and_destroying_groups_frees_their_pages(local):
     local.multi(*(f"xadd s {ms} f v" for ms in range(1, 1001)))
     local.multi("xgroup create s g 0", "xreadgroup group g c count 500 streams s >", "xreadgroup group g d streams s >")
@@ -274,10 +293,14 @@ def test_trimming_and_destroying_groups_frees_their_pages(local):
     assert local.private_records == 1       # the last collection ID
 
 
+def stored(local, key):
+    return local.table.get(key)[RECORD_HEADER_BYTES:], Workspace(local.table, 0)
+
+
 def test_a_stream_is_described_outside_the_engine(local):
     local.multi(*(f"xadd s {ms} f {ms}" for ms in range(1, 301)))
     local.multi("xgroup create s g 0", "xgroup create s h 7", "xreadgroup group g c count 1 streams s >", "xdel s 300")
-    head, pages = local.table.get(b"s")[RECORD_HEADER_BYTES:], Workspace(local.table, 0)
+    head, pages = stored(local, b"s")
     consumers = [{"name": b"c", "seen_ms": local.now_ms}]
     pending = [{"id": b"1-0", "consumer": b"c", "delivered_ms": local.now_ms, "deliveries": 1}]
     assert describe_stream(head, pages) == {
@@ -289,3 +312,15 @@ def test_a_stream_is_described_outside_the_engine(local):
         ],
     }  # fmt: skip
     assert read_entries(head, pages, 298, 1000) == [(b"299-0", [b"f", b"299"])]
+
+
+def test_commands_rebuild_a_stream_whose_pending_entries_were_deleted(local):
+    local.multi(*(f"xadd s {ms} f v" for ms in range(1, 5)), "xgroup create s g 0", "xgroup createconsumer s g idle")
+    local.multi("xreadgroup group g c count 3 streams s >", "xtrim s maxlen 3", "xdel s 3", "xclaim s g c 0 2 time 7")
+    local.multi(
+        "xadd t 1 - -", "xadd t 2 f v", "xadd t 3 - -", "xadd t 4 f v", "xgroup create t g 3 entriesread 3",
+        "xgroup createconsumer t g idle", f"xclaim t g c 0 1 3 time {local.now_ms} retrycount 1 force justid",
+        "xclaim t g c 0 2 time 7 retrycount 2 force justid", "xtrim t minid 2", "xdel t 3",
+        "xsetid t 4 entriesadded 4 maxdeletedid 3",
+    )  # fmt: skip
+    assert describe_stream(*stored(local, b"t")) == describe_stream(*stored(local, b"s"))

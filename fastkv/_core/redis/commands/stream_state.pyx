@@ -274,6 +274,7 @@ cdef class Stream:
         store_big_endian(meta + 32, self.entries_added)
         store_big_endian(meta + 40, self.last_number)
         self.collection.meta = (<const char*>meta)[:META_BYTES]
+        self.collection.store.changed = True        # XSETID has an event even if the head is the same
         return self.collection.save()
 
     cdef bytes first_id(self):
