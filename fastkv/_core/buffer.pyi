@@ -1,8 +1,5 @@
-from typing import final
-
 _Readable = bytes | bytearray | memoryview
 
-@final
 class WriteBuffer:
     """An append-only byte buffer."""
 
