@@ -220,13 +220,6 @@ class StateMachine:
         else:
             done(status, payload)
 
-    def revision_if_unchanged(self, since: dict[bytes, int]) -> int | None:
-        """Return the current revision if the history proves that no key changed after its revision in `since`.
-
-        Otherwise return None. The keys are internal keys.
-        """
-        return None if since and self.table.history.may_have_changed(since) else self.revision
-
     def scan(
         self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True, db: int = 0
     ) -> Page:

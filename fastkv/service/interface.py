@@ -8,7 +8,7 @@ Everything here runs on the node's event loop.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from fastkv.config import NodeConfig
@@ -19,6 +19,7 @@ from fastkv.service.authentication import AuthCallback
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.results import Failure
 from fastkv.wire.members import ClusterStatus
 
@@ -33,6 +34,10 @@ class Service(Protocol):
     @property
     def kv(self) -> KeyValueService:
         """The typed requests on keys, leases and watches."""
+
+    @property
+    def commands(self) -> RedisCommands:
+        """The requests for the Redis engine."""
 
     @property
     def watches(self) -> WatchRegistry:
@@ -84,9 +89,6 @@ class Service(Protocol):
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages. A publisher that waits avoids losing the next."""
-
-    def unchanged_until(self, since: Mapping[tuple[int, bytes], int]) -> int | None:
-        """Return this node's revision if no (database, key) has changed after its given revision, else None."""
 
     @property
     def ranges(self) -> RangeReaders:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
 from fastkv._core.frontend.denials import action_denied, admin_denied, key_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
-from fastkv._core.internal_key import internal_key, split_key
+from fastkv._core.internal_key import split_key
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.leases import LISTED_LEASE
 from fastkv._core.state.store_lookup import WouldBlock
@@ -32,6 +32,7 @@ from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.storage.archive import LogArchive
@@ -75,6 +76,7 @@ class NodeService:
     ) -> None:
         self.config = config
         self.kv = KeyValueService(self)
+        self.commands = RedisCommands(node, self.kv, config.limits, self._sink_of, self.publish)
         self.watches = node.watches
         self._node = node
         self._metrics = metrics
@@ -320,10 +322,6 @@ class NodeService:
             self._node.machine.read_txn(steps, lambda status, response: deliver(status, 0, 0, response), db)
         else:
             deliver(status, 0, 0, b"")
-
-    def unchanged_until(self, since: Mapping[tuple[int, bytes], int]) -> int | None:
-        """Check the history for changes to these keys; see `Service.unchanged_until`."""
-        return self._node.machine.revision_if_unchanged({internal_key(*name): after for name, after in since.items()})
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key; see `EncodedService.read`."""

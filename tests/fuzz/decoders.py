@@ -41,7 +41,7 @@ from fastkv.api.http.parser import BodyBudget, RequestParser
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.api.http.txn_json import parse as parse_transaction
-from fastkv.api.redis.counters import parse_float
+from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.replies import CommandError
 from fastkv.cli.import_export.detect_format import read_entries
@@ -347,7 +347,7 @@ DECODERS: dict[str, Decoder] = {
     "credentials": Decoder(lambda data: decode_basic_credentials(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # client requests
     "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
-    "redis number": Decoder(parse_float, [b"-1.5e3", b"inf"], (CommandError,)),
+    "redis number": Decoder(parse_int64, [b"-15", b"0"], (CommandError,)),
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),

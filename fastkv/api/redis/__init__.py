@@ -1,14 +1,15 @@
 """The Redis protocol (RESP2 and RESP3), served by the same cluster as the other APIs.
 
-    bytes ─► RedisConnection (_core/frontend) ─► dispatch ─► Command ─► its handler ─► Reply ─► bytes
+    bytes ─► RedisConnection (_core/frontend) ─┬───────────────► engine (_core/redis)
+                                               └─► dispatch ─┬─► engine
+                                                             └─► session handler
 
-* `session` holds the state of a connection, and `dispatch` looks up and executes commands.
-* `command_table` defines the command descriptor. A key handler receives a `TxnBuffer`, and a session handler
-  receives the `Session`.
-* `txn_buffer` records the reads and writes of a key handler. `optimistic_txn` commits them as one transaction and
-  retries on a conflict. Single commands, MULTI and scripts all work this way. `write_coalescing` lets concurrent
-  writes to the same keys share a transaction.
-* `databases` has the commands for numbered databases. A key handler sees only the selected one.
+The engine executes every command on keys, and the connection sends most of them there itself.
+
+* `session` holds the state of a connection, and `dispatch` looks up and executes the remaining commands.
+* `command_table` defines the command descriptor.
+* `multi` sends a transaction to the engine as one request. `blocking` waits for blocking commands, and `push_back`
+  returns what they popped for a client that has gone.
 * `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
 See docs/redis.md for the user documentation.

@@ -1,6 +1,6 @@
 """The CLIENT command.
 
-Seeing other users' connections requires the `status` permission, and killing them requires `members`.
+Seeing other users' connections requires the `status` permission, and killing or unblocking them requires `members`.
 """
 
 from __future__ import annotations
@@ -9,9 +9,10 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+from fastkv._core.codes import Status
+from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.connection_commands import user_name, validate_name
-from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 
@@ -35,7 +36,7 @@ def _format_client(session: Session) -> str:
         "laddr": address_of(connection.get_extra_info("sockname")),
         "name": session.name.decode(),
         "age": int(time.monotonic() - session.started_at),
-        "flags": "P" if session.subscription_count else "N",
+        "flags": _flags(session),
         "db": session.db,
         "sub": len(session.channels),
         "psub": len(session.patterns),
@@ -46,6 +47,11 @@ def _format_client(session: Session) -> str:
         "lib-ver": session.library_version.decode(),
     }
     return " ".join(f"{name}={value}" for name, value in fields.items())
+
+
+def _flags(session: Session) -> str:
+    blocked = session.blocked is not None and session.blocked.is_blocked
+    return "P" * bool(session.subscription_count) + "x" * (session.queue is not None) + "b" * blocked or "N"
 
 
 def _visible(session: Session, permission: str) -> Iterator[Session]:
@@ -125,7 +131,7 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
             if each is session:
                 session.close_after_reply = True
             else:
-                each.connection.close()
+                each.close()
     if len(arguments) > 1:
         return killed
     if not killed:
@@ -172,6 +178,23 @@ def _with_address(end: str, address: bytes) -> Callable[[Session], bool]:
     return lambda session: address_of(session.connection.get_extra_info(end)).encode() == address
 
 
+async def unblock(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT UNBLOCK id [TIMEOUT|ERROR]: end a client's blocked command. Return 1 if it had one, otherwise 0."""
+    if len(arguments) > 2:
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'unblock'. Try CLIENT HELP.")
+    reason = arguments[1].lower() if len(arguments) == 2 else b"timeout"
+    if reason not in (b"timeout", b"error"):
+        raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    client = parse_int64(arguments[0])
+    blocked = next((each.blocked for each in _visible(session, "members") if each.id == client), None)
+    if blocked is None or blocked.cancelled:
+        return 0
+    blocked.cancel(CommandError("UNBLOCKED client unblocked via CLIENT UNBLOCK") if reason == b"error" else None)
+    async with session.timeout(Status.OUTCOME_UNKNOWN):
+        await blocked.ended.wait()
+    return int(not blocked.was_executed)
+
+
 async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT REPLY ON|OFF|SKIP: turn replies on or off, or skip the next reply."""
     match arguments[0].lower():
@@ -207,4 +230,5 @@ COMMANDS = (
     Command("client|reply", 3, on_session=reply, no_multi=True),
     Command("client|setinfo", 4, on_session=set_info),
     Command("client|setname", 3, on_session=set_name),
+    Command("client|unblock", -3, on_session=unblock),
 )

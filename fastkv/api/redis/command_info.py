@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.globs import glob
+from fastkv.api.redis.key_positions import MOVABLE, keys_of
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply, SimpleString
 from fastkv.api.redis.session import Session
@@ -51,9 +52,7 @@ def build_commands(table: Table) -> Sequence[Command]:
             raise CommandError(
                 "ERR Invalid number of arguments specified for command" if known else "ERR Invalid command specified"
             ) from error
-        if not command.keys.first:
-            raise CommandError("ERR The command has no key arguments")
-        return command.keys.of(arguments)
+        return keys_of(command, arguments)
 
     return (
         Command("command", -1, on_session=describe, group=True),
@@ -76,15 +75,21 @@ def _subcommands(table: Table, command: Command) -> Iterable[Command]:
 
 def _info_entry(table: Table, command: Command) -> Reply:
     """Return the COMMAND INFO entry of a command. Clients rely on the number of fields, so unused ones are empty."""
-    flags = [SimpleString("write" if command.writes else "readonly")] if command.keys.first else []
+    movable = command.name in MOVABLE
+    traits = {
+        "write": command.writes,
+        "readonly": not command.writes and (movable or command.keys[0]),
+        "blocking": command.blocks,
+        "movablekeys": movable,
+    }
+    flags = [SimpleString(name) for name, applies in traits.items() if applies]
     parts = [_info_entry(table, part) for part in _subcommands(table, command)]
     return [command.name.encode(), command.arity, flags, *command.keys, [], [], [], parts]
 
 
 def _docs_entry(table: Table, command: Command) -> Reply:
     """Return the COMMAND DOCS entry of a command, taken from its handler's docstring (`USAGE: summary.`)."""
-    function = command.on_keys or command.on_session
-    text = " ".join((function.__doc__ or "").split()) if function is not None else ""
+    text = " ".join(((command.on_session and command.on_session.__doc__) or command.usage).split())
     usage, _, summary = text.rstrip(".").partition(": ")
     entry: dict[bytes, Reply] = {b"summary": (summary or usage).encode(), b"group": b"generic"}
     parts = {part.name.encode(): _docs_entry(table, part) for part in _subcommands(table, command)}

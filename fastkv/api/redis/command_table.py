@@ -1,44 +1,19 @@
-"""The Redis command descriptor, used by dispatch, MULTI, scripts, COMMAND and the metrics.
+"""The Redis command descriptor, used by dispatch, MULTI, COMMAND and the metrics.
 
-To add a command, write its handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMAND DOCS
-serves the handler's docstring, which has the form `USAGE: summary.` or `USAGE.`
+Commands on keys come from the engine's table (`_core/redis/command_table.pyx`). To add a session command, write its
+handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMAND DOCS serves the handler's docstring,
+which has the form `USAGE: summary.` or `USAGE.`
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from fastkv.api.redis.replies import CommandError, Reply, printable
-from fastkv.api.redis.session import Session
-from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
-
-KeyHandler = Callable[[TxnBuffer, Sequence[bytes]], Reply]
-"""Executes a command on keys and may be retried; see `txn_buffer`. Receives the arguments after the command name."""
-SessionHandler = Callable[[Session, Sequence[bytes]], Awaitable[Reply]]
-"""Executes a command that needs the connection, or that operates on more than individual keys."""
-
-
-class KeySpec(NamedTuple):
-    """The positions of a command's keys, as in Redis: the name is argument 0, and -1 is the last argument."""
-
-    first: int = 0
-    last: int = 0
-    step: int = 0
-
-    def of(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
-        """Return the keys among `arguments`, which start with the command name."""
-        if not self.first:
-            return ()
-        end = self.last + len(arguments) if self.last < 0 else self.last
-        return arguments[self.first : end + 1 : self.step]
-
-
-NO_KEYS = KeySpec()
-ONE_KEY = KeySpec(1, 1, 1)
-TWO_KEYS = KeySpec(1, 2, 1)
-ALL_KEYS = KeySpec(1, -1, 1)
-KEY_VALUE_PAIRS = KeySpec(1, -1, 2)
+from fastkv._core.redis import command_table, commands
+from fastkv._core.redis.context import CommandTrait
+from fastkv.api.redis.replies import CommandError, printable
+from fastkv.api.redis.session import SessionHandler
 
 
 class Command(NamedTuple):
@@ -50,29 +25,42 @@ class Command(NamedTuple):
 
     name: str
     arity: int
-    on_keys: KeyHandler | None = None
     on_session: SessionHandler | None = None
-    keys: KeySpec = NO_KEYS
-    reads: bool = False
-    """Whether the command always reads its keys. If so, they are loaded before the handler is called."""
+    in_engine: bool = False
+    """Whether the engine executes the command. If it also has `on_session`, the engine does so only in transactions."""
+    keys: tuple[int, int, int] = (0, 0, 0)
+    """The first and last position of the keys and their step, as in Redis: the name is 0, and -1 is the last."""
+    usage: str = ""
+    """The documentation of a command without `on_session`."""
+    blocks: bool = False
     writes: bool = False
     queueable: bool = True
     """Whether the command is queued after MULTI. Otherwise it is executed immediately."""
     no_multi: bool = False
-    """Whether the command is rejected after MULTI because it cannot be part of a transaction, such as KEYS."""
+    """Whether the command is rejected after MULTI because it cannot be part of a transaction."""
     requires_auth: bool = True
     """Whether the client must be authenticated, if the node requires authentication."""
     while_subscribed: bool = False
     """Whether the command is allowed for a RESP2 client in subscriber mode."""
     group: bool = False
-    locate: Callable[[Sequence[bytes], int, int], Sequence[DbKey]] | None = None
-    """For a command that can name another database, returns the keys to load instead of `keys`. Receives the arguments
-    after the command name, the selected database and the number of databases.
-    """
+
+    def after_name(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
+        """Return the arguments after the one or two words of the name."""
+        return arguments[1 + self.name.count("|") :]
 
     def accepts_count(self, count: int) -> bool:
         """Return whether the command accepts `count` arguments, including its name."""
         return count == self.arity if self.arity >= 0 else count >= -self.arity
+
+
+def engine_commands() -> Iterator[Command]:
+    """Yield the descriptors of the engine's commands."""
+    commands.load()
+    for name, command in command_table.COMMANDS.items():
+        yield Command(
+            name.decode(), command.arity, in_engine=True, keys=command.key_spec, usage=command.usage,
+            blocks=bool(command.traits & CommandTrait.BLOCKS), writes=bool(command.traits & CommandTrait.WRITES),
+        )  # fmt: skip
 
 
 def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:

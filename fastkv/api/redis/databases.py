@@ -1,4 +1,4 @@
-"""Numbered databases: SELECT, MOVE, DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
+"""Numbered databases: SELECT, DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
 
 SELECT does not depend on the cluster's protocol version. While the cluster cannot store another database yet, each
 write to one fails instead. A failed SELECT would be worse: ioredis only logs it, and then uses database 0.
@@ -10,52 +10,20 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
-from fastkv.api.redis.command_table import ONE_KEY, Command
-from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.arguments import is_flush_mode, parse_db
+from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.scans import FIRST_KEY, read_page
-from fastkv.api.redis.server_commands import is_flush_mode
 from fastkv.api.redis.service_call import try_service
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
 from fastkv.service.results import TxnResult, WriteResult
 from fastkv.wire.requests import DeleteRange, Range, Txn
-
-SAME_OBJECT = "ERR source and destination objects are the same"
-INT32_MIN, INT32_MAX = -(1 << 31), (1 << 31) - 1
-
-
-def parse_db(text: bytes, databases: int) -> int:
-    """Parse the number of a database. Raise CommandError, with the text of Redis, unless it is below `databases`."""
-    db = parse_int64(text)
-    if not INT32_MIN <= db <= INT32_MAX:
-        raise CommandError(f"ERR value is out of range, value must between {INT32_MIN} and {INT32_MAX}")
-    if not 0 <= db < databases:
-        raise CommandError("ERR DB index is out of range")
-    return db
 
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SELECT index: use this database for later commands."""
     session.select(parse_db(arguments[0], session.service.config.limits.databases))
     return OK
-
-
-def move(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """MOVE key index: move a key with its expiry and return 1, or return 0 if it is missing or the target exists."""
-    key, db = arguments[0], parse_db(arguments[1], keys.databases)
-    if db == keys.db:
-        raise CommandError(SAME_OBJECT)
-    value = keys.get(key)
-    with keys.in_db(db):
-        if value is None or keys.get(key) is not None:
-            return 0
-        keys.put_all({key: value})
-    return int(keys.delete(key))
-
-
-def _locate_move(arguments: Sequence[bytes], db: int, databases: int) -> list[DbKey]:
-    return [(db, arguments[0]), (parse_db(arguments[1], databases), arguments[0])]
 
 
 async def swap(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -132,10 +100,9 @@ async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: in
 
 
 COMMANDS = (
-    Command("dbsize", 1, on_session=size, no_multi=True),
-    Command("flushall", -1, on_session=flush_all, writes=True, no_multi=True),
-    Command("flushdb", -1, on_session=flush_db, writes=True, no_multi=True),
-    Command("move", 3, move, keys=ONE_KEY, reads=True, writes=True, locate=_locate_move),
-    Command("select", 2, on_session=select),
+    Command("dbsize", 1, on_session=size, in_engine=True),
+    Command("flushall", -1, on_session=flush_all, writes=True, in_engine=True),
+    Command("flushdb", -1, on_session=flush_db, writes=True, in_engine=True),
+    Command("select", 2, on_session=select, in_engine=True),
     Command("swapdb", 3, on_session=swap, no_multi=True),
 )

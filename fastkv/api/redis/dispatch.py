@@ -1,51 +1,43 @@
 """The table of all Redis commands, and their dispatch.
 
 The commands of a connection execute in order: `dispatch` is called for a command only after the previous one has its
-reply. While `Session.fast_path_allowed` is true, the compiled connection executes fast-path commands itself.
+reply. While `Session.fast_path_allowed` is true, the compiled connection sends most commands to the engine itself.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 
 from fastkv.api.redis import (
-    bitops,
+    blocking,
     client_commands,
     command_info,
     config_command,
     connection_commands,
-    counters,
     databases,
-    expiry,
     info,
-    keys,
-    lcs,
     multi,
     pubsub,
     scans,
     scripts,
     sentinel,
     server_commands,
-    strings,
 )
-from fastkv.api.redis.command_table import Command, find
+from fastkv.api.redis.command_table import Command, engine_commands, find
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
-from fastkv.api.redis.session import BoundCommand, Session
-from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
+from fastkv.api.redis.service_call import to_reply
+from fastkv.api.redis.session import Session
+from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import ANONYMOUS
 
-KEY_MODULES = (strings, bitops, lcs, counters, expiry, keys, multi)
-CONNECTION_MODULES = (connection_commands, client_commands, pubsub)
-SERVER_MODULES = (server_commands, databases, scans, info, sentinel, config_command)
-COMMANDS = {
-    command.name.encode(): command
-    for module in (*KEY_MODULES, *CONNECTION_MODULES, *SERVER_MODULES)
-    for command in module.COMMANDS
+CONNECTION_MODULES = (connection_commands, client_commands, multi, pubsub)
+SERVER_MODULES = (server_commands, databases, scans, scripts, info, sentinel, config_command)
+COMMANDS = {command.name.encode(): command for command in engine_commands()}
+"""All commands by name. A session command replaces the form that the engine has for transactions and scripts."""
+COMMANDS |= {
+    command.name.encode(): command for module in (*CONNECTION_MODULES, *SERVER_MODULES) for command in module.COMMANDS
 }
-SCRIPTS = scripts.ScriptCache(COMMANDS)
-COMMANDS |= {command.name.encode(): command for command in scripts.build_commands(SCRIPTS)}
 COMMANDS |= {command.name.encode(): command for command in command_info.build_commands(COMMANDS)}
 
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
@@ -55,7 +47,7 @@ SCRIPT_NAMES = {"evalsha": slice(1, 2), "evalsha_ro": slice(1, 2), "script|exist
 """The arguments that are SHA-1s of scripts, by command."""
 
 
-async def dispatch(session: Session, arguments: Sequence[bytes], over_limit: CommandError | None = None) -> Reply:
+async def dispatch(session: Session, arguments: list[bytes], over_limit: CommandError | None = None) -> Reply:
     """Execute a command, or queue it after MULTI, and return its reply, which may be a `CommandError`.
 
     The first argument is the command's name, in any case. `over_limit` is the error if the command exceeds a limit.
@@ -70,6 +62,28 @@ async def dispatch(session: Session, arguments: Sequence[bytes], over_limit: Com
     return NO_REPLY if skipped or session.replies_off else result
 
 
+def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | None:
+    """Execute MULTI or queue a command after it, and return the reply. This saves a task for each such command.
+
+    Return None if the command needs `dispatch`.
+    """
+    if session.caller is ANONYMOUS or session.replies_off or session.skip_next_reply or session.subscriber_mode:
+        return None
+    command = COMMANDS.get(arguments[0].lower())
+    if command is None or command.group or not command.accepts_count(len(arguments)):
+        return None
+    if session.queue is None:
+        return multi.open_transaction(session) if command.name == "multi" else None
+    if not command.queueable or command.no_multi:
+        return None
+    if command.name in SCRIPT_NAMES and session.service.commands.scripts.source(arguments[1]) is None:
+        return None
+    try:
+        return multi.queue(session, command, arguments)
+    except CommandError as error:
+        return multi.flag_transaction_error(session, arguments, error)
+
+
 def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
     """Keep a new connection out of database 0, which Redis would leave selected.
 
@@ -79,7 +93,7 @@ def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
         session.db_unknown = True
 
 
-async def _execute(session: Session, arguments: Sequence[bytes], over_limit: CommandError | None) -> Reply:
+async def _execute(session: Session, arguments: list[bytes], over_limit: CommandError | None) -> Reply:
     try:
         if over_limit is not None and arguments[0].lower() not in NEVER_LIMITED:
             raise over_limit
@@ -89,18 +103,13 @@ async def _execute(session: Session, arguments: Sequence[bytes], over_limit: Com
         _check_allowed(session, command)
         if command.name in SCRIPT_NAMES and session.clients.fetch_scripts is not None:
             await session.clients.fetch_scripts(arguments[SCRIPT_NAMES[command.name]])
-        bound = _bind(session, command, arguments)
         if session.queue is not None and command.queueable:
-            return multi.queue(session, bound, arguments)
+            return multi.queue(session, command, arguments)
     except CommandError as error:
         raise multi.flag_transaction_error(session, arguments, error) from None
-    if bound.on_session is not None:
-        reply = await bound.on_session()
-    else:
-        assert bound.on_keys is not None, "every command has a session handler or a key handler"
-        if bound.writes:
-            return await session.execute(bound.on_keys, bound.keys, writes=True)
-        reply = await session.execute_read(bound.on_keys, bound.keys)
+    if command.on_session is None:
+        return await _execute_in_engine(session, command, arguments)
+    reply = await command.on_session(session, command.after_name(arguments))
     # Commands with side effects are bounded before they act, since this error would imply that nothing was done.
     if command.name != "exec" and not isinstance(reply, ReplySequence):
         ReplyBudget().add(reply)
@@ -117,20 +126,8 @@ def _check_allowed(session: Session, command: Command) -> None:
         raise CommandError("ERR Command not allowed inside a transaction")
 
 
-def _bind(session: Session, command: Command, arguments: Sequence[bytes]) -> BoundCommand:
-    on_keys, on_session = command.on_keys, command.on_session
-    rest = arguments[1 + command.name.count("|") :]
-    if on_session is not None:
-        return BoundCommand(on_session=lambda: on_session(session, rest))
-    assert on_keys is not None, "every command has a session handler or a key handler"
-    db = session.require_db()
-
-    def run(keys: TxnBuffer) -> Reply:
-        keys.db = db        # commands in other databases may share the buffer
-        return on_keys(keys, rest)
-
-    read_keys: Sequence[DbKey] = [(db, key) for key in command.keys.of(arguments)] if command.reads else ()
-    if command.locate is not None:
-        with suppress(CommandError):        # the handler reports an invalid argument
-            read_keys = command.locate(rest, db, session.service.config.limits.databases)
-    return BoundCommand(run, keys=read_keys, writes=command.writes)
+async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
+    if blocking.may_block(command, arguments):
+        return await blocking.execute(session, command, arguments)
+    request = CommandRequest([arguments], session.require_db(), session.protocol)
+    return to_reply(await (session.write(request) if command.writes else session.read(request, stale=session.stale)))

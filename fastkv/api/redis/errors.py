@@ -33,10 +33,6 @@ CODES: dict[int, str] = {
     Status.CORRUPT_STATE: "LOADING",
 }
 
-CLUSTER_ERROR_CODES = ("UNCERTAIN", "LOADING", "MISCONF")
-"""Error codes that do not depend on the command or the caller."""
-
-
 REDIS_MESSAGES: dict[int, str] = {Status.NOT_A_NUMBER: NOT_AN_INTEGER}
 """The Redis error text for statuses that have an equivalent in Redis."""
 

@@ -41,7 +41,7 @@ def _clients(session: Session) -> Fields:
     return {
         "connected_clients": len(session.clients.sessions),
         "maxclients": session.service.config.limits.connections,
-        "blocked_clients": 0,
+        "blocked_clients": sum(each.is_blocked for each in session.clients.blocked),
     }
 
 
@@ -73,15 +73,29 @@ def _human(nbytes: int) -> str:
 
 def _persistence(session: Session) -> Fields:
     """Report AOF as on: a write is on a majority of disks before its reply. Clients wait while `loading` is 1."""
-    return {"loading": int(not session.service.ready), "aof_enabled": 1, "aof_last_write_status": "ok"}
+    return {
+        "loading": int(not session.service.ready),
+        "rdb_changes_since_last_save": 0,
+        "rdb_bgsave_in_progress": 0,
+        "aof_enabled": 1,
+        "aof_rewrite_in_progress": 0,
+        "aof_rewrite_scheduled": 0,
+        "aof_last_write_status": "ok",
+    }
 
 
-def _stats(session: Session) -> Fields:
+def counters(session: Session) -> dict[str, int]:
+    """Return the statistics that CONFIG RESETSTAT resets, counted since the node started."""
     return {
         "total_connections_received": session.clients.total_connections,
         "expired_keys": session.service.status().keys_expired,
         "evicted_keys": 0,
     }
+
+
+def _stats(session: Session) -> Fields:
+    before = session.clients.stats_at_reset
+    return {name: count - before.get(name, 0) for name, count in counters(session).items()}
 
 
 def _replication(session: Session) -> Fields:

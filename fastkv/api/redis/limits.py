@@ -13,8 +13,6 @@ ELEMENT_BYTES = 16
 """The overhead counted for each element of a reply, in addition to its text."""
 MAX_QUEUED_COMMANDS = 250_000
 MAX_QUEUED_ARGUMENTS = 1 << 20
-MAX_TRANSACTION_S = 2.0
-"""CPU time for the commands of one transaction, which run without yielding to the event loop."""
 MAX_WATCHED_KEYS = 100_000
 MAX_WATCHED_BYTES = 64 << 20
 MAX_CHANNELS_BYTES = 8 << 20
@@ -32,7 +30,7 @@ MAX_LOOKUPS = 256
 
 
 class LimitExceeded(CommandError):
-    """A limit was exceeded. Unlike other errors, this one rolls back the whole script or transaction."""
+    """A reply would exceed its limit."""
 
 
 class ReplyBudget:
@@ -63,7 +61,7 @@ class ReplyBudget:
     def _add_all(self, elements: Sequence[Any]) -> None:
         nbytes = flat = 0
         for element in elements:
-            if isinstance(element, bytes):      # inline, because MGET has many of these
+            if isinstance(element, bytes):      # inline, because there may be many
                 nbytes += len(element)
                 flat += 1
             else:

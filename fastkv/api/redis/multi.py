@@ -1,10 +1,7 @@
 """MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-EXEC runs all queued key handlers on one `TxnBuffer`, and commits only if the watched keys still have the revisions that
-WATCH saw. A key that was created and deleted again has no revision to compare. So for keys that did not exist, EXEC
-checks the history, and the transaction requires that they were not deleted since (docs/adr/0043). Session commands,
-such as PUBLISH, run after the transaction has committed. So does SELECT, but each key handler is bound to its database
-when it is queued.
+EXEC sends the queued commands to the engine as one request, with the watched keys and the revisions at which they were
+watched. Session commands, such as PUBLISH, run after the transaction has committed. SELECT runs in both places.
 
 Clients send a whole transaction before they read a reply. So any command rejected between WATCH and EXEC makes EXEC
 fail.
@@ -16,16 +13,19 @@ import asyncio
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import partial
 
-from fastkv._core.codes import COMPARE_DELETION_MIN_VERSION, MAX_KEY_BYTES, Status
+from fastkv._core.codes import MAX_KEY_BYTES, Status
+from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
-from fastkv.api.redis.command_table import ALL_KEYS, Command
-from fastkv.api.redis.databases import parse_db
+from fastkv.api.redis.arguments import parse_db
+from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
-from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, Reply, SimpleString
-from fastkv.api.redis.session import BoundCommand, Session
-from fastkv.api.redis.txn_buffer import DbKey, StorageLimitError, TxnBuffer, WatchedKeyChanged
+from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
+from fastkv.api.redis.service_call import engine_error, to_reply
+from fastkv.api.redis.session import DbKey, QueuedCommand, Session
+from fastkv.service.command_request import CommandRequest
 
 QUEUED = SimpleString("QUEUED")
 UNKNOWN_KEY = (0, b"")
@@ -37,13 +37,21 @@ async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
     """MULTI."""
     if session.queue is not None:
         raise CommandError("ERR MULTI calls can not be nested")
+    return open_transaction(session)
+
+
+def open_transaction(session: Session) -> Reply:
+    """Queue the following commands."""
     session.queue = []
     return OK
 
 
-def queue(session: Session, bound: BoundCommand, arguments: Sequence[bytes]) -> Reply:
+def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     """Queue a command between MULTI and EXEC."""
     assert session.queue is not None, "called only after MULTI"
+    selects = command.name == "select"
+    if command.in_engine and not selects:
+        session.require_db()
     session.queued_bytes += sum(map(len, arguments))
     session.queued_arguments += len(arguments)
     if session.queued_bytes > session.service.config.limits.client_frame_bytes:
@@ -54,8 +62,11 @@ def queue(session: Session, bound: BoundCommand, arguments: Sequence[bytes]) -> 
             "arguments; split it"
         )
     if not session.transaction_failed:
-        session.queue.append(bound)
-    if arguments[0].lower() == b"select":
+        on_session = None
+        if command.on_session is not None and (selects or not command.in_engine):
+            on_session = partial(command.on_session, session, command.after_name(arguments))
+        session.queue.append(QueuedCommand(arguments if command.in_engine else None, on_session, command.writes))
+    if selects:
         with suppress(CommandError):        # EXEC reports the error
             session.queued_db = parse_db(arguments[1], session.service.config.limits.databases)
     return QUEUED
@@ -66,8 +77,7 @@ def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: 
     name = arguments[0].lower()
     if name == b"exec":
         session.reset_transaction()
-        reason = str(without_retry(error)).removeprefix("ERR ")
-        return CommandError(f"EXECABORT Transaction discarded because of: {reason}", error.code)
+        return _aborted(error)
     if session.queue is not None:
         session.transaction_failed = True
         session.queue.clear()
@@ -116,12 +126,6 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     """WATCH key …: make EXEC fail if one of the keys changes before it."""
     if session.queue is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
-
-    def read_revisions(keys: TxnBuffer) -> dict[DbKey, int]:
-        keys.db = session.db
-        keys.get_many(arguments)
-        return keys.read_revisions | dict.fromkeys(keys.expired, 0)
-
     try:
         db = session.require_db()
         names = [(db, key) for key in arguments]
@@ -130,26 +134,24 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
                 f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
                 f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
             )
-        seen = await session.execute(read_revisions, names, writes=False)
+        reply = to_reply(await session.read(CommandRequest([[b"watch", *arguments]], db)))
     except CommandError:
         _record_failed_watch(session, arguments)
         raise
     session.failed_watches.difference_update(name for name in names if name != UNKNOWN_KEY)
-    session.watched = seen | session.watched
-    if absent := [key for key in seen if not seen[key]]:
-        session.watched_absent = dict.fromkeys(absent, session.service.status().revision) | session.watched_absent
+    session.watched = dict.fromkeys(names, int(reply[1:])) | session.watched
     return OK
 
 
 async def unwatch(session: Session, arguments: Sequence[bytes]) -> Reply:
     """UNWATCH."""
-    session.watched, session.watched_absent, session.failed_watches = {}, {}, set()
+    session.watched, session.failed_watches = {}, set()
     return OK
 
 
 async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     """EXEC: return the replies of all queued commands, including errors, or nil if a watched key has changed."""
-    queue, watched, absent = session.queue, session.watched, session.watched_absent
+    queue, watched = session.queue, session.watched
     changes_db = session.queued_db not in (None, session.db)
     transaction_failed = session.transaction_failed or bool(session.failed_watches)
     if queue is None:
@@ -157,70 +159,59 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.reset_transaction()
     if transaction_failed:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-    spent = ReplyBudget()
-    read_keys = [*watched, *(key for bound in queue for key in bound.keys)]
-
-    def run_all(keys: TxnBuffer) -> list[Reply]:
-        nonlocal spent
-        spent = ReplyBudget()
-        keys.require(watched)
-        revision = session.service.unchanged_until(absent)
-        if revision is None:
-            raise WatchedKeyChanged
-        if session.service.protocol_version >= COMPARE_DELETION_MIN_VERSION:
-            keys.not_deleted |= dict.fromkeys(absent, revision)
-        with keys.rolled_back_if_too_large():
-            return _run_on_keys(keys, queue, spent)
-
+    has_session_commands = any(queued.on_session for queued in queue)
     try:
         with session.shared_deadline():
-            if any(bound.on_session for bound in queue):
+            if has_session_commands:
                 await session.confirm_permissions()
-            replies = await session.execute(run_all, read_keys, writes=any(bound.writes for bound in queue))
-    except WatchedKeyChanged:
-        return NULL_ARRAY
-    except LimitExceeded as error:
-        raise CommandError(f"EXECABORT Transaction discarded because of: {str(error).removeprefix('ERR ')}") from None
+            encoded = await _run_in_engine(session, queue, watched)
     except CommandError as error:
+        if error.code == Status.PRECONDITION_FAILED.name:
+            return NULL_ARRAY
         session.db_unknown |= changes_db and error.code == Status.OUTCOME_UNKNOWN.name
         raise without_retry(error) from None      # EXEC cannot be sent again without its commands
+    if not has_session_commands:
+        return EncodedReply(b"".join([b"*%d\r\n" % len(encoded), *encoded]))
+    each = iter(encoded)
+    replies: list[Reply] = [None if queued.arguments is None else EncodedReply(next(each, b"")) for queued in queue]
+    budget = ReplyBudget()
+    with suppress(LimitExceeded):       # the engine has its own limit
+        budget.spend(sum(map(len, encoded)))
     session.in_exec = True
     try:
-        await _run_on_session(queue, replies, spent)
+        await _run_on_session(queue, replies, budget)
     finally:
         session.in_exec = False
     return replies
 
 
-def _run_on_keys(keys: TxnBuffer, queue: Sequence[BoundCommand], budget: ReplyBudget) -> list[Reply]:
-    """Run the key handlers and return their replies, with None for session commands."""
-    replies: list[Reply] = []
-    until_s = time.thread_time() + limits.MAX_TRANSACTION_S
-    for number, bound in enumerate(queue, 1):
-        try:
-            reply = bound.on_keys(keys) if bound.on_keys else None
-        except LimitExceeded:
-            raise
-        except CommandError as error:
-            if bound.writes and isinstance(error, StorageLimitError):
-                raise LimitExceeded(str(error)) from None
-            reply = error.with_traceback(None)
-        budget.add(reply)
-        replies.append(reply)
-        if number % 8 == 0 and time.thread_time() > until_s:
-            raise LimitExceeded(f"ERR the transaction ran for more than {limits.MAX_TRANSACTION_S:g} s; split it")
-    return replies
+async def _run_in_engine(session: Session, queue: Sequence[QueuedCommand], watched: dict[DbKey, int]) -> list[bytes]:
+    """Execute the transaction, and return the encoded replies of the engine's commands."""
+    if not watched and all(queued.on_session for queued in queue):
+        return []
+    commands = [queued.arguments for queued in queue if queued.arguments is not None]
+    watches = [(db, key, revision) for (db, key), revision in watched.items()]
+    request = CommandRequest(commands, session.db, session.protocol, watches)
+    reply = await (session.write(request) if any(queued.writes for queued in queue) else session.read(request))
+    if reply.status != Status.OK:
+        raise _aborted(engine_error(reply))
+    return decode_list(reply.payload)
 
 
-async def _run_on_session(queue: Sequence[BoundCommand], replies: list[Reply], budget: ReplyBudget) -> None:
+def _aborted(error: CommandError) -> CommandError:
+    reason = str(without_retry(error)).removeprefix("ERR ")
+    return CommandError(f"EXECABORT Transaction discarded because of: {reason}", error.code)
+
+
+async def _run_on_session(queue: Sequence[QueuedCommand], replies: list[Reply], budget: ReplyBudget) -> None:
     """Run the session commands after the transaction has committed, and store their results in `replies`."""
     yield_at_s = time.monotonic() + YIELD_AFTER_S
     dropped = CommandError("ERR the command was executed, but its reply exceeds the size limit of the EXEC reply")
-    for index, bound in enumerate(queue):
-        if bound.on_session is None:
+    for index, queued in enumerate(queue):
+        if queued.on_session is None:
             continue
         try:
-            replies[index] = await bound.on_session()
+            replies[index] = await queued.on_session()
         except CommandError as error:
             replies[index] = without_retry(error).with_traceback(None)
         try:
@@ -236,6 +227,6 @@ COMMANDS = (
     Command("multi", 1, on_session=begin, queueable=False),
     Command("exec", 1, on_session=execute, queueable=False),
     Command("discard", 1, on_session=discard, queueable=False),
-    Command("watch", -2, on_session=watch, keys=ALL_KEYS, queueable=False),
+    Command("watch", -2, on_session=watch, keys=(1, -1, 1), queueable=False),
     Command("unwatch", 1, on_session=unwatch),
 )

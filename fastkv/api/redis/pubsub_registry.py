@@ -106,6 +106,12 @@ class PubSubRegistry:
         for message in messages if sum(map(len, messages)) > JOINED_BYTES else [b"".join(messages)]:
             subscriber.push_message(message)
 
+    def receiver_count(self, channel: bytes) -> int:
+        """Return the number of subscriptions on this node that would receive a message."""
+        matching = (each for expression, each in self._by_pattern.values() if expression.fullmatch(channel))
+        groups = (self._by_channel.get(channel, {}), *matching)
+        return sum(_may_receive(subscriber, channel) for group in groups for subscriber in group)
+
     def subscriber_count(self, channel: bytes) -> int:
         """Return the number of subscribers of a channel, excluding pattern subscriptions."""
         return len(self._by_channel.get(channel, {}))

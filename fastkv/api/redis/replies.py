@@ -40,7 +40,7 @@ NO_REPLY = ReplySequence()
 
 
 class EncodedReply(bytes):
-    """A long reply that was encoded in chunks. Its bytes must be valid in both RESP2 and RESP3."""
+    """A reply that is already encoded in the client's protocol."""
 
     __slots__ = ()
 

@@ -16,13 +16,13 @@ import re
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 
-from fastkv._core.codes import MAX_KEY_BYTES, Status
+from fastkv._core.codes import MAX_KEY_BYTES, KeyType, Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.commands.databases import cursor_for
+from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.limits import ReplyBudget
@@ -41,6 +41,14 @@ DEFAULT_COUNT = 10
 RANDOMKEY_SAMPLE = 100
 """The number of keys that RANDOMKEY chooses from."""
 MAX_CURSOR = (1 << 64) - 1
+TYPES = {
+    b"string": KeyType.TYPE_STRING,
+    b"list": KeyType.TYPE_LIST,
+    b"hash": KeyType.TYPE_HASH,
+    b"set": KeyType.TYPE_SET,
+    b"zset": KeyType.TYPE_SORTED_SET,
+    b"stream": KeyType.TYPE_STREAM,
+}
 CHANNEL = b"\0scan-cursors"
 """The internal channel on which nodes share the keys of their cursors."""
 
@@ -53,9 +61,13 @@ def remember_cursor(clients: ClientRegistry, key: bytes) -> None:
 
 async def read_page(session: Session, request: Range) -> tuple[list[bytes], bytes]:
     """Return the keys in one page of a range, and the cursor of the next page, which is empty after the last."""
-    async with session.timeout(Status.TIMEOUT):
-        page: Page = await call_service(lambda done: session.service.kv.range(session.caller, request, done))
+    page = await _read_records(session, request)
     return [key for key, _ in page], page.cursor
+
+
+async def _read_records(session: Session, request: Range) -> Page:
+    async with session.timeout(Status.TIMEOUT):
+        return await call_service(lambda done: session.service.kv.range(session.caller, request, done))
 
 
 async def _matching(keys: Sequence[bytes], pattern: bytes, expression: re.Pattern[bytes]) -> list[bytes]:
@@ -93,7 +105,7 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     cursor = int(arguments[0]) if arguments[0].isdigit() else -1
     if not 0 <= cursor <= MAX_CURSOR:
         raise CommandError("ERR invalid cursor")
-    pattern, count, is_of_type = _scan_options(arguments[1:])
+    pattern, count, type_name = _scan_options(arguments[1:])
     whole = _range_of(session, pattern)
     request = replace(whole, limit=count)
     if cursor:
@@ -104,25 +116,27 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     if request.end and request.start >= request.end:
         return [b"0", []]
     try:
-        page, more = await read_page(session, request)
+        page = await _read_records(session, request)
     except CommandError as error:
         if error.code != Status.PERMISSION_DENIED.name:
             raise
         # Name the pattern's range instead: the request starts at the cursor's key, which may be another user's.
         text = range_denied(session.caller, KeyAccess.READS, whole.start, whole.end, db=session.db)
         raise error_for_status(Status.PERMISSION_DENIED, text) from None
-    found = await _matching(page if is_of_type else (), pattern, glob(pattern))
-    if not more:
+    types = {key: record.type for key, record in page}
+    of_type = [key for key in types if type_name is None or types[key] == TYPES.get(type_name)]
+    found = await _matching(of_type, pattern, glob(pattern))
+    if not page.cursor:
         return [b"0", found]
-    last = page[-1]
+    last = next(reversed(types))
     remember_cursor(session.clients, last)
     session.clients.share(CHANNEL, last)
     return [b"%d" % cursor_for(last), found]
 
 
-def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
-    """Return the pattern, the count, and whether any key can have the requested type."""
-    pattern, count, is_of_type = b"*", DEFAULT_COUNT, True
+def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bytes | None]:
+    """Return the pattern, the count, and the requested type."""
+    pattern, count, type_name = b"*", DEFAULT_COUNT, None
     if len(options) % 2:
         raise CommandError(SYNTAX_ERROR)
     for name, value in zip(options[::2], options[1::2], strict=True):
@@ -134,10 +148,10 @@ def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
                 if count < 1:
                     raise CommandError(SYNTAX_ERROR)
             case b"type":
-                is_of_type = value.lower() == b"string"
+                type_name = value.lower()
             case _:
                 raise CommandError(SYNTAX_ERROR)
-    return pattern, min(count, 0xFFFF_FFFF), is_of_type
+    return pattern, min(count, 0xFFFF_FFFF), type_name
 
 
 async def _find(session: Session, request: Range, cursor: int) -> bytes:
@@ -186,7 +200,7 @@ def _random_position(some: Sequence[bytes]) -> bytes:
 
 
 COMMANDS = (
-    Command("keys", 2, on_session=keys, no_multi=True),
-    Command("randomkey", 1, on_session=random_key, no_multi=True),
-    Command("scan", -2, on_session=scan, no_multi=True),
+    Command("keys", 2, on_session=keys, in_engine=True),
+    Command("randomkey", 1, on_session=random_key, in_engine=True),
+    Command("scan", -2, on_session=scan, in_engine=True),
 )

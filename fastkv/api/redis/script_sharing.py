@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from fastkv.api.redis.scripts import FLUSH_CHANNEL, ScriptCache
+from fastkv.api.redis.scripts import CHANNEL, FLUSH_CHANNEL
 from fastkv.api.redis.session import SHARING_MIN_VERSION, ClientRegistry
 
 REQUEST_CHANNEL = b"\0script-request"
@@ -29,17 +29,18 @@ class _Fetch:
 class ScriptSharing:
     """Requests scripts from the peers, and answers their requests."""
 
-    def __init__(self, clients: ClientRegistry, scripts: ScriptCache) -> None:
+    def __init__(self, clients: ClientRegistry) -> None:
         self._service = clients.service
-        self._scripts = scripts
+        self._scripts = scripts = clients.service.commands.scripts
         self._fetches: dict[bytes, _Fetch] = {}
+        clients.internal_channels[CHANNEL] = scripts.add
         clients.internal_channels[REQUEST_CHANNEL] = self._on_request
         clients.internal_channels[RESPONSE_CHANNEL] = self._on_response
         clients.internal_channels[FLUSH_CHANNEL] = lambda _: scripts.flush()
 
     async def fetch(self, names: Sequence[bytes]) -> None:
         """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""
-        missing = {name.lower() for name in names[:MAX_FETCHES] if not self._scripts.contains(name)}
+        missing = {name.lower() for name in names[:MAX_FETCHES] if self._scripts.source(name) is None}
         if missing and self._service.protocol_version >= SHARING_MIN_VERSION:
             status = self._service.status()
             # A node that has just started may know its leader before it has received any status.
@@ -62,7 +63,7 @@ class ScriptSharing:
 
     def _on_request(self, name: bytes) -> None:
         if len(name) == SHA_BYTES:
-            self._service.publish(RESPONSE_CHANNEL, name + self._scripts.source(name))
+            self._service.publish(RESPONSE_CHANNEL, name + (self._scripts.source(name) or b""))
 
     def _on_response(self, message: bytes) -> None:
         name, text = message[:SHA_BYTES], message[SHA_BYTES:]

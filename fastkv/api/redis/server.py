@@ -5,15 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv.api.idle_connections import IdleConnections
-from fastkv.api.redis import multi, scans, scripts
-from fastkv.api.redis.dispatch import COMMANDS, SCRIPTS, dispatch
+from fastkv.api.redis import multi, scans
+from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.replies import CommandError, encode
@@ -32,18 +32,21 @@ log = logging.getLogger(__name__)
 AUTH_TIMEOUT_S = 5.0
 """How long a connection may stay unauthenticated before a new connection can take its place."""
 CLOSE_POLL_S = 0.01
+CANCEL_TIMEOUT_S = 0.5
+"""How long a node that cannot serve waits for the leader to confirm that a blocked command is cancelled."""
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
+QUEUED_REPLY = encode(multi.QUEUED, 2)
 CANNOT_SERVE_REPLY = b"-NOTDONE this node cannot serve; try another node\r\n"
 TLS_REQUIRED_REPLY = b"-ERR this node requires TLS: connect with the cluster's CA certificate (--tls --cacert)\r\n"
 
 OPS = {name: f"redis_{name.decode()}" for name in COMMANDS if b"|" not in name}
 """The `op` metric label of each command, such as `redis_mget`: a small fixed set, whatever clients send.
 
-Fast-path commands are counted as ordinary requests instead: `get`, `put`, `delete`, `incr`, `ping`, and `txn` for MSET.
+The connections count some as ordinary requests instead: `get`, `put`, `delete`, `incr`, `ping`, and `txn` for MSET.
 """
-READ_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].reads and not COMMANDS[name].writes)
+READ_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].in_engine and not COMMANDS[name].writes)
 WRITE_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].writes or name == b"exec")
 
 
@@ -63,12 +66,9 @@ class RedisServer:
         self._node = node
         self._service = service
         self._clients = ClientRegistry(service)
-        self._clients.internal_channels[scripts.CHANNEL] = SCRIPTS.add
         self._clients.internal_channels[scans.CHANNEL] = partial(scans.remember_cursor, self._clients)
-        self._clients.fetch_scripts = ScriptSharing(self._clients, SCRIPTS).fetch
-        self._failover = FailoverMonitor(
-            service, self._clients.sessions.values(), lambda session: session.connection.finish(CANNOT_SERVE_REPLY)
-        )
+        self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
+        self._failover = FailoverMonitor(service, self._clients.sessions.values(), self._disconnect)
         self.idle = IdleConnections()
         """The connections that have not identified themselves, including those of the binary protocol port."""
         self._others = others
@@ -108,7 +108,8 @@ class RedisServer:
 
     def stop_reading(self) -> None:
         """Stop accepting commands. Each connection closes after the replies to its accepted commands."""
-        for connection in list(self.connections):
+        for connection, session in list(self.connections.items()):
+            session.stop_blocking(gone=False)
             connection.finish()
 
     async def close(self) -> None:
@@ -171,13 +172,28 @@ class RedisServer:
         self._clients.remove_session(self.connections.pop(connection))
         self._cancel_auth_timer(connection)
 
-    def command(self, connection: RedisConnection, arguments: Sequence[bytes], status: int = Status.OK) -> None:
-        """Execute one command, or refuse it if `status` names a limit that it exceeds. The next command waits."""
+    def input_closed(self, connection: RedisConnection) -> None:
+        """Cancel the blocked command of a client that has closed its sending side, or the whole connection."""
+        self.connections[connection].stop_blocking(gone=True)
+
+    def command(self, connection: RedisConnection, arguments: list[bytes], status: int = Status.OK) -> bytes | None:
+        """Execute one command, or refuse it if `status` names a limit that it exceeds.
+
+        Return its reply if that is ready. Otherwise the next command waits for `finish_command`.
+        """
         error = None if status == Status.OK else over_limit(status)
         session = self.connections[connection]
+        was_queueing = session.queue is not None
+        if error is None and (result := dispatch_immediately(session, arguments)) is not None:
+            code = result.code if isinstance(result, CommandError) else "OK"
+            self.requests.observe(OPS[arguments[0].lower()], code, 0.0)
+            if not was_queueing:
+                self._sync_session(connection, session)
+            return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
         task = asyncio.get_running_loop().create_task(self._run_command(connection, session, arguments, error))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return None
 
     def rejected(self, connection: RedisConnection, name: bytes) -> None:
         """Update the session after the connection has rejected commands; see `multi.after_rejection`."""
@@ -203,7 +219,7 @@ class RedisServer:
     # -- helpers -----------------------------------------------------------------------------------------------------
 
     async def _run_command(
-        self, connection: RedisConnection, session: Session, arguments: Sequence[bytes], error: CommandError | None
+        self, connection: RedisConnection, session: Session, arguments: list[bytes], error: CommandError | None
     ) -> None:
         loop = asyncio.get_running_loop()
         began, code = loop.time(), "OK"
@@ -219,6 +235,14 @@ class RedisServer:
         self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, loop.time() - began)
         self._sync_session(connection, session)
         connection.finish_command(reply, session.close_after_reply)
+
+    def _disconnect(self, session: Session) -> None:
+        """Close a connection after its pending replies, because this node cannot serve."""
+        if session.may_block and session.blocked is not None:
+            loop = asyncio.get_running_loop()
+            loop.call_later(CANCEL_TIMEOUT_S, lambda: session.close() if session.blocked is not None else None)
+        session.stop_blocking(gone=False)
+        session.connection.finish(CANNOT_SERVE_REPLY)
 
     def _tick(self) -> None:
         """Advance the command timeouts of all connections. The timer runs only while there are connections."""

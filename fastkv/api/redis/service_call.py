@@ -1,4 +1,4 @@
-"""Awaits a callback-style request to the `KeyValueService`."""
+"""Awaits a callback-style request to the service."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import TypeVar
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.replies import CommandError
+from fastkv.api.redis.replies import CommandError, EncodedReply
+from fastkv.service.command_request import CommandReply
 from fastkv.service.results import Failure
 
 T = TypeVar("T")
@@ -30,6 +31,18 @@ async def call_service(begin: Callable[[Callable[[T | Failure], None]], None]) -
     if isinstance(result, Failure):
         raise error_for_status(result.status, result.message)
     return result
+
+
+def to_reply(reply: CommandReply) -> EncodedReply:
+    """Return the engine's reply to a single command. Raise CommandError if it is an error."""
+    if reply.status != Status.OK:
+        raise engine_error(reply)
+    return EncodedReply(reply.payload)
+
+
+def engine_error(reply: CommandReply) -> CommandError:
+    """Return the error in a reply whose status is not OK."""
+    return CommandError(reply.payload[1:-2].decode(errors="surrogateescape"), Status(reply.status).name)
 
 
 async def try_service(begin: Callable[[Callable[[T | Failure], None]], None], expected: Status) -> T | None:

@@ -8,29 +8,32 @@ import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from typing import Any, NamedTuple, Protocol, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol
 
 from fastkv._core.codes import Status
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.replies import CommandError, Reply
 from fastkv.api.redis.service_call import call_service
-from fastkv.api.redis.txn_buffer import DbKey, TxnBuffer
-from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.chunked import run_in_chunks
+from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
+from fastkv.service.redis_commands import BlockingRequest
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 Cleanup = Callable[[], None] | None
+DbKey = tuple[int, bytes]
+"""A database and a key in it."""
+SessionHandler = Callable[["Session", Sequence[bytes]], Awaitable[Reply]]
+"""Executes a command that the engine does not have. Receives the arguments after the command name."""
 
 SHARING_MIN_VERSION = 6
 """Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
@@ -85,14 +88,38 @@ class ScanCursors:
         return self._keys.get(cursor)
 
 
-class BoundCommand(NamedTuple):
-    """A command bound to its arguments, with either a key handler or a session handler."""
+class QueuedCommand(NamedTuple):
+    """A command between MULTI and EXEC."""
 
-    on_keys: Callable[[TxnBuffer], Reply] | None = None
-    on_session: Callable[[], Awaitable[Reply]] | None = None
-    keys: Sequence[DbKey] = ()
-    """The keys that the command is known to read."""
-    writes: bool = False
+    arguments: list[bytes] | None
+    """What the engine executes in the transaction."""
+    on_session: Callable[[], Awaitable[Reply]] | None
+    """What runs after the transaction has committed."""
+    writes: bool
+
+
+@dataclass(eq=False, slots=True)
+class BlockedCommand:
+    """A blocking command that has no reply yet; see `blocking`."""
+
+    request: BlockingRequest | None = None
+    cancelled: bool = False
+    error: CommandError | None = None
+    """The reply if it is cancelled, instead of the null array."""
+    was_executed: bool = True
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the leader keeps it waiting."""
+        return self.request is not None and self.request.is_blocked
+
+    def cancel(self, error: CommandError | None = None) -> None:
+        """Stop waiting. The command may still get its reply."""
+        if not self.cancelled:
+            self.cancelled, self.error = True, error
+            if self.request is not None:
+                self.request.cancel()
 
 
 class ClientRegistry:
@@ -110,7 +137,10 @@ class ClientRegistry:
         """Fetches the scripts with these SHA-1s from other nodes; see `script_sharing`."""
         service.on_published = self._on_published
         self.total_connections = 0
-        self.coalescer = WriteCoalescer()
+        self.stats_at_reset: dict[str, int] = {}
+        """The counters of INFO at the last CONFIG RESETSTAT."""
+        self.blocked: set[BlockedCommand] = set()
+        service.commands.connect_pubsub(self.channels.deliver_local, self.channels.receiver_count)
 
     def _on_published(self, channel: bytes, message: bytes) -> None:
         """Handle a message published on another node."""
@@ -134,6 +164,7 @@ class ClientRegistry:
     def remove_session(self, session: Session) -> None:
         """Remove the session of a closed connection."""
         del self.sessions[session.id]
+        session.stop_blocking(gone=True)
         run_in_chunks(session.unsubscribe_incrementally())
 
 
@@ -154,6 +185,11 @@ class Session:
         """Whether the client has queried the master's address on this connection."""
         self._dropped = False
         self.close_after_reply = False
+        self.blocked: BlockedCommand | None = None
+        self.may_block = True
+        """False once the connection is closing."""
+        self.gone = False
+        """Whether the client may have stopped reading, so that a popped element would be lost."""
         self.in_exec = False
         """Whether EXEC is running the queued session commands."""
         self._deadline: float | None = None
@@ -187,7 +223,6 @@ class Session:
     def set_caller(self, caller: Caller) -> None:
         """Execute later commands as `caller`. ANONYMOUS means not authenticated."""
         self.caller = caller
-        self.runner = OptimisticTxnRunner(self.service, caller)
 
     def select(self, db: int) -> None:
         """Execute later commands in database `db`."""
@@ -205,21 +240,33 @@ class Session:
         self.connection.used_db = True
         return self.db
 
-    async def execute(self, function: Callable[[TxnBuffer], T], keys: Sequence[DbKey], *, writes: bool) -> T:
-        """Run a key handler as a transaction; see `OptimisticTxnRunner.execute`."""
-        self.connection.wrote |= writes
-        async with self.timeout(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
-            if writes and keys:
-                return await self.clients.coalescer.execute(self.runner, function, keys)
-            return await self.runner.execute(function, keys)
+    async def write(self, request: CommandRequest) -> CommandReply:
+        """Execute a request that may write. Raise CommandError if the engine has no reply."""
+        self.connection.wrote = True
+        async with self.timeout(Status.OUTCOME_UNKNOWN):
+            return await call_service(lambda done: self.service.commands.write(self.caller, request, done))
 
-    async def execute_read(self, function: Callable[[TxnBuffer], T], keys: Sequence[DbKey]) -> T:
-        """Run a read-only key handler with the consistency that the client chose."""
+    async def read(self, request: CommandRequest, *, stale: bool = False) -> CommandReply:
+        """Execute a read-only request. Even a `stale` read sees this connection's writes."""
+        stale = stale and not self.connection.wrote
         async with self.timeout(Status.TIMEOUT):
-            if self.stale and self.connection.wrote:
-                await call_service(self.service.kv.confirm)
-                self.connection.wrote = False
-            return await self.runner.execute(function, keys, stale=self.stale)
+            reply: CommandReply = await call_service(
+                lambda done: self.service.commands.read(self.caller, request, done, stale=stale)
+            )
+        self.connection.wrote = False
+        return reply
+
+    def stop_blocking(self, *, gone: bool) -> None:
+        """Cancel the blocked command, if any, and let no later command block."""
+        self.may_block = False
+        self.gone |= gone
+        if self.blocked is not None:
+            self.blocked.cancel()
+
+    def close(self) -> None:
+        """Close the connection without waiting for its current command."""
+        self.stop_blocking(gone=True)
+        self.connection.close()
 
     async def confirm_state(self) -> None:
         """Wait until this node has applied all acknowledged writes."""
@@ -256,7 +303,7 @@ class Session:
 
     def reset_transaction(self) -> None:
         """Clear the MULTI and WATCH state."""
-        self.queue: list[BoundCommand] | None = None
+        self.queue: list[QueuedCommand] | None = None
         """The commands queued since MULTI, or None outside MULTI."""
         self.queued_bytes = self.queued_arguments = 0
         self.queued_db: int | None = None
@@ -264,9 +311,7 @@ class Session:
         self.transaction_failed = False
         """Whether a command was rejected after MULTI, so that EXEC must fail."""
         self.watched: dict[DbKey, int] = {}
-        """The keys that must not change before EXEC, with the revisions that WATCH saw."""
-        self.watched_absent: dict[DbKey, int] = {}
-        """The watched keys that did not exist, with the cluster revision at that time."""
+        """The keys that must not change before EXEC, with the cluster's revision at their WATCH."""
         self.failed_watches: set[DbKey] = set()
         """Keys whose WATCH failed and has not succeeded since. EXEC does nothing while there are any."""
 

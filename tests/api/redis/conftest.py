@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+import io
+from collections.abc import Awaitable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
 
 from fastkv.api.redis.dispatch import dispatch
+from fastkv.api.redis.replies import NULL_ARRAY, CommandError, EncodedReply, SimpleString, encode
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import NodeService
@@ -37,6 +39,34 @@ class FakeConnection:
     abort = close
 
 
+def _read(stream: io.BytesIO) -> Any:
+    """Read one RESP value as a reply. A type that replies lack is returned as its first line."""
+    line = stream.readline()
+    text = line[1:-2].decode(errors="surrogateescape")
+    match chr(line[0]), text:
+        case ("_", _) | ("$", "-1"):
+            return None
+        case "*", "-1":
+            return NULL_ARRAY
+        case "$", _:
+            return stream.read(int(text) + 2)[:-2]
+        case "*", _:
+            return [_read(stream) for _ in range(int(text))]
+        case kind, _:
+            parse = {"+": SimpleString, "-": CommandError, ":": int, ",": float}.get(kind)
+            return parse(text) if parse else line
+
+
+def decoded(reply: Any, protocol: int) -> Any:
+    """Replace the encoded parts of a reply with their values, where those have the same encoding."""
+    if type(reply) is list:
+        return [decoded(each, protocol) for each in reply]
+    if isinstance(reply, EncodedReply):
+        value = _read(io.BytesIO(reply))
+        return value if encode(value, protocol) == reply else reply
+    return reply
+
+
 class Client:
     """Sends commands to a node, given as one space-separated string or as separate arguments."""
 
@@ -48,10 +78,22 @@ class Client:
         self._loop = loop
 
     def __call__(self, *arguments: str | bytes | int) -> Any:
+        return self.wait(self.send(*arguments))[0]
+
+    async def send(self, *arguments: str | bytes | int) -> Any:
+        """Execute a command on the running event loop."""
         if len(arguments) == 1 and isinstance(arguments[0], str):
             arguments = tuple(arguments[0].split())
         command = [each if isinstance(each, bytes) else str(each).encode() for each in arguments]
-        return self._loop.run_until_complete(asyncio.wait_for(dispatch(self.session, command), 30))
+        return decoded(await dispatch(self.session, command), self.session.protocol)
+
+    def wait(self, *awaitables: Awaitable[Any]) -> list[Any]:
+        """Run these concurrently, and return their results."""
+
+        async def gathered() -> list[Any]:
+            return await asyncio.wait_for(asyncio.gather(*awaitables), 30)
+
+        return self._loop.run_until_complete(gathered())
 
     def another(self) -> Client:
         """Open another connection to the same node."""

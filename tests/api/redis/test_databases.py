@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
-
 import pytest
 
 from fastkv._core.frontend.acl import Grants
-from fastkv.api.redis import databases, limits, multi, optimistic_txn
+from fastkv.api.redis import databases, limits, multi
 from fastkv.api.redis.replies import NULL_ARRAY, OK, encode
 from fastkv.service.principal import Caller
 from tests.api.redis.conftest import Client, connected
@@ -61,19 +59,15 @@ def test_select_in_a_script_ends_with_the_script(conn: Client) -> None:
 
 
 @pytest.mark.parametrize("command", ["move {0} 1", "copy {0} {0} db 1"])
-def test_a_transaction_reads_the_targets_in_another_database_at_once(
-    conn: Client, monkeypatch: pytest.MonkeyPatch, command: str
-) -> None:
+def test_a_transaction_writes_to_another_database(conn: Client, command: str) -> None:
     names = [f"k{number}" for number in range(20)]
     store(conn, names)
-    read = Mock(wraps=optimistic_txn.read)
-    monkeypatch.setattr(optimistic_txn, "read", read)
     conn("multi")
     for name in names:
         conn(command.format(name))
     assert conn(command.format("k").removesuffix("1") + "16") == "QUEUED"
     *done, invalid = conn("exec")
-    assert (done, str(invalid), read.call_count) == ([1] * 20, "ERR DB index is out of range", 1)
+    assert (done, str(invalid)) == ([1] * 20, "ERR DB index is out of range")
 
 
 def test_a_watch_stays_in_its_database(conn: Client) -> None:

@@ -59,9 +59,7 @@ def test_a_write_that_cannot_be_stored_aborts_its_transaction(conn: Client, writ
     assert conn("GET n") is None
 
 
-@pytest.mark.parametrize(
-    ("name", "limit"), [("MAX_QUEUED_COMMANDS", 10), ("MAX_QUEUED_ARGUMENTS", 20), ("MAX_TRANSACTION_S", 0)]
-)
+@pytest.mark.parametrize(("name", "limit"), [("MAX_QUEUED_COMMANDS", 10), ("MAX_QUEUED_ARGUMENTS", 20)])
 def test_a_transaction_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch, name: str, limit: int) -> None:
     monkeypatch.setattr(limits, name, limit)
     conn("MULTI")

@@ -2,13 +2,59 @@
 
 from __future__ import annotations
 
-from itertools import count
+import pytest
 
-from fastkv._core.codes import Opcode
+from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError
-from fastkv.service.principal import UNRESTRICTED
-from tests.reference.delete_revisions import group_of
-from tests.reference.txn_codec import decode
+from fastkv.service.principal import Caller
+from fastkv.version import PROTOCOL_VERSION
+from tests.api.redis.conftest import connected
+
+
+@pytest.fixture(params=[PROTOCOL_VERSION, 5], ids=["current", "older cluster"])
+def conn(request):
+    with connected(request.param) as client:
+        yield client
+
+
+async def send_all(client, *commands):
+    return [await client.send(command) for command in commands]
+
+
+def test_commands_on_all_keys_run_in_the_transaction(conn):
+    for command in ("SET old 1", "MULTI", "FLUSHDB", "SET a 1", "KEYS *", "DBSIZE", "RANDOMKEY", "SCAN 0", "ECHO x"):
+        conn(command)
+    assert conn("EXEC") == [OK, OK, [b"a"], 1, b"a", [b"0", [b"a"]], b"x"]
+
+
+def test_64_clients_count_in_transactions(conn):
+    clients = [conn.another() for _ in range(64)]
+    counted = conn.wait(*(send_all(client, *["MULTI", "INCR n", "EXEC"] * 5) for client in clients))
+    assert sorted(reply[0] for replies in counted for reply in replies[2::3]) == list(range(1, 321))
+
+
+def test_each_command_sees_the_earlier_ones(conn):
+    conn("SET k ........")
+    conn.wait(*(send_all(conn.another(), f"SETRANGE k {place} {place}", "APPEND k x") for place in range(8)))
+    assert conn("GET k") == b"01234567xxxxxxxx"
+
+
+def test_only_one_watcher_of_a_key_commits(conn):
+    clients = [conn.another() for _ in range(8)]
+    conn.wait(*(send_all(client, "WATCH n", "MULTI", "INCR n") for client in clients))
+    results = conn.wait(*(client.send("EXEC") for client in clients))
+    assert sorted(results, key=lambda result: result is NULL_ARRAY) == [[1], *[NULL_ARRAY] * 7]
+
+
+def test_a_denied_command_discards_the_transaction(conn):
+    grants = Grants("producer")
+    grants.replace([], [(b"a", b"b")])
+    producer = conn.another()
+    producer.session.set_caller(Caller("producer", grants))
+    assert conn.wait(send_all(producer, "MULTI", "SET a 1", "EXEC"))[0][-1] == [OK]
+    for denied in ("GET a", "SET b 1"):
+        assert str(conn.wait(send_all(producer, "MULTI", "SET a 2", denied, "EXEC"))[0][-1]).startswith("NOPERM")
+    assert conn("MGET a b") == [b"1", None]
 
 
 def test_a_transaction_has_one_revision(conn):
@@ -48,40 +94,6 @@ def test_a_created_and_deleted_key_counts_as_changed(conn):
         conn("MULTI")
         conn("SET b 1")
         assert conn("EXEC") == answer
-
-
-def overtaken_by(key, conn, monkeypatch):
-    """Have somebody make and delete a key just before the next transaction that writes gets into the log."""
-    write = conn.service.write
-
-    def overtaken(caller, opcode, no_key, steps, deliver, **options):
-        if decode(steps).compares:
-            monkeypatch.undo()
-            write(UNRESTRICTED, Opcode.PUT, key, b"1", lambda *answer: None)
-            write(UNRESTRICTED, Opcode.DELETE, key, b"", lambda *answer: None)
-        write(caller, opcode, no_key, steps, deliver, **options)
-
-    monkeypatch.setattr(conn.service, "write", overtaken)
-
-
-def test_a_key_created_and_deleted_during_exec_counts_as_changed(conn, monkeypatch):
-    for _ in range(2):      # the first transaction that asks for deletions begins their table
-        conn("WATCH lock")
-        conn("MULTI")
-        conn("SET b 1")
-        overtaken_by(b"lock", conn, monkeypatch)
-        assert conn("EXEC") is NULL_ARRAY
-        assert conn("EXISTS b") == 0
-
-
-def test_creating_and_deleting_another_key_is_no_conflict(conn, monkeypatch):
-    alike = next(key for key in (b"%d" % number for number in count()) if group_of(key) == group_of(b"lock"))
-    for done, key in enumerate([b"other", b"other", alike], 1):
-        conn("WATCH lock")
-        conn("MULTI")
-        conn("INCR b")
-        overtaken_by(key, conn, monkeypatch)
-        assert conn("EXEC") == [done]
 
 
 def test_another_client_writes_first(conn):

@@ -1,0 +1,11 @@
+from fastkv._core.redis.engine import Engine
+
+class Attempt:
+    count: int
+    revision: int
+    replies: bytes
+    read_revisions: dict[bytes, int]
+    changes: dict[bytes, tuple[bytes, int] | None]
+    messages: list[tuple[bytes, bytes]]
+    needs_upgrade: bool
+    def __init__(self, engine: Engine, requests: bytes, now_ms: int, fetches: int) -> None: ...

@@ -1,0 +1,32 @@
+"""A request for the Redis engine, and its result."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from fastkv._core.frontend.replies import Sink
+from fastkv._core.redis.requests import CommandBatch
+
+
+class CommandRequest(NamedTuple):
+    """One command or, if `watches` is not None, a transaction. A command is its name followed by its arguments."""
+
+    commands: list[list[bytes]]
+    db: int = 0
+    protocol: int = 2
+    watches: Sequence[tuple[int, bytes, int]] | None = None
+    """The database, key and revision of each key that must not have changed since that revision."""
+
+    def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
+        """Append the request to a batch."""
+        batch.add(
+            sink, request_id, self.commands, db=self.db, protocol=self.protocol, flags=flags, watches=self.watches
+        )
+
+
+class CommandReply(NamedTuple):
+    """The engine's reply in RESP: an error unless `status` is OK, and an encoded list for a transaction."""
+
+    status: int
+    payload: bytes

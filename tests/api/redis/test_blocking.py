@@ -1,0 +1,187 @@
+"""Blocking commands on real sockets: how they end, and that no element is lost with its client."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import pytest
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.acl import Grants
+from fastkv.api.redis import push_back
+from fastkv.api.redis.replies import NO_REPLY, encode
+from fastkv.service.principal import Caller
+from fastkv.service.results import Failure
+from fastkv.version import PROTOCOL_VERSION
+from tests.api.redis.conftest import Client
+from tests.api.redis.test_readonly import replies_to
+from tests.api.redis.test_server import Conversation, run, serving
+
+
+async def until_blocked(client: Conversation, count: int) -> None:
+    while b"blocked_clients:%d\r" % count not in (await replies_to(client, "INFO clients"))[0]:  # noqa: ASYNC110
+        await asyncio.sleep(0.001)
+
+
+async def until_waiting(client: Client) -> None:
+    while not (client.session.blocked and client.session.blocked.is_blocked):  # noqa: ASYNC110
+        await asyncio.sleep(0)
+
+
+def test_a_pipeline_continues_after_its_blocked_command():
+    async def scenario():
+        async with serving(version=PROTOCOL_VERSION) as served:
+            worker, producer = await served.connect(), await served.connect()
+            worker.send("PING", "BLPOP q 0", "LLEN q")
+            assert await worker.answer() == b"PONG"
+            await until_blocked(producer, 1)
+            listed, pushed = await replies_to(producer, "CLIENT LIST", "RPUSH q a b")
+            assert (listed.count(b" flags=b "), pushed) == (1, 2)
+            assert await worker.answers(2) == [[b"q", b"a"], 1]
+            await until_blocked(producer, 0)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("reason", "reply"), [("", None), ("TIMEOUT", None), ("ERROR", "UNBLOCKED")])
+def test_client_unblock(reason, reply):
+    async def scenario():
+        async with serving(version=PROTOCOL_VERSION) as served:
+            worker, admin = await served.connect(), await served.connect()
+            (client,) = await replies_to(worker, "CLIENT ID")
+            blocked = asyncio.create_task(replies_to(worker, "BLPOP q 0"))
+            await until_blocked(admin, 1)
+            assert await replies_to(admin, *[f"CLIENT UNBLOCK {client} {reason}"] * 2, "RPUSH q a") == [1, 0, 1]
+            assert await blocked == [reply]
+            assert await replies_to(worker, "BLPOP q 0") == [[b"q", b"a"]]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("end", ["abort", "eof", "early eof", "kill"])
+def test_a_closed_connection_stops_waiting(end):
+    async def scenario():
+        async with serving(version=PROTOCOL_VERSION) as served:
+            worker, admin = await served.connect(), await served.connect()
+            (client,) = await replies_to(worker, "CLIENT ID")
+            worker.send(*["SET k v", "CLIENT ID"] * 5, "BLPOP q 0")
+            if end != "early eof":
+                await until_blocked(admin, 1)
+            if end == "abort":
+                worker.writer.transport.abort()
+            elif end == "kill":
+                assert await replies_to(admin, f"CLIENT KILL ID {client}") == [1]
+            else:
+                worker.writer.write_eof()
+            await worker.reader.read()
+            await until_blocked(admin, 0)
+            assert await replies_to(admin, "RPUSH q a", "LLEN q") == [1, 1]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("cause", ["shutdown", "failover"])
+def test_a_node_that_stops_serving_does_not_wait_for_a_blocked_command(cause):
+    async def scenario():
+        async with serving(version=PROTOCOL_VERSION) as served:
+            worker, admin = await served.connect(), await served.connect()
+            worker.send("BLPOP q 0")
+            await until_blocked(admin, 1)
+            if cause == "shutdown":
+                served.server.stop_reading()
+            else:
+                for session in list(served.server.connections.values()):
+                    served.server._disconnect(session)
+            assert await worker.answer() is None
+            assert await worker.ended()
+
+    run(scenario)
+
+
+def lose_client_with_its_reply(worker: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Disconnect a client just when the reply to its blocking command arrives."""
+    block = worker.service.commands.block
+
+    def block_and_leave(caller, request, done):
+        def leave(result):
+            worker.session.stop_blocking(gone=True)
+            done(result)
+
+        return block(caller, request, leave)
+
+    monkeypatch.setattr(worker.service.commands, "block", block_and_leave)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize(
+    "pop",
+    [
+        "BLPOP none list 0", "BRPOP list 0", "BLMPOP 0 2 none list LEFT COUNT 2", "BLMPOP 0 1 list RIGHT COUNT 9",
+        "BZPOPMIN zset 0", "BZPOPMAX zset 0", "BZMPOP 0 1 zset MAX COUNT 2",
+    ],
+)  # fmt: skip
+def test_elements_for_a_disconnected_client_are_pushed_back(conn, monkeypatch, pop, protocol):
+    conn("SELECT 3"), conn("RPUSH", "list", b"a\r\n$1", b"", b"c"), conn("ZADD zset -inf a 0.1 b 3 c")
+    reads = ["LRANGE list 0 -1", "ZRANGE zset 0 -1 WITHSCORES"]
+    before, revision = [conn(read) for read in reads], conn.bench.machine.revision
+    worker = conn.another()
+    worker("SELECT 3"), worker("HELLO", protocol)
+    lose_client_with_its_reply(worker, monkeypatch)
+    assert worker(pop) is NO_REPLY
+    assert ([conn(read) for read in reads], conn.bench.machine.revision) == (before, revision + 2)
+
+
+@pytest.mark.parametrize(("status", "length"), [(Status.NO_LEADER, 1), (Status.OUTCOME_UNKNOWN, 0)])
+def test_a_push_back_is_retried_only_if_it_was_not_done(conn, monkeypatch, caplog, status, length):
+    conn("RPUSH q job")
+    commands, failures = conn.service.commands, [Failure(status)]
+    write = commands.write
+    monkeypatch.setattr(push_back, "RETRY_S", 0)
+    monkeypatch.setattr(commands, "write", lambda *sent: sent[2](failures.pop()) if failures else write(*sent))
+    lose_client_with_its_reply(conn, monkeypatch)
+    with caplog.at_level(logging.ERROR):
+        conn("BLPOP q 0")
+    assert conn("LLEN q") == length
+    assert ("from key 'q' in database 0" in caplog.text) == (not length)
+
+
+@pytest.mark.parametrize(
+    ("command", "at", "scale"),
+    [("BLPOP q 100", 2, 1), ("BLMPOP 100 1 q LEFT", 1, 1), ("XREAD BLOCK 100000 STREAMS q 0", 2, 1000)],
+)
+def test_a_rejected_command_is_submitted_again_with_the_remaining_time(conn, monkeypatch, command, at, scale):
+    conn("XADD q 1 a b" if command.startswith("X") else "RPUSH q job")
+    block, timeouts = conn.service.commands.block, []
+
+    def reject_first(caller, request, done):
+        timeouts.append(float(request.commands[0][at]) / scale)
+        return block(caller, request, done) if len(timeouts) > 1 else done(Failure(Status.OVERLOADED))
+
+    monkeypatch.setattr(conn.service.commands, "block", reject_first)
+    assert b"$1\r\nq\r\n" in encode(conn(command), 2)
+    assert 0 < timeouts[1] < timeouts[0] == 100
+
+
+def test_a_blocked_command_times_out(conn):
+    async def pass_time():
+        await until_waiting(conn)
+        while conn.session.blocked:
+            conn.pass_time(0.1)
+            await asyncio.sleep(0)
+
+    assert encode(conn.wait(conn.send("BLPOP q 0.5"), pass_time())[0], 2) == b"*-1\r\n"
+
+
+def test_permissions_apply_to_blocking_and_unblocking(conn):
+    grants = Grants("bob")
+    grants.replace([(b"bob", b"boc")], [(b"bob", b"boc")])
+    bob = conn.another()
+    bob.session.set_caller(Caller("bob", grants, frozenset()))
+    assert str(bob("BLPOP bob q 0")).startswith("NOPERM")
+
+    async def unblock():
+        await until_waiting(conn)
+        return await bob.send("CLIENT", "UNBLOCK", conn.session.id), await conn.another().send("RPUSH q job")
+
+    assert conn.wait(conn.send("BLPOP q 0"), unblock()) == [[b"q", b"job"], (0, 1)]

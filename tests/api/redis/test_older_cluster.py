@@ -1,0 +1,99 @@
+"""Below protocol version 8, writes are compare-and-swap transactions. `test_multi` also runs on such a cluster."""
+
+from __future__ import annotations
+
+from itertools import count
+
+import pytest
+
+from fastkv._core.codes import Opcode
+from fastkv.api.redis.replies import NULL_ARRAY, OK, encode
+from fastkv.service import optimistic_commands
+from fastkv.service.principal import UNRESTRICTED
+from fastkv.version import PROTOCOL_VERSION
+from tests.api.redis.conftest import Client, connected
+from tests.api.redis.test_pubsub import heard
+from tests.reference.delete_revisions import group_of
+
+
+@pytest.fixture
+def conn():
+    with connected(5) as client:
+        yield client
+
+
+def before_commit(conn: Client, monkeypatch: pytest.MonkeyPatch, *writes: tuple[int, bytes, bytes]) -> None:
+    """Put these writes into the log just before the next transaction."""
+    write = conn.service.write
+
+    def overtaken(*arguments, **options):
+        monkeypatch.undo()
+        for each in writes:
+            write(UNRESTRICTED, *each, lambda *reply: None)
+        write(*arguments, **options)
+
+    monkeypatch.setattr(conn.service, "write", overtaken)
+
+
+def create_and_delete(key: bytes) -> list[tuple[int, bytes, bytes]]:
+    return [(Opcode.PUT, key, b"1"), (Opcode.DELETE, key, b"")]
+
+
+def test_a_command_is_retried_after_a_conflict(conn, monkeypatch):
+    before_commit(conn, monkeypatch, (Opcode.PUT, b"k", b"first"))
+    assert conn("APPEND k +") == 6
+    assert conn("GET k") == b"first+"
+
+
+def test_concurrent_writes_to_a_key_share_transactions(conn):
+    before = conn.bench.machine.revision
+    assert sorted(conn.wait(*(conn.another().send("INCR n") for _ in range(64)))) == list(range(1, 65))
+    assert conn.bench.machine.revision - before == 2
+
+
+def test_a_key_created_and_deleted_during_exec_counts_as_changed(conn, monkeypatch):
+    for _ in range(2):      # the first transaction that compares deletions creates their table
+        conn("WATCH lock"), conn("MULTI"), conn("SET b 1")
+        before_commit(conn, monkeypatch, *create_and_delete(b"lock"))
+        assert conn("EXEC") is NULL_ARRAY
+        assert conn("EXISTS b") == 0
+
+
+def test_creating_and_deleting_another_key_is_no_conflict(conn, monkeypatch):
+    alike = next(key for key in (b"%d" % number for number in count()) if group_of(key) == group_of(b"lock"))
+    for done, key in enumerate([b"other", b"other", alike], 1):
+        conn("WATCH lock"), conn("MULTI"), conn("INCR b")
+        before_commit(conn, monkeypatch, *create_and_delete(key))
+        assert conn("EXEC") == [done]
+
+
+def test_a_rewritten_value_keeps_its_deadline_to_the_millisecond(conn):
+    assert conn("SET k old NX PX 5000") == OK
+    conn.pass_time(3)
+    assert (conn("APPEND k new"), conn("PTTL k")) == (6, 2000)
+    conn.pass_time(2.1)
+    assert conn("GET k") is None
+
+
+def test_a_script_publishes_once_although_it_is_retried(conn, monkeypatch):
+    subscriber = conn.another()
+    subscriber("SUBSCRIBE news")
+    before_commit(conn, monkeypatch, (Opcode.PUT, b"n", b"41"))
+    assert conn("EVAL", "return redis.call('publish', 'news', redis.call('incr', 'n'))", 0) == 1
+    assert heard(subscriber) == encode([b"message", b"news", b"42"], 2)
+
+
+@pytest.mark.parametrize("command", ["RPUSH q job", "BLPOP q 0"])
+def test_collections_are_refused(monkeypatch, command):
+    monkeypatch.setattr(optimistic_commands, "RETRY_TIMEOUT_FRACTION", 0)
+    with connected(7) as conn:
+        assert "until all nodes of the cluster are upgraded" in str(conn(command))
+        assert conn("DBSIZE") == 0
+
+
+def test_collections_wait_while_a_new_cluster_agrees_on_its_version():
+    with connected() as conn:
+        ingress = conn.bench.node.ingress
+        ingress.protocol_version = 1
+        conn._loop.call_later(0.05, setattr, ingress, "protocol_version", PROTOCOL_VERSION)
+        assert conn.wait(conn.send("RPUSH q job"), conn.another().send("BLPOP q 0")) == [1, [b"q", b"job"]]
