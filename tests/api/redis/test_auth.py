@@ -157,8 +157,8 @@ def test_exec_has_one_deadline_for_permissions_and_commit(anonymous: Client, mon
     for command in ("auth t1.s3cret", "multi", "set web:a 1", "publish web:news 1"):
         anonymous(command)
     monkeypatch.setattr(anonymous._loop, "time", lambda: now_s[0])
-    for name in ("confirm_permissions", "write"):
-        monkeypatch.setattr(anonymous.service, name, slow(getattr(anonymous.service, name)))
+    for owner, name in ((anonymous.service, "confirm_permissions"), (anonymous.service.commands, "write")):
+        monkeypatch.setattr(owner, name, slow(getattr(owner, name)))
     assert str(anonymous("exec")).startswith("UNCERTAIN")
     assert anonymous("set web:a 2") == "OK", "the next command has its own deadline"
 

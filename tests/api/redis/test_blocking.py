@@ -13,7 +13,6 @@ from fastkv.api.redis import push_back
 from fastkv.api.redis.replies import NO_REPLY, encode
 from fastkv.service.principal import Caller
 from fastkv.service.results import Failure
-from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.conftest import Client
 from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import Conversation, run, serving
@@ -31,7 +30,7 @@ async def until_waiting(client: Client) -> None:
 
 def test_a_pipeline_continues_after_its_blocked_command():
     async def scenario():
-        async with serving(version=PROTOCOL_VERSION) as served:
+        async with serving() as served:
             worker, producer = await served.connect(), await served.connect()
             worker.send("PING", "BLPOP q 0", "LLEN q")
             assert await worker.answer() == b"PONG"
@@ -47,7 +46,7 @@ def test_a_pipeline_continues_after_its_blocked_command():
 @pytest.mark.parametrize(("reason", "reply"), [("", None), ("TIMEOUT", None), ("ERROR", "UNBLOCKED")])
 def test_client_unblock(reason, reply):
     async def scenario():
-        async with serving(version=PROTOCOL_VERSION) as served:
+        async with serving() as served:
             worker, admin = await served.connect(), await served.connect()
             (client,) = await replies_to(worker, "CLIENT ID")
             blocked = asyncio.create_task(replies_to(worker, "BLPOP q 0"))
@@ -62,7 +61,7 @@ def test_client_unblock(reason, reply):
 @pytest.mark.parametrize("end", ["abort", "eof", "early eof", "kill"])
 def test_a_closed_connection_stops_waiting(end):
     async def scenario():
-        async with serving(version=PROTOCOL_VERSION) as served:
+        async with serving() as served:
             worker, admin = await served.connect(), await served.connect()
             (client,) = await replies_to(worker, "CLIENT ID")
             worker.send(*["SET k v", "CLIENT ID"] * 5, "BLPOP q 0")
@@ -84,7 +83,7 @@ def test_a_closed_connection_stops_waiting(end):
 @pytest.mark.parametrize("cause", ["shutdown", "failover"])
 def test_a_node_that_stops_serving_does_not_wait_for_a_blocked_command(cause):
     async def scenario():
-        async with serving(version=PROTOCOL_VERSION) as served:
+        async with serving() as served:
             worker, admin = await served.connect(), await served.connect()
             worker.send("BLPOP q 0")
             await until_blocked(admin, 1)

@@ -48,6 +48,26 @@ def test_replies_match_redis(conn: Client, redis: RealRedis) -> None:
     assert not others, "\n".join(map(str, others))
 
 
+MOVABLE_KEYS = """
+eval s 2 a b c|eval s 0|evalsha s 3 a|lmpop 2 a b left|lmpop 9 a left|blmpop 0 1 a left|zunionstore d 2 a b weights 1 2
+zdiff 2 a b|zinter x a|sintercard 1 a limit 1|bzmpop 0 2 a b min|xread count 1 block 0 streams a b 0 0|blpop a b 0
+xread streams a b 0|xreadgroup group streams c noack streams a >|sort a get store store d|sort a|mset a 1 b 2
+""".replace("\n", "|").strip("|").split("|")
+
+
+@installed
+def test_command_getkeys_matches_redis(conn: Client, redis: RealRedis) -> None:
+    commands = [f"command getkeys {command}" for command in MOVABLE_KEYS]
+    ours = {command: encode(conn(command), 2) for command in commands}
+    assert ours == {command: redis(*command.encode().split()) for command in commands}
+
+
+def test_config_resetstat_resets_the_counters(conn: Client) -> None:
+    assert conn("config resetstat") == SimpleString("OK")
+    conn.another()
+    assert b"total_connections_received:1\r" in conn("info stats")
+
+
 def test_names_may_not_break_the_list_of_clients(conn: Client) -> None:
     for what in ("client setname", "hello 2 setname"):
         answer = conn(*what.split(), "a b")

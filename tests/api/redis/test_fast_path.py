@@ -15,6 +15,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis.session import Session
 from fastkv.config import Limits
 from fastkv.service.principal import Caller
+from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.test_server import Conversation, Served, run, serving
 
 KEYS = [b"a", b"b", b"c"]
@@ -47,13 +48,14 @@ async def all_said(client: Conversation, said: list[tuple[bytes, ...]]) -> list[
     ]
 
 
-@settings(max_examples=60)
+@pytest.mark.parametrize("version", [7, PROTOCOL_VERSION])
+@settings(max_examples=30)
 @given(st.lists(commands, max_size=40))
-def test_replies_match_those_without_the_fast_path(said: list[tuple[bytes, ...]]) -> None:
+def test_replies_match_those_without_the_fast_path(version: int, said: list[tuple[bytes, ...]]) -> None:
     async def scenario() -> None:
         with pytest.MonkeyPatch.context() as patch:
             async with AsyncExitStack() as stack:
-                quick, slow = [await stack.enter_async_context(serving(version=7)) for _ in range(2)]
+                quick, slow = [await stack.enter_async_context(serving(version=version)) for _ in range(2)]
                 answers = await all_said(await quick.connect(), said)
                 patch.setattr(Session, "fast_path_allowed", False)
                 assert answers == await all_said(await slow.connect(), said)
@@ -81,7 +83,7 @@ def counted(served: Served, opcode: int) -> int:
 @pytest.mark.parametrize(("version", "compiled"), [(3, 0), (4, 1)])
 def test_only_canonical_integers_are_accepted(version, compiled):
     async def scenario():
-        async with serving() as served:
+        async with serving(version=4) as served:
             client = await served.connect()
             served.bench.node.ingress.protocol_version = version
             for stored in ("007", "+1", "-0", "-01"):

@@ -81,6 +81,9 @@ def test_a_scan_shows_every_key_once(conn: Client) -> None:
     assert scanned(conn, "count", "100") == keys
     assert scanned(conn, "match", "012?", "count", "3") == [b"%04d" % number for number in range(120, 130)]
     assert scanned(conn, "type", "list") == []
+    conn("rpush queue job")
+    assert scanned(conn, "type", "LIST", "count", "1") == [b"queue"]
+    assert b"queue" not in scanned(conn, "type", "string")
 
 
 def test_keys_present_throughout_a_scan_are_returned(conn: Client) -> None:

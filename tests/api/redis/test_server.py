@@ -18,6 +18,7 @@ from fastkv.config import Limits, NodeConfig
 from fastkv.net.tls import NodeTls
 from fastkv.service.node_service import NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics
+from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.node_harness import DrivenNode
 
 PATIENCE_S = 60
@@ -60,7 +61,7 @@ class Conversation:
 class Served:
     """A Redis port over a node of its own."""
 
-    def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = 4) -> None:
+    def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION) -> None:
         loop = asyncio.get_running_loop()
         self.bench = DrivenNode(loop, protocol_version=version)
         self.bench.begin()
@@ -78,7 +79,9 @@ class Served:
 
 
 @asynccontextmanager
-async def serving(limits: Limits | None = None, tls: NodeTls | None = None, version: int = 4) -> AsyncIterator[Served]:
+async def serving(
+    limits: Limits | None = None, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION
+) -> AsyncIterator[Served]:
     served = Served(limits or Limits(), tls, version)
     await served.server.start("127.0.0.1", 0)
     try:
@@ -170,7 +173,7 @@ def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
 
             monkeypatch.setattr(module, "dispatch", stop_then_answer)
             busy, idle = await served.connect(), await served.connect()
-            busy.send("EXISTS k", "EXISTS l")
+            busy.send("DBSIZE", "EXISTS l")
             assert await busy.answer() == 0
             assert str(await busy.answer()).startswith("NOTDONE the node is shutting down")
             assert await busy.ended()
