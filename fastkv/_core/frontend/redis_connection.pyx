@@ -69,7 +69,7 @@ cdef class RedisConnection(BaseConnection):
     """A Redis client's connection. Everything off the fast path is passed to `owner`:
 
     * `connection_made(connection)`, `connection_lost(connection)`;
-    * `command(connection, arguments)`: the owner executes the command and calls `finish_command`;
+    * `command(connection, arguments)`: the owner returns the reply, or None and calls `finish_command` later;
     * `command(connection, arguments, status)`: the same for a command that exceeds a limit, which the owner rejects;
     * `rejected(connection, name)`: commands were rejected; `name` is the last of TRANSACTION_COMMANDS among them;
       if one of them was SELECT, a call with that name comes first;
@@ -323,9 +323,13 @@ cdef class RedisConnection(BaseConnection):
         self.dispatched += 1
         self.busy = True
         if status == Status.OK:
-            self.owner.command(self, arguments)
-        else:
-            self.owner.command(self, arguments, status)     # only the owner knows what it means for a transaction
+            reply = self.owner.command(self, arguments)
+        else:       # only the owner knows what a refusal means for a transaction
+            reply = self.owner.command(self, arguments, status)
+        if reply is not None:
+            self.busy = False
+            self.end_request()
+            self.queue_reply(self.replied, reply)
         if self.eof and self.busy:
             self.owner.input_closed(self)
         return True

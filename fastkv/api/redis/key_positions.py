@@ -25,7 +25,7 @@ def keys_of(command: Command, arguments: Sequence[bytes]) -> Sequence[bytes]:
         return _counted_keys(command.name, arguments)
     if command.name in ("xread", "xreadgroup"):
         at = stream_option(arguments, b"streams")
-        if at is None or (len(arguments) - at - 1) % 2:
+        if at is None or len(arguments) - at < 3:
             raise CommandError(INVALID_ARGUMENTS)
         return arguments[at + 1 : (len(arguments) + at + 1) // 2]
     if command.name == "sort":

@@ -201,9 +201,6 @@ class RedisServer:
         multi.after_rejection(session, name)
         self._sync_session(connection, session)
 
-    def input_closed(self, connection: RedisConnection) -> None:
-        """Handle a client that stops sending during a command."""
-
     def encode_error(self, status: int, text: bytes) -> bytes:
         """Encode the error reply for a cluster status."""
         return encode(error_for_status(status, text), 2)
