@@ -219,7 +219,8 @@ cdef class Executor:
     cdef int wake(self, bytes key) except -1:
         """Queue the jobs that a changed key may satisfy.
 
-        Of those that pop, only the first is queued, which keeps a push O(1). The key is then considered again.
+        Of those that pop, only the first is queued, which keeps a push O(1). The key is then considered again;
+        until then it is first in `ready`, which tells the command where to pop (`pops.pyx`).
         """
         cdef Job job
         self.workspace.begin_request()

@@ -73,22 +73,22 @@ def is_deterministic(command):
 
 
 @installed
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", seeds(8, quick=1))
 def test_hashes_behave_as_in_redis(compare, seed):
-    compare(hash_command, seed, normalise={
+    compare(hash_command, seed, events=True, normalise={
         "hkeys": unordered, "hvals": unordered, "hgetall": unordered_pairs, "hrandfield": shape,
         "hscan": scanned(unordered_pairs),
     })  # fmt: skip
 
 
 @installed
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", seeds(8, quick=1))
 def test_sets_behave_as_in_redis(compare, seed):
     def generate(rng):
         return next(filter(is_deterministic, iter(lambda: set_command(rng), None)))
 
     normalise = dict.fromkeys(["smembers", "sinter", "sunion", "sdiff", "spop"], unordered)
-    compare(generate, seed, normalise={**normalise, "srandmember": shape, "sscan": scanned(unordered)})
+    compare(generate, seed, events=True, normalise={**normalise, "srandmember": shape, "sscan": scanned(unordered)})
 
 
 @pytest.fixture

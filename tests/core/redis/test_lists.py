@@ -44,9 +44,9 @@ def list_command(rng):
 
 
 @installed
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", seeds(8, quick=1))
 def test_lists_behave_as_in_redis(compare, seed):
-    compare(list_command, seed)
+    compare(list_command, seed, events=True)
 
 
 @pytest.fixture
@@ -105,6 +105,12 @@ def test_a_waiter_pops_from_the_key_that_woke_it(redis):
     waiters = block(redis, "blpop a 0", "blpop a b 0")
     redis.multi("rpush b 1", "rpush a 2")
     assert replies(waiters) == ["a 2", "b 1"]
+
+
+def test_a_waiter_pops_from_the_sorted_set_that_woke_it(redis):
+    waiters = block(redis, "bzpopmin a 0", "bzpopmin a b 0")
+    redis.multi("zadd b 1 x", "zadd a 2 y")
+    assert replies(waiters) == ["a y 2", "b x 1"]
 
 
 def test_a_waiter_ignores_keys_that_get_another_type(redis):

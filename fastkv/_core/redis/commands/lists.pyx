@@ -299,6 +299,7 @@ cdef int ltrim(Context c, list arguments) except -1:
             found.items.delete_range(stop, found.items.count)
         if start:
             found.items.delete_range(0, start)
+        found.store.changed = True  # Redis reports a change even if it has removed nothing
         c.notify(found.key, EVENT_LTRIM)
         found.save()
     return c.reply.ok()
