@@ -6,9 +6,13 @@ import hashlib
 
 import pytest
 
+from fastkv._core.codes import Status
+from fastkv._core.frontend.acl import Grants
 from fastkv._core.redis import workspace
 from fastkv._core.redis.commands import scripting
 from fastkv._core.redis.errors import ReplyError
+from fastkv._core.state.store_lookup import WouldBlock
+from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, parse
 from tests.core.redis.local import LocalEngine, words
 
@@ -130,6 +134,13 @@ return {redis.set_repl(redis.REPL_ALL), redis.breakpoint(), redis.REDIS_VERSION_
 redis.set_repl(9)
 return redis.acl_check_cmd('set', 'a', 1)
 return redis.acl_check_cmd('nope')
+redis.call('hset', 'h', 'f', 1) redis.call('sadd', 'e', 'm') return redis.call('zadd', 'z', 1.5, 'm')
+return {redis.call('hgetall', 'h'), redis.call('smembers', 'e'), redis.call('zrange', 'z', 0, -1, 'withscores')}
+redis.setresp(3) return {redis.call('hgetall', 'h'), redis.call('smembers', 'e'), redis.call('zscore', 'z', 'm')}
+redis.setresp(3) return {redis.call('hgetall', 'h').map.f, redis.call('hmget', 'h', 'none', 'f')[2]}
+return {redis.call('lpop', 'none', 1), redis.call('blmpop', 0, 1, 'none', 'left')}
+return {redis.pcall('blpop', 'none', 0), redis.pcall('bzpopmin', 'z', 0)}
+return redis.call('XRead', 'block', 0, 'streams', 'none', '$')
 return {xpcall(function() error('x') end, function(text) return text .. '!' end)}
 return {xpcall(function() return 1, 2 end, error)}
 return {xpcall(function() redis.call('incr', 's') end, function(problem) return problem.err end)}
@@ -225,6 +236,45 @@ def test_a_script_is_one_transaction(local):
     failed, *rest = local.multi(script, ["EVAL_RO", "return 1", 0], "INCR k", "GET none")
     assert failed.startswith(b"-ERR user_script:1: x")
     assert rest == [b":1\r\n", b":3\r\n", b"$-1\r\n"]
+
+
+def test_a_script_has_the_permissions_of_its_user(local):
+    grants = Grants("user")
+    grants.replace([(b"a", b"c")], [(b"a", b"b")])
+    checks = "local may = redis.acl_check_cmd return {may('set', 'a', 1), may('get', 'b'), may('del', 'a', 'b')}"
+    allowed, denied = (
+        local.submit([words(["EVAL", script, 0])], caller=Caller("user", grants))
+        for script in (checks, "redis.call('set', 'a', 1) pcall(redis.pcall, 'set', 'b', 1)")
+    )
+    local.run()
+    assert allowed.reply == b"*3\r\n:1\r\n:1\r\n$-1\r\n"
+    assert denied.status == Status.PERMISSION_DENIED
+    assert local("EXISTS a b") == b":0\r\n"
+
+
+def test_a_script_that_must_wait_for_the_disk_takes_effect_once(local):
+    failures = [WouldBlock(b"cold")]
+
+    def count_subscribers(channel):
+        if failures:
+            raise failures.pop()
+        return 7
+
+    local.engine.count_subscribers = count_subscribers
+    script = "return {redis.call('incr', 'n'), pcall(redis.call, 'publish', 'channel', 'x')}"
+    request = local.submit([words(["EVAL", script, 0])])
+    local.run()
+    assert not failures
+    assert request.reply == b"*3\r\n:1\r\n:1\r\n:7\r\n"
+
+
+def test_a_script_cannot_flood_the_log(local, caplog):
+    for _ in range(2):
+        caplog.clear()
+        local("EVAL", "for i = 1, 200 do redis.log(redis.LOG_WARNING, i, ('x'):rep(1e4)) end", 0)
+        assert len(caplog.messages) == 101
+        assert caplog.messages[0] == "Lua script: 1 " + "x" * 4094
+        assert "the rest are dropped" in caplog.messages[-1]
 
 
 def test_random_numbers_differ_between_scripts(local):

@@ -7,7 +7,7 @@ from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport clamp_range, is_option, to_count, to_integer, to_timeout_ms, wrong_arity
 from fastkv._core.redis.collection cimport Collection, open_collection, open_or_create
 from fastkv._core.redis.command_table cimport register
-from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )
@@ -407,11 +407,11 @@ cdef int lrem(Context c, list arguments) except -1:
     return c.reply.integer(len(positions))
 
 
-register(blmove, 6, WRITES | BLOCKS, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.")
+register(blmove, 6, WRITES | BLOCKS | NO_SCRIPT, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.")
 register(blmpop, -5, WRITES | BLOCKS, NO_KEYS, "BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].")
-register(blpop, -3, WRITES | BLOCKS, (1, -2, 1), "BLPOP key [key ...] timeout.")
-register(brpop, -3, WRITES | BLOCKS, (1, -2, 1), "BRPOP key [key ...] timeout.")
-register(brpoplpush, 4, WRITES | BLOCKS, TWO_KEYS, "BRPOPLPUSH source destination timeout.")
+register(blpop, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BLPOP key [key ...] timeout.")
+register(brpop, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BRPOP key [key ...] timeout.")
+register(brpoplpush, 4, WRITES | BLOCKS | NO_SCRIPT, TWO_KEYS, "BRPOPLPUSH source destination timeout.")
 register(lindex, 3, 0, ONE_KEY, "LINDEX key index.")
 register(linsert, 5, WRITES | WRITE_ONLY, ONE_KEY, "LINSERT key BEFORE|AFTER pivot element.")
 register(llen, 2, 0, ONE_KEY, "LLEN key.")

@@ -62,6 +62,7 @@ cdef class Scripts:
     cdef object cached              # the least recently used first
     cdef Py_ssize_t nbytes
     cdef Interpreter interpreter    # None until it is needed
+    cdef readonly bint is_running   # the current command comes from a script
 
     def __cinit__(self):
         self.cached = OrderedDict()
@@ -149,11 +150,11 @@ cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) excep
     if read_only and script.code_offset and not script.no_writes:
         raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
     interpreter = scripts.interpreter
-    c.read_only = was_read_only or read_only or script.no_writes
+    c.read_only, scripts.is_running = was_read_only or read_only or script.no_writes, True
     try:
         return interpreter.execute(c, script.name, function, arguments, key_count)
     finally:
-        c.read_only = was_read_only
+        c.read_only, scripts.is_running = was_read_only, False
 
 
 cdef int eval_source(Context c, list arguments) except -1:

@@ -10,7 +10,7 @@ from fastkv._core.redis.collection cimport (
     Collection, SCORE_BYTES, decode_score, encode_score, hashed, open_collection, open_or_create,
 )
 from fastkv._core.redis.command_table cimport register
-from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 from fastkv._core.redis.pops cimport block_pop, open_first
 from fastkv._core.redis.reply cimport format_double
@@ -411,6 +411,6 @@ register(zscan, -3, 0, ONE_KEY, "ZSCAN key cursor [MATCH pattern] [COUNT count].
 register(zpopmin, -2, WRITES, ONE_KEY, "ZPOPMIN key [count].")
 register(zpopmax, -2, WRITES, ONE_KEY, "ZPOPMAX key [count].")
 register(zmpop, -4, WRITES, NO_KEYS, "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
-register(bzpopmin, -3, WRITES | BLOCKS, (1, -2, 1), "BZPOPMIN key [key ...] timeout.")
-register(bzpopmax, -3, WRITES | BLOCKS, (1, -2, 1), "BZPOPMAX key [key ...] timeout.")
+register(bzpopmin, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BZPOPMIN key [key ...] timeout.")
+register(bzpopmax, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BZPOPMAX key [key ...] timeout.")
 register(bzmpop, -5, WRITES | BLOCKS, NO_KEYS, "BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count].")

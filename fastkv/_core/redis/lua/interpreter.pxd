@@ -19,6 +19,7 @@ cdef struct Run:
     int function                    # its index in the registry
     int client_protocol
     int script_protocol
+    int logged_lines
     bint failed                     # the text is an error message, not a reply
 
 

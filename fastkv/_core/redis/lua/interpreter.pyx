@@ -45,7 +45,8 @@ cdef enum:
     MAX_COMPILED_BYTES = 16 << 20
     MAX_ARGUMENT_BYTES = 32 << 20   # of one command; each argument is a copy
     MAX_REPLY_BYTES = 64 << 20
-    MAX_LOGGED_BYTES = 4096
+    MAX_LOGGED_LINES = 100          # by one script; waiting for the log does not count as CPU time
+    MAX_LOGGED_BYTES = 4096         # of one line
     IDLE_GARBAGE_BYTES = 4 << 20
     FIRST_KEY = 3
 
@@ -162,8 +163,14 @@ cdef void write_sha1(Vm* vm, const char* text, size_t nbytes, char* digest) noex
 
 
 cdef void write_log(Vm* vm, int level, const char* text, size_t nbytes) noexcept with gil:
+    cdef Run* run = <Run*>vm
     try:
-        log.log(LOG_LEVELS[level], "Lua script: %s", text[:nbytes].decode("utf-8", "replace"))
+        if log.isEnabledFor(LOG_LEVELS[level]):
+            run.logged_lines += 1
+            if run.logged_lines <= MAX_LOGGED_LINES:
+                log.log(LOG_LEVELS[level], "Lua script: %s", text[:nbytes].decode("utf-8", "replace"))
+            elif run.logged_lines == MAX_LOGGED_LINES + 1:
+                log.warning("a Lua script logged more than %d lines; the rest are dropped", <int>MAX_LOGGED_LINES)
     except BaseException as error:
         interrupt(vm, error)
 
@@ -484,7 +491,7 @@ cdef class Interpreter:
         cdef uint8_t db = c.db
         run.name, run.function, run.arguments, run.key_count = name, function, <void*>arguments, key_count
         run.client_protocol, run.script_protocol, run.vm.random_state = c.reply.protocol, 2, c.random()
-        self.context = c
+        self.context, run.logged_lines = c, 0
         try:
             self.call_limited(c.workspace, run_script)
             c.reply.check_limit(run.vm.text_bytes)
