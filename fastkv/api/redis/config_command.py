@@ -34,6 +34,7 @@ def _values(session: Session) -> Mapping[str, object]:
         NOTIFICATIONS: "AKE",
         "proto-max-bulk-len": limits.value_bytes,
         "save": "",
+        "stream-node-max-entries": 100,
         "timeout": 0,
     }
 

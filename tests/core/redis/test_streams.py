@@ -180,7 +180,8 @@ def test_approximate_trimming_and_the_highest_ids_match_redis(real_redis):
     comparison.transaction([words([f"xadd s maxlen ~ 755 {ms} f v"]) for ms in range(1, 1051)])
     for command in [
         "xlen s", "xtrim s maxlen ~ 0 limit 99", "xtrim s maxlen ~ 0 limit 250", "xtrim s minid ~ 500",
-        "xtrim s minid ~ 501 limit 0", "xtrim s maxlen ~ 51", "xtrim s maxlen ~ 1", "xtrim s maxlen ~ 0",
+        "xtrim s minid ~ 501 limit 0", "xtrim s maxlen 505", "xtrim s maxlen ~ 460", "xtrim s maxlen ~ 444",
+        "xtrim s maxlen ~ 51", "xtrim s maxlen ~ 1", "xtrim s maxlen ~ 0",
         f"xadd s {HIGHEST - 1}-{HIGHEST} f v", "xadd s * f v", "xadd s * f v",
         f"xadd s {HIGHEST}-{HIGHEST} f v", "xadd s * f v", f"xread streams s {HIGHEST}-{HIGHEST}",
         "xgroup create s g 0", "xreadgroup group g c streams s >", "xpending s g - + 9 c", "xgroup destroy s g",

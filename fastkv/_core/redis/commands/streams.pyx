@@ -102,13 +102,13 @@ cdef AddOptions parse_add(list arguments, bint adds):
 
 
 cdef Py_ssize_t trim(Context c, Stream stream, AddOptions options) except -1:
-    """Delete the oldest entries, and return their number. With `~`, delete whole nodes' worth, as Redis does."""
+    """Delete the oldest entries, and return their number. With `~`, stop where one of Redis' nodes would end."""
     cdef Py_ssize_t count, length = stream.entries.count
     count = length - options.max_length if options.min_id is None else stream.entries.lower_bound(options.min_id)
     if options.limit:
         count = min(count, options.limit)
     if options.approximate and 0 < count < length:
-        count -= count % NODE_ENTRIES
+        count -= <Py_ssize_t>((stream.entries_added - length + count) % NODE_ENTRIES)
     if count <= 0:
         return 0
     stream.entries.delete_range(0, count)
