@@ -61,6 +61,7 @@ def _memory(session: Session) -> Fields:
         "maxmemory": 0,
         "maxmemory_human": "0B",
         "maxmemory_policy": "noeviction",
+        "number_of_cached_scripts": len(session.service.commands.scripts),
     }
 
 

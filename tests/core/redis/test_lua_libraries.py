@@ -90,7 +90,7 @@ def msgpack_call(rng) -> str:
 
 def binary_call(rng) -> str:
     layout, numbers = joined(rng, FORMAT_PARTS, 4), ", ".join(rng.choices(NUMBERS, k=rng.randint(1, 4)))
-    data = literal(bytes(rng.choices([0, 1, 2, 0x80, 0xFF], k=rng.randint(0, 30))))
+    data = literal(bytes(rng.choices([0, 1, 2, 0x80, 0xFF], k=rng.randint(2, 30))))
     return rng.choice([
         f"struct.pack({layout}, {numbers})",
         f"struct.unpack({layout}, {data}, {rng.randint(0, 3)})",

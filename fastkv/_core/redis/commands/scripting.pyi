@@ -2,6 +2,7 @@ from typing import final
 
 MAX_SCRIPTS: int
 MAX_SCRIPT_BYTES: int
+NO_KEYS: tuple[int, int, int]
 
 @final
 class Script: ...

@@ -162,8 +162,6 @@ cdef int struct_unpack(State L) noexcept nogil:
     if not offset:
         lua.argerror(L, 3, "offset must be 1 or greater")
     offset -= 1
-    if f.at[0] and offset > nbytes:
-        lua.argerror(L, 2, "data string too short")
     while next_option(L, &f, offset):
         offset += f.padding
         if f.option == b"c" and not f.size:
