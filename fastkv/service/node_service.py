@@ -76,7 +76,7 @@ class NodeService:
     ) -> None:
         self.config = config
         self.kv = KeyValueService(self)
-        self.commands = RedisCommands(node, self.kv, config.limits, self._sink_of, self.publish)
+        self.commands = RedisCommands(node, self.kv, config.limits, self._sink_of)
         self.watches = node.watches
         self._node = node
         self._metrics = metrics

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
@@ -54,15 +53,12 @@ class _Pending:
 
 
 class OptimisticCommands:
-    """The requests of a node that wait for their transactions. `publish` sends a message to the other nodes."""
+    """The requests of a node that wait for their transactions."""
 
-    def __init__(
-        self, node: Node, kv: KeyValueService, timeout_s: float, publish: Callable[[bytes, bytes], None]
-    ) -> None:
+    def __init__(self, node: Node, kv: KeyValueService, timeout_s: float) -> None:
         self._node = node
         self._kv = kv
         self._retry_s = RETRY_TIMEOUT_FRACTION * timeout_s
-        self._publish = publish
         self._in_flight: dict[bytes, list[_Pending]] = {}
         """For each key that a transaction in flight changes, the requests that run after that transaction."""
 
@@ -108,8 +104,8 @@ class OptimisticCommands:
             resume = partial(self._execute, group, fetches + 1)
             node.machine.disk_reader.defer(cold.args[0], resume, partial(self._fail, group))
             return
-        if attempt.needs_upgrade:       # a new cluster reaches the newest version in a moment
-            self._retry([group.pop(attempt.count - 1)], Status.UNSUPPORTED, delay_s=POLL_S)
+        if attempt.unsupported:       # a new cluster reaches the newest version in a moment
+            self._retry([group.pop(attempt.count - 1)], Status.UNSUPPORTED, attempt.unsupported, POLL_S)
             self._start(group)
         elif busy := attempt.read_revisions.keys() & self._in_flight.keys():
             self._in_flight[min(busy)].extend(group)
@@ -165,9 +161,6 @@ class OptimisticCommands:
     def _finish(self, batch: CommandBatch, attempt: Attempt) -> None:
         batch.deliver(attempt.replies, 0, attempt.count)
         self._node.ingress.request_wake()
-        for channel, message in attempt.messages:
-            self._publish(channel, message)
-            self._node.commands.on_message(channel, message)
 
 
 def _step(name: bytes, change: tuple[bytes, int] | None) -> Put | Delete:

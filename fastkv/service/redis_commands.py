@@ -42,19 +42,14 @@ class BlockingRequest(Protocol):
 
 
 class RedisCommands:
-    """The Redis engine of a node. `publish` sends a pub/sub message to the other nodes."""
+    """The Redis engine of a node."""
 
     def __init__(
-        self,
-        node: Node,
-        kv: KeyValueService,
-        limits: Limits,
-        sink_of: Callable[[Caller], CallbackSink],
-        publish: Callable[[bytes, bytes], None],
+        self, node: Node, kv: KeyValueService, limits: Limits, sink_of: Callable[[Caller], CallbackSink]
     ) -> None:
         self._node = node
         self._sink_of = sink_of
-        self._optimistic = OptimisticCommands(node, kv, limits.request_timeout_ms / 1000, publish)
+        self._optimistic = OptimisticCommands(node, kv, limits.request_timeout_ms / 1000)
 
     @property
     def scripts(self) -> Scripts:

@@ -6,6 +6,5 @@ class Attempt:
     replies: bytes
     read_revisions: dict[bytes, int]
     changes: dict[bytes, tuple[bytes, int] | None]
-    messages: list[tuple[bytes, bytes]]
-    needs_upgrade: bool
+    unsupported: bytes | None
     def __init__(self, engine: Engine, requests: bytes, now_ms: int, fetches: int) -> None: ...

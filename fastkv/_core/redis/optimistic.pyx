@@ -1,12 +1,12 @@
 """Executes requests on this node without committing them; see `service/optimistic_commands.py`."""
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from fastkv._core.codes cimport Status
-from fastkv._core.cursor cimport cursor_left, load_u32
+from fastkv._core.cursor cimport cursor_left
 from fastkv._core.redis.engine cimport Engine, Position, SLICE_WORK, start_position
+from fastkv._core.redis.requests cimport REPLY_HEADER_BYTES
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
-from fastkv._core.state.effects cimport EFFECTS_HEADER_BYTES, EFFECT_HEADER_BYTES, EFFECT_PUBLISH, HAS_LEASE
 
 cdef enum:
     # No more requests join an attempt beyond these sizes, so that its transaction stays within the limits.
@@ -25,8 +25,7 @@ cdef class Attempt:
     cdef readonly bytes replies
     cdef readonly dict read_revisions   # 0 for a missing key
     cdef readonly dict changes          # (value, lease field), or None for a deletion
-    cdef readonly list messages         # (channel, message)
-    cdef readonly bint needs_upgrade    # the last request has failed because it would store a collection
+    cdef readonly bytes unsupported     # the error, without its code, if the last request needs a newer version
 
     def __init__(self, Engine engine not None, bytes requests not None, uint64_t now_ms, int fetches):
         cdef Workspace workspace = engine.workspace
@@ -40,14 +39,14 @@ cdef class Attempt:
         engine.context.has_collections = False
         engine.reply.clear()
         try:
-            while cursor_left(&position.cursor) and not self.needs_upgrade and not is_full(engine):
+            while cursor_left(&position.cursor) and self.unsupported is None and not is_full(engine):
                 start, position.fetches = engine.reply.length, fetches
                 engine.execute(&position)
-                self.needs_upgrade = engine.reply.data[start + 4] == Status.UNSUPPORTED
+                if engine.reply.data[start + 4] == Status.UNSUPPORTED:
+                    self.unsupported = bytes(engine.reply)[start + REPLY_HEADER_BYTES:].removeprefix(b"-ERR ").rstrip()
             self.count, self.replies, self.changes = position.index, bytes(engine.reply), {}
             for key, value in workspace.changes.items():
                 self.changes[key] = None if value is None else (value.data, value.lease)
-            self.messages = published_messages(workspace)
         finally:
             workspace.read_revisions = None
             workspace.reset(now_ms, DELETE_EXPIRED)
@@ -58,18 +57,3 @@ cdef bint is_full(Engine engine) except -1:
     cdef Workspace workspace = engine.workspace
     return (workspace.work >= SLICE_WORK or len(workspace.read_revisions) >= MAX_SHARED_KEYS
             or workspace.held_bytes + engine.reply.length >= MAX_SHARED_BYTES)
-
-
-cdef list published_messages(Workspace workspace):
-    cdef const uint8_t* at = workspace.effects.data + EFFECTS_HEADER_BYTES
-    cdef const char* key
-    cdef Py_ssize_t key_len, nbytes
-    cdef list messages = []
-    while at < workspace.effects.data + workspace.effects.length:
-        key = <const char*>at + EFFECT_HEADER_BYTES + (8 if at[1] & HAS_LEASE else 0)
-        key_len = load_u32(at + 4)
-        nbytes = key_len + load_u32(at + 8)
-        if at[0] == EFFECT_PUBLISH:
-            messages.append((key[:key_len], key[key_len:nbytes]))
-        at = <const uint8_t*>key + nbytes
-    return messages

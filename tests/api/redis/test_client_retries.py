@@ -20,7 +20,7 @@ from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import run, serving
 
 
-@pytest.mark.parametrize("commands", [("INCR", "GET"), ("GET", "INCR"), ("INCR", "STRLEN")])
+@pytest.mark.parametrize("commands", [("INCR", "KEYS"), ("GET", "INCR"), ("STRLEN", "INCR")])
 def test_a_pipeline_that_was_done_in_part_is_not_sent_again(commands: tuple[str, ...]) -> None:
     def ask(port: int) -> None:
         with redis.Redis("127.0.0.1", port) as client, client.pipeline(transaction=False) as pipeline:
@@ -34,7 +34,7 @@ def test_a_pipeline_that_was_done_in_part_is_not_sent_again(commands: tuple[str,
             with pytest.raises(redis.RedisError) as raised:
                 await asyncio.to_thread(ask, served.port)
             client = await served.connect()
-            assert await replies_to(client, "INCRBY n 0", "GET n") == [1, "NOTDONE"]
+            assert await replies_to(client, "GET n", "INCRBY n 0") == ["NOTDONE", 1]
             assert await replies_to(client, "GET n") == ["LOADING"], "a command that came alone may be repeated"
             assert "NOTDONE" in str(raised.value)
 

@@ -104,7 +104,7 @@ def test_mset_is_one_request_at_one_revision():
             client.send("MSET a 1 b 2 c 3", "MSET a 4 d 5", "MSET b 6 b 7", "MGET a b c d")
             assert await client.answers(4) == [b"OK"] * 3 + [[b"4", b"7", b"3", b"5"]]
             assert served.bench.machine.revision == 3
-            assert counted(served, Opcode.TXN) == 2, "a key that comes twice is left to Python"
+            assert counted(served, Opcode.TXN) == 3
 
     run(scenario)
 
@@ -120,7 +120,7 @@ def test_pipelined_reads_and_writes_keep_their_order():
                 assert await client.answers(8) == [
                     b"OK", b"%d" % n, n + 1, n + 2, b"%d" % (n + 2), b"PONG", 1, None
                 ]  # fmt: skip
-            assert counted(served, Opcode.GET) == 100       # the compiled connection has done them
+            assert counted(served, Opcode.GET) == 150       # the compiled connection has done them
 
     run(scenario)
 
@@ -168,7 +168,7 @@ def test_answers_wait_for_those_before_them(monkeypatch):
             served.bench._runs = False          # nothing is answered meanwhile
             client.send("GET a", "PING", "GET a")
             await run_loop()
-            assert served.bench.node.ingress.reads_waiting == 2
+            assert len(served.bench.node.commands.ingress.open_reads()) == 2
             served.bench.node.ingress.refuse_reads = Status.SHUTTING_DOWN
             client.send("GET b", "PING")
             await run_loop()
@@ -239,14 +239,13 @@ def test_an_unknown_outcome_is_an_error_on_an_open_connection():
             client.send("GET a")
             await client.answer()
             served.bench._runs = False
-            client.send("SET a 1", "INCR b", "GET a")
+            client.send("SET a 1", "INCR b", "DBSIZE")
             await run_loop()
-            _, waiters = node.ingress.take_writes()
-            waiters.fail(Status.OUTCOME_UNKNOWN)
+            node.commands.ingress.take_writes().waiters.fail(Status.OUTCOME_UNKNOWN)
             served.bench._runs = True
             served.bench._woken()
             *unknown, found = await client.answers(3)
             assert [str(answer).split()[0] for answer in unknown] == ["UNCERTAIN"] * 2
-            assert found is None
+            assert found == 0
 
     run(scenario)

@@ -21,6 +21,7 @@ async def send_all(client, *commands):
     return [await client.send(command) for command in commands]
 
 
+@pytest.mark.parametrize("conn", [PROTOCOL_VERSION], indirect=True)
 def test_commands_on_all_keys_run_in_the_transaction(conn):
     for command in ("SET old 1", "MULTI", "FLUSHDB", "SET a 1", "KEYS *", "DBSIZE", "RANDOMKEY", "SCAN 0", "ECHO x"):
         conn(command)

@@ -117,3 +117,11 @@ def words(messages: bytes) -> list[bytes]:
 @pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@16__:a"])
 def test_unused_channels_can_be_subscribed_to(conn: Client, name: str) -> None:
     assert encode(conn("subscribe", name), 2).startswith(b"*3\r\n$9\r\nsubscribe\r\n")
+
+
+def test_a_script_publishes_to_channels_and_patterns(conn: Client) -> None:
+    named, matching = conn.another(), conn.another()
+    named("subscribe news"), matching("psubscribe n*")
+    assert conn("eval", "return redis.call('publish', 'news', 'hi')", 0) == 2
+    assert heard(named) == encode([b"message", b"news", b"hi"], 2)
+    assert heard(matching) == encode([b"pmessage", b"n*", b"news", b"hi"], 2)

@@ -61,7 +61,8 @@ def test_the_first_read_after_a_write_is_confirmed(
         async with serving() as served:
             has_read, has_not = await served.connect(), await served.connect()
             await replies_to(has_not, "READONLY", *write)
-            *_, found = await replies_to(has_read, "READONLY", *write, read)
+            await replies_to(has_read, "READONLY", *write)
+            (found,) = await replies_to(has_read, read)
             lose_the_majority(served, monkeypatch)
             assert await replies_to(has_read, read) == [found]
             assert await replies_to(has_not, read, read) == ["NOTDONE"] * 2

@@ -241,12 +241,12 @@ def test_commands_are_counted_by_their_names():
             client = await served.connect()
             client.send("MGET a b", "mget a", "GET a", "EXPIRE a x", "nonsense", "CLIENT ID")
             await client.answers(6)
-            assert served.server.requests.totals == {
+            assert served.server.requests.totals + BinaryRequestMetrics(served.bench.node.outbox.stats).totals == {
                 ("redis_mget", "OK"): 2,
+                ("get", "OK"): 1,
                 ("redis_expire", "INVALID_REQUEST"): 1,
                 ("other", "INVALID_REQUEST"): 1,
                 ("redis_client", "OK"): 1,
             }
-            assert BinaryRequestMetrics(served.bench.node.outbox.stats).totals["get", "KEY_NOT_FOUND"] == 1
 
     run(scenario)
