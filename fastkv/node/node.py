@@ -57,6 +57,8 @@ from fastkv.wire.peer import decode_append, decode_forward, decode_raft
 
 _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)
+_MAX_READIES: Final = 8
+"""The number of Raft's `Ready` objects that one pump processes."""
 
 
 class Node:
@@ -365,14 +367,16 @@ class Node:
             self._applier.apply_pending()
         self.commands.advance(self.now)
         self._reads.start(self.now)
+        turns = 0       # in a cluster of one, a postponed read starts another round immediately
         while raft.has_ready():
+            turns += 1
             ready = raft.take_ready()
             self._process_ready(ready)
             if ready.committed or ready.leadership is not None:
                 self.commands.advance(self.now)
             self._reads.serve()
             self._reads.start(self.now)
-            if ready.has_more:      # continue in the next pump, so that heartbeats are handled in between
+            if ready.has_more or turns == _MAX_READIES:     # let heartbeats and expiry be handled in between
                 self._wake()
                 break
         self._reads.serve_by_lease(self.now)
