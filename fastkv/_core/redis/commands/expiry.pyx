@@ -86,7 +86,7 @@ cdef int to_conditions(list options) except -1:
         elif is_option(option, "lt"):
             found |= LT
         else:
-            raise ReplyError(b"ERR Unsupported option " + option[:128])
+            raise ReplyError(b"ERR Unsupported option " + option[:128].partition(b"\0")[0])
     if found & NX and found != NX:
         raise ReplyError(b"ERR NX and XX, GT or LT options at the same time are not compatible")
     if found & GT and found & LT:
