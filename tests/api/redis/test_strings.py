@@ -31,6 +31,8 @@ def test_a_command_that_is_refused_does_nothing(conn):
 def test_a_value_grows_to_its_limit_and_no_further(conn):
     limit = conn.service.config.limits.value_bytes
     assert conn("SETRANGE", "k", limit - 1, "x") == limit
+    conn.pass_time(0.01)
+    conn.bench.store.complete()     # the leader executes nothing while its memtable is over the limit
     for command in ("APPEND k x", f"SETRANGE k {limit} x", "SETRANGE k 536870911 x", f"SETRANGE k {2**63 - 1} x"):
         assert str(conn(command)) == "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
     assert conn("STRLEN k") == limit
