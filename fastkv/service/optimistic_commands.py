@@ -102,7 +102,7 @@ class OptimisticCommands:
             attempt = Attempt(node.commands.engine, batch.data, now_ms, fetches)
         except WouldBlock as cold:
             resume = partial(self._execute, group, fetches + 1)
-            node.machine.disk_reader.defer(cold.args[0], resume, partial(self._fail, group))
+            self._node.machine.disk_reader.defer(cold.args[0], resume, partial(self._fail, group))
             return
         if attempt.unsupported:       # a new cluster reaches the newest version in a moment
             self._retry([group.pop(attempt.count - 1)], Status.UNSUPPORTED, attempt.unsupported, POLL_S)

@@ -389,7 +389,7 @@ cdef class RedisConnection(BaseConnection):
         return (
             type(self.batch) is CommandBatch and self.commands.is_open(<CommandBatch>self.batch)
             and not (writes and self.batch_reads) and self.dispatched - self.replied < MAX_IN_FLIGHT
-            and self.batch_bytes <= MAX_WRITE_BYTES and self.expected_bytes <= self.output_limit_bytes)
+            and self.batch_bytes <= MAX_WRITE_BYTES and self.expected_bytes < self.output_limit_bytes)
 
     cdef bint dispatch_fast(self, const FastCommand* fast, bint idle) except -1:
         """Dispatch PING, or a write to a cluster that cannot log effects."""
@@ -467,7 +467,9 @@ cdef class RedisConnection(BaseConnection):
     cdef int write_encoded(self, uint64_t number, const uint8_t* reply, Py_ssize_t nbytes) except -1:
         """Pass on a reply of the engine."""
         self.wrote = self.wrote and not self.batch_reads
-        self.value_bytes = max(nbytes, self.value_bytes - (self.value_bytes >> 3))
+        if self.dispatched - self.replied > 1:      # single commands say little about the next pipeline
+            self.value_bytes -= self.value_bytes >> 3
+        self.value_bytes = max(nbytes, self.value_bytes)
         if number != self.replied or nbytes > LONG_REPLY_BYTES:
             self.put_in_order(number, (<const char*>reply)[:nbytes])
         else:
