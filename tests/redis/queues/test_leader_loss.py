@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import redis
 
 from tests.e2e.cluster import Cluster, Node
 from tests.e2e.leadership import transfer_leadership
 from tests.redis.queues.application import Application
+from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import forwarding
 from tests.redis.queues.libraries import LIBRARIES, Library
 
@@ -20,6 +23,23 @@ KILL_AFTER_JOBS = (5, 35, 0)
 """The leader dies while the producer enqueues, while it waits for results, and while the workers are idle."""
 EXPECTED_ERRORS = re.compile(r"NOSCRIPT |ERR unknown subcommand '(SETINFO|MAINT_NOTIFICATIONS)'", re.IGNORECASE)
 """Redis 7.0 returns these too: clients load scripts on demand, and probe for newer features."""
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with queue_cluster(tmp_path_factory.mktemp("cluster")) as started:
+        yield started
+
+
+@pytest.fixture
+def cluster(shared_cluster: Cluster) -> Cluster:
+    """Return the cluster with no keys, and with all nodes running even if the previous test failed."""
+    for node in shared_cluster:
+        if not node.running:
+            node.start()
+    with redis.Redis(port=shared_cluster.leader().raft_port, socket_timeout=60) as client:
+        client.flushall()
+    return shared_cluster
 
 
 def other_leader(cluster: Cluster, survivor: Node) -> Node:

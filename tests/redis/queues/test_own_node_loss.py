@@ -12,6 +12,7 @@ import redis
 
 from tests.e2e.cluster import Cluster
 from tests.redis.queues.application import Application
+from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import forwarding
 from tests.redis.queues.libraries import ARQ, BULLMQ, CELERY, CHANNELS, DRAMATIQ, HUEY, RQ, Library
 
@@ -25,6 +26,18 @@ POPPING = (CELERY, RQ_SEVERAL_QUEUES, HUEY, CHANNELS)
 """These libraries remove a job from the server when they take it."""
 NEED_RESTART = (DRAMATIQ, ARQ, CHANNELS)
 """Dramatiq recovers only the jobs of dead workers. The other two stop working when their connection breaks."""
+
+
+@pytest.fixture
+def server_settings() -> dict[str, object]:
+    """Return the nodes' `server` section. A test overrides this with a parameter of the same name."""
+    return {}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, server_settings: dict[str, object]) -> Iterator[Cluster]:
+    with queue_cluster(tmp_path, **server_settings) as started:
+        yield started
 
 
 @contextmanager
