@@ -21,12 +21,15 @@ class Redis:
 
     name = "redis"
 
+    def __init__(self, program: str = "redis-server") -> None:
+        self._program = program
+
     def missing(self) -> str | None:
-        tools = [tool for tool in ("redis-server", "redis-benchmark") if not shutil.which(tool)]
+        tools = [tool for tool in (self._program, "redis-benchmark") if not shutil.which(tool)]
         return f"{' and '.join(tools)} (Debian: redis-server, redis-tools)" if tools else None
 
     def version(self) -> str:
-        output = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=True).stdout
+        output = subprocess.run([self._program, "--version"], capture_output=True, text=True, check=True).stdout
         return output.partition("v=")[2].split()[0]
 
     def start(self, directory: Path, servers: Servers) -> None:
@@ -43,7 +46,7 @@ class Redis:
             "maxclients": str(MAX_CLIENTS),
         }
         flags = [part for name, value in options.items() for part in (f"--{name}", value)]
-        servers.start("redis", ["redis-server", *flags])
+        servers.start("redis", [self._program, *flags])
         servers.until(self._responds)
 
     @property

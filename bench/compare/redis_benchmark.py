@@ -8,7 +8,7 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from bench.compare.loads import TRANSACTION_KEYS, Data, Load
 from bench.compare.system import BenchmarkError, Measurement
@@ -62,13 +62,22 @@ def run(port: int, servers: Servers, load: Load, data: Data, seconds: float) -> 
 
 
 def _benchmark(port: int, load: Load, data: Data, count: int) -> dict[str, str]:
-    """Run redis-benchmark and return its CSV row. Latencies are for a whole pipeline of `depth` commands."""
-    command = ["redis-benchmark", "-p", str(port), "--csv", "-e", "-c", str(load.connections)]
-    command += ["-P", str(load.depth), "-n", str(count), "-r", str(data.keys), "-d", str(data.value_bytes)]
     if load.operation == "txn":
-        command += ["MSET", *["key:__rand_int__", data.value] * TRANSACTION_KEYS]
+        arguments = ["MSET", *["key:__rand_int__", data.value] * TRANSACTION_KEYS]
     else:
-        command += ["-t", "get" if load.reads else "set"]
+        arguments = ["-d", str(data.value_bytes), "-t", "get" if load.reads else "set"]
+    return execute(port, arguments, connections=load.connections, depth=load.depth, count=count, keys=data.keys)
+
+
+def execute(
+    port: int, arguments: Sequence[str], *, connections: int, depth: int, count: int, keys: int
+) -> dict[str, str]:
+    """Run redis-benchmark and return its CSV row. Raises BenchmarkError on an error reply.
+
+    Each `__rand_int__` in `arguments` becomes a number below `keys`. Latencies are for a pipeline of `depth` commands.
+    """
+    command = ["redis-benchmark", "-p", str(port), "--csv", "-e", "-c", str(connections)]
+    command += ["-P", str(depth), "-n", str(count), "-r", str(keys), *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     rows = list(csv.DictReader(done.stdout.splitlines()))
     if done.returncode or len(rows) != 1:
