@@ -94,6 +94,7 @@ class CommandPath:
         self.ingress, self.engine = ingress, ingress.engine
         self.on_message: Callable[[bytes, bytes], object] = lambda channel, message: None
         """Receives the channel and the message of each PUBLISH by a script."""
+        self.has_subscribers: Callable[[], bool] = lambda: False
         self._effects = machine.table.effects
         self._effects.collecting = True
         leader.on_local_refusal = self._refused

@@ -241,7 +241,7 @@ class Node:
             self._wake()
 
     def _poll_commit(self) -> None:
-        if self._prompt_watches and len(self.watches):
+        if self._prompt_watches and (len(self.watches) or self.commands.has_subscribers()):
             self._reads.poll_commit()
 
     def _needs_pump(self) -> bool:

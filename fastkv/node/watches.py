@@ -46,6 +46,14 @@ class WatchFilter(NamedTuple):
     with_prev: bool = False
     """Whether each event includes the previous record."""
     causes: int = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
+    notifications: int = 0
+    """If not 0, the watch gets keyspace notifications instead of changes: one bit for each selected `KeyEvent`."""
+
+    def new_group(self) -> WatchGroup:
+        """Create a group that collects the events of this filter."""
+        return WatchGroup(
+            self.start, self.end, with_prev=self.with_prev, causes=self.causes, notifications=self.notifications
+        )
 
     def in_db(self, db: int) -> WatchFilter:
         """Convert a filter of user keys in a database to one of internal keys, which the registry needs."""
@@ -269,9 +277,7 @@ class WatchRegistry:
             del self._catching_up[watch]
             self._join(watch)
             return False
-        past = WatchGroup(
-            watch_filter.start, watch_filter.end, with_prev=watch_filter.with_prev, causes=watch_filter.causes
-        )
+        past = watch_filter.new_group()
         revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
         if revision == watch.delivered_revision:        # the remaining revisions have no events
             revision = self._synced_revision
@@ -284,8 +290,7 @@ class WatchRegistry:
     def _join(self, watch: Watch) -> None:
         group = self._groups.get(watch.watch_filter)
         if group is None:
-            start, end, with_prev, causes = watch.watch_filter
-            group = self._groups[watch.watch_filter] = WatchGroup(start, end, with_prev=with_prev, causes=causes)
+            group = self._groups[watch.watch_filter] = watch.watch_filter.new_group()
             group.watches = {}
             self._index.add(group)
         group.watches[watch] = None

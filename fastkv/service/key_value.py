@@ -217,7 +217,7 @@ class KeyValueService:
         def on_events(status: int, revision: int, events: bytes) -> None:
             notify(Events(revision, events) if status == _OK else Failure(status, events, revision))
 
-        watch_filter = WatchFilter(request.start, request.end, request.with_prev, request.causes)
+        watch_filter = WatchFilter(request.start, request.end, request.with_prev, request.causes, request.notifications)
         return self._node.watch(caller, watch_filter, request.after, on_events, unread, request.db or 0)
 
     def confirm(self, done: Callable[[Failure | None], None]) -> None:

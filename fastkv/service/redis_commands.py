@@ -57,9 +57,16 @@ class RedisCommands:
         return self._node.commands.engine.scripts
 
     def connect_pubsub(
-        self, on_message: Callable[[bytes, bytes], object], count_subscribers: Callable[[bytes], int]
+        self,
+        on_message: Callable[[bytes, bytes], object],
+        count_subscribers: Callable[[bytes], int],
+        has_subscribers: Callable[[], bool],
     ) -> None:
-        """Pass the messages that scripts publish to `on_message`. PUBLISH in a script returns `count_subscribers`."""
+        """Pass the messages that scripts publish to `on_message`. PUBLISH in a script returns `count_subscribers`.
+
+        While `has_subscribers`, a follower asks for the commit index instead of waiting for the next heartbeat.
+        """
+        self._node.commands.has_subscribers = has_subscribers
         self._node.commands.on_message = on_message
         self._node.commands.engine.count_subscribers = count_subscribers
 

@@ -209,6 +209,14 @@ class Events:
             record, prev = decode_record(encoded[record_at:at]), decode_record(encoded[prev_at:record_at])
             yield Event(Cause(cause), revision, db, encoded[key_at:prev_at], record, prev)
 
+    def notifications(self) -> Iterator[tuple[int, int, bytes]]:
+        """Yield (`KeyEvent`, database, key) for a watch of keyspace notifications."""
+        encoded, at = self._encoded, 0
+        while at < len(encoded):
+            event, db, key_bytes, _, _, _, _ = _EVENT.unpack_from(encoded, at)
+            at += _EVENT.size + key_bytes
+            yield event, db, encoded[at - key_bytes : at]
+
 
 class Leases:
     """All leases of the cluster, of which there may be a million."""

@@ -172,6 +172,8 @@ class Watch:
     causes: int = ALL_CAUSES
     """The selected changes: one bit for each `Cause`."""
     db: int | None = None
+    notifications: int = 0
+    """If not 0, the watch gets `Events.notifications` instead of changes: one bit for each selected `KeyEvent`."""
 
 
 Write = Put | Delete | DeleteRange | Increment | Append

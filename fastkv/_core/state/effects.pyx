@@ -18,7 +18,8 @@ from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u64, store_u32
 from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, key_bytes
 from fastkv._core.operations cimport Change
-from fastkv._core.state.history cimport Cause
+from fastkv._core.state.history cimport Cause, Event, HistoryPosition
+from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
 from fastkv._core.state.pages cimport is_private
@@ -82,6 +83,18 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor) except -1:
     return True
 
 
+cdef int record_notification(Keyspace keys, const Effect* effect, HistoryPosition position) except -1:
+    """Store an applied effect's event in the history, which ended at `position` before the effect."""
+    cdef Event event
+    if not next_record(keys.history, &position, &event):
+        if not effect.event:
+            return 0
+        keys.history.add(<Cause>NOTIFICATION_ONLY, keys.revision + 1, effect.key.at, effect.key.nbytes, NULL, 0, 0)
+        next_record(keys.history, &position, &event)
+    notification_of(&event)[0] = effect.event or SILENT
+    return 0
+
+
 cdef class EffectsReader:
     """Applies ENTRY_EFFECTS, and keeps what the node has to pass on to its clients."""
 
@@ -91,6 +104,7 @@ cdef class EffectsReader:
     cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1:
         cdef Cursor cursor
         cdef Effect effect
+        cdef HistoryPosition position
         cdef bint blocking = keys.blocking
         cdef int status = Status.OK
         if nbytes < EFFECTS_HEADER_BYTES or load_u32(body + 16) > nbytes - EFFECTS_HEADER_BYTES:
@@ -103,7 +117,10 @@ cdef class EffectsReader:
         keys.blocking = keys.applying_effects = True        # a part of an entry cannot be rolled back and retried
         while status == Status.OK and cursor_left(&cursor):
             read_effect(&cursor, &effect)
+            position = keys.history.end()
             status = self.apply_effect(keys, &effect)
+            if status == Status.OK:
+                record_notification(keys, &effect, position)
             expired_count[0] += effect.kind == EFFECT_EXPIRE
             if effect.flags & ENDS_REVISION:
                 keys.finish_entry(True)

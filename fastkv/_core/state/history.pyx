@@ -5,9 +5,10 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memmove
 
-from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
+from fastkv._core.cursor cimport load_u64, store_u16, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, db_of, to_user
 from fastkv._core.record cimport visible_bytes
+from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, next_record
 from fastkv._core.state.memtable cimport Memtable, compare_keys
 
 cdef Py_ssize_t BLOCK_BYTES = 1 << 20
@@ -145,35 +146,15 @@ cdef class History:
                 high = middle
         position = HistoryPosition(self.first_number + low, 0)
         before = position
-        while self.next(&position, &event) and event.revision <= revision:
+        while next_record(self, &position, &event) and event.revision <= revision:
             before = position
         return before
 
     cdef bint next(self, HistoryPosition* position, Event* out) noexcept nogil:
-        cdef Block* block
-        cdef const uint8_t* at
-        if position.number < self.first_number:
-            position[0] = HistoryPosition(self.first_number, 0)
-        while True:
-            if position.number >= self.first_number + self.count:
-                return False
-            block = &self.blocks[position.number - self.first_number]
-            if position.at < block.length:
-                break
-            if position.number == self.first_number + self.count - 1:
-                return False
-            position[0] = HistoryPosition(position.number + 1, 0)
-        at = block.data + position.at
-        out.cause = at[0]
-        out.key_len = load_u16(at + 2)
-        out.record_len = load_u32(at + 4)
-        out.prev_len = load_u32(at + 8)
-        out.revision = load_u64(at + 16)
-        out.key = at + EVENT_HEADER_BYTES
-        out.prev = out.key + out.key_len
-        out.record = out.prev + out.prev_len
-        position.at += EVENT_HEADER_BYTES + out.key_len + <Py_ssize_t>out.prev_len + <Py_ssize_t>out.record_len
-        return True
+        while next_record(self, position, out):
+            if out.cause != NOTIFICATION_ONLY:
+                return True
+        return False
 
     def record_at(self, bytes key not None, uint64_t revision):
         """Return (True, record or None) for a key at `revision`, or (False, None) if it has not changed since.

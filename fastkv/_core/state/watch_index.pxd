@@ -11,6 +11,7 @@ cdef class WatchGroup:
     cdef readonly object end            # None for the single key `start`; empty means unbounded
     cdef readonly bint with_prev
     cdef readonly int causes            # bit mask of 1 << Cause
+    cdef readonly uint64_t notifications    # bit mask of 1 << KeyEvent; if not 0, it replaces `causes`
     cdef WriteBuffer out
     cdef public object watches          # the group's watchers; opaque to this module
 

@@ -12,26 +12,46 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memset
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.redis.events cimport EVENT_DEL, EVENT_EXPIRED, EVENT_SET
 from fastkv._core.state.digest cimport OF_KEY, digest_bytes
-from fastkv._core.state.history cimport Event, History, HistoryPosition, encode_event, event_bytes, in_range
+from fastkv._core.state.history cimport Cause, Event, History, HistoryPosition, encode_event, event_bytes, in_range
+from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, next_record, notification_of
 from fastkv._core.state.memtable cimport compare_keys
 
 from fastkv._core.log.command import prefix_end
 
 
+cdef inline uint8_t key_event(const Event* event) noexcept:
+    """Return the KeyEvent that keyspace notifications report for a record, or SILENT."""
+    if notification_of(event)[0]:
+        return notification_of(event)[0]
+    if event.cause == Cause.CHANGED:
+        return EVENT_SET
+    return EVENT_DEL if event.cause == Cause.DELETED else EVENT_EXPIRED
+
+
 cdef class WatchGroup:
     """The watchers of one key or range that have the same options, and their pending events."""
 
-    def __init__(self, bytes start not None, end, *, bint with_prev=False, int causes=-1):
+    def __init__(self, bytes start not None, end, *, bint with_prev=False, int causes=-1, uint64_t notifications=0):
         self.start, self.end, self.with_prev, self.causes = start, end, with_prev, causes
+        self.notifications = notifications
         self.out = WriteBuffer()
         self.watches = None
 
     cdef int add_event(self, const Event* event, list touched) except -1:
-        if self.causes & 1 << event.cause:
-            if not self.out.length:
-                touched.append(self)
-            encode_event(event, self.with_prev, self.out.extend(event_bytes(event, self.with_prev)))
+        cdef Event notification
+        if self.notifications:      # these have no records, and a KeyEvent in place of the cause
+            notification = event[0]
+            notification.cause, notification.record_len, notification.prev_len = key_event(event), 0, 0
+            if notification.cause >= 64 or not self.notifications >> notification.cause & 1:
+                return 0
+            event = &notification
+        elif event.cause == NOTIFICATION_ONLY or not self.causes & 1 << event.cause:
+            return 0
+        if not self.out.length:
+            touched.append(self)
+        encode_event(event, self.with_prev, self.out.extend(event_bytes(event, self.with_prev)))
         return 0
 
     def catch_up(self, History history not None, uint64_t after, Py_ssize_t limit_bytes):
@@ -42,7 +62,7 @@ cdef class WatchGroup:
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
         cdef Py_ssize_t passed = 0
-        while history.next(&position, &event):
+        while next_record(history, &position, &event):
             if event.revision != after and passed >= limit_bytes:
                 break
             after = event.revision
@@ -134,7 +154,7 @@ cdef class WatchIndex:
         cdef list touched = []
         cdef Py_ssize_t length
         cdef bytes key
-        while history.next(&position, &event):
+        while next_record(history, &position, &event):
             if not self.may_match(&event):
                 continue
             key = PyBytes_FromStringAndSize(<const char*>event.key, event.key_len)

@@ -1,6 +1,7 @@
 """Redis keyspace notifications.
 
-`__keyspace@DB__:KEY` carries the event (`set`, `del` or `expired`), and `__keyevent@DB__:EVENT` carries the key.
+`__keyspace@DB__:KEY` carries the event, and `__keyevent@DB__:EVENT` carries the key. The log has the events of Redis
+commands. Any other change is reported as `set`, `del` or `expired`.
 
 Notifications are always on, because they cost nothing without subscribers. A subscription is a watch on this node for
 each database that its name covers, limited to the keys and events that it covers. If a watch ends, the connection is
@@ -14,7 +15,7 @@ from collections.abc import Callable, Iterator
 
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
-from fastkv._core.state.history import Cause
+from fastkv._core.redis.events import EVENT_NAMES
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.replies import Push, encode
@@ -26,7 +27,7 @@ NOTIFICATION_PREFIX = b"__key"
 """The prefix that a channel or pattern needs to receive notifications. `PSUBSCRIBE *` does not receive them."""
 KEYSPACE_PREFIX = b"__keyspace@%d__:"
 KEYEVENT_PREFIX = b"__keyevent@%d__:"
-EVENTS = {Cause.CHANGED: b"set", Cause.DELETED: b"del", Cause.EXPIRED: b"expired"}
+ALL_EVENTS = sum(1 << event for event in EVENT_NAMES)
 
 
 def _matcher(name: bytes, *, by_pattern: bool) -> Callable[[bytes], object]:
@@ -38,14 +39,16 @@ def watches_for(name: bytes, databases: int, *, by_pattern: bool) -> Iterator[Wa
     prefix = literal_prefix(name) if by_pattern else name
     matches = _matcher(name, by_pattern=by_pattern)
     for db in range(databases):
-        keyspace = KEYSPACE_PREFIX % db
+        keyspace, keyevent = KEYSPACE_PREFIX % db, KEYEVENT_PREFIX % db
         if by_pattern and keyspace.startswith(prefix):
-            yield Watch(b"", b"", db=db)
+            yield Watch(b"", b"", db=db, notifications=ALL_EVENTS)
         elif prefix.startswith(keyspace):
             if key := prefix.removeprefix(keyspace):
-                yield Watch(key, prefix_end(key) if by_pattern else None, db=db)
-        elif causes := sum(1 << cause for cause, word in EVENTS.items() if matches(KEYEVENT_PREFIX % db + word)):
-            yield Watch(b"", b"", causes=causes, db=db)
+                yield Watch(key, prefix_end(key) if by_pattern else None, db=db, notifications=ALL_EVENTS)
+        elif keyevent.startswith(prefix[: len(keyevent)]) and (
+            events := sum(1 << event for event, word in EVENT_NAMES.items() if matches(keyevent + word))
+        ):
+            yield Watch(b"", b"", db=db, notifications=events)
 
 
 class KeyspaceSubscription:
@@ -104,7 +107,7 @@ class KeyspaceSubscription:
 
 
 def _messages(events: Events) -> Iterator[tuple[bytes, bytes]]:
-    for event in events:
-        word = EVENTS[event.cause]
-        yield KEYSPACE_PREFIX % event.db + event.key, word
-        yield KEYEVENT_PREFIX % event.db + word, event.key
+    for event, db, key in events.notifications():
+        word = EVENT_NAMES[event]
+        yield KEYSPACE_PREFIX % db + key, word
+        yield KEYEVENT_PREFIX % db + word, key

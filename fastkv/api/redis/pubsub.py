@@ -61,6 +61,8 @@ async def _wait_for_links(session: Session) -> None:
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBLISH channel message: send a message to all nodes. Return the number of receivers on this node."""
     channel, message = arguments
+    if channel in session.clients.internal_channels:
+        raise CommandError(f"ERR the channel {channel!r} is reserved for the nodes of the cluster; use another name")
     if not session.in_exec:     # EXEC confirms once for all its commands
         with session.shared_deadline():
             await session.confirm_permissions()
@@ -106,6 +108,8 @@ async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bo
     subscribed = session.patterns if by_pattern else session.channels
     new = [name for name in dict.fromkeys(names) if name not in subscribed]
     session.check_subscription_limit(new, by_pattern=by_pattern)
+    if any(name not in EVENT_CHANNELS for name in new):     # Sentinel's events matter most while there is no leader
+        await session.clients.script_messages.skip_old()
     prepared = await _prepare(session, new, by_pattern=by_pattern)
     word = b"psubscribe" if by_pattern else b"subscribe"
 

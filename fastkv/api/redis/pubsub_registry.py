@@ -112,6 +112,10 @@ class PubSubRegistry:
         groups = (self._by_channel.get(channel, {}), *matching)
         return sum(_may_receive(subscriber, channel) for group in groups for subscriber in group)
 
+    def has_subscribers(self) -> bool:
+        """Return whether this node has any subscription."""
+        return bool(self._by_channel or self._by_pattern)
+
     def subscriber_count(self, channel: bytes) -> int:
         """Return the number of subscribers of a channel, excluding pattern subscriptions."""
         return len(self._by_channel.get(channel, {}))

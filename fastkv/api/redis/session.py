@@ -17,6 +17,7 @@ from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.replies import CommandError, Reply
+from fastkv.api.redis.script_messages import ScriptMessages
 from fastkv.api.redis.service_call import call_service
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
@@ -140,7 +141,7 @@ class ClientRegistry:
         self.stats_at_reset: dict[str, int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.blocked: set[BlockedCommand] = set()
-        service.commands.connect_pubsub(self.channels.deliver_local, self.channels.receiver_count)
+        self.script_messages = ScriptMessages(service, self.channels)
 
     def _on_published(self, channel: bytes, message: bytes) -> None:
         """Handle a message published on another node."""

@@ -141,9 +141,11 @@ def test_notifications_name_their_database(conn: Client) -> None:
     conn("set k v")
     conn("move k 1")
     in_db(conn, 1)("del k")
-    assert heard(named) == b"".join(encode([b"message", b"__keyspace@1__:k", word], 2) for word in (b"set", b"del"))
+    conn("set k v")
+    conn("del k")
+    assert heard(named) == b"".join(encode([b"message", b"__keyspace@1__:k", word], 2) for word in (b"move_to", b"del"))
     assert heard(everywhere) == b"".join(
-        encode([b"pmessage", b"__keyevent@*__:del", b"__keyevent@%d__:del" % db, b"k"], 2) for db in (0, 1)
+        encode([b"pmessage", b"__keyevent@*__:del", b"__keyevent@%d__:del" % db, b"k"], 2) for db in (1, 0)
     )
     everywhere("punsubscribe")
     assert len(conn.bench.node.watches) == 1

@@ -100,7 +100,7 @@ def test_keyspace_notifications_report_changes(conn: Client) -> None:
     conn("del user")
     conn.pass_time(0.2)
     assert conn("get k") is None
-    assert words(heard(of_key)) == [b"set", b"expired"]
+    assert words(heard(of_key)) == [b"set", b"expire", b"expired"]
     assert words(heard(of_event)) == [b"user", b"k"]
     assert words(heard(of_prefix)) == [b"set", b"del"]
     assert heard(everything) == b"", "that means what clients publish"

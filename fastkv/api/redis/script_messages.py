@@ -1,0 +1,52 @@
+"""Delivers the messages that scripts publish. They arrive through the log, in order with changes of permissions.
+
+A node that has just started applies old entries. Their messages are dropped until its first read round has finished.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from fastkv.api.redis.pubsub_registry import PubSubRegistry
+from fastkv.service.interface import Service
+from fastkv.service.results import Failure
+
+WAIT_S = 1.0
+"""How long a subscription waits for the read round. Other messages need no leader, so it then proceeds."""
+RETRY_S = 0.05
+
+
+class ScriptMessages:
+    """Passes the messages of applied entries to this node's subscribers."""
+
+    def __init__(self, service: Service, channels: PubSubRegistry) -> None:
+        self._service, self._channels = service, channels
+        self._started = False
+        self._caught_up = asyncio.Event()
+        service.commands.connect_pubsub(self._deliver, channels.receiver_count, channels.has_subscribers)
+
+    async def skip_old(self) -> None:
+        """Wait until this node has applied the entries from before its start. Call it before subscribing."""
+        if not self._started:
+            self._started = True
+            self._confirm()
+        if not self._caught_up.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(WAIT_S):
+                    await self._caught_up.wait()
+
+    def _confirm(self) -> None:
+        loop = asyncio.get_running_loop()
+
+        def done(failure: Failure | None) -> None:
+            if failure is None:
+                self._caught_up.set()
+            else:
+                loop.call_later(RETRY_S, self._confirm)
+
+        self._service.kv.confirm(done)
+
+    def _deliver(self, channel: bytes, message: bytes) -> None:
+        if self._caught_up.is_set():
+            self._channels.deliver_local(channel, message)

@@ -1,0 +1,105 @@
+"""Keyspace notifications name the events that Redis names, and ordinary watchers see only changes."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from contextlib import closing
+from pathlib import Path
+
+from fastkv._core.redis.events import EVENT_NAMES
+from fastkv._core.state.history import Cause
+from fastkv.api.redis.replies import CommandError, encode
+from fastkv.service.results import Events, Failure
+from fastkv.wire.requests import Put, Watch
+from tests.api.redis.conftest import Client, connected
+from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.test_pubsub import heard, words
+
+COMMANDS = """
+set a 1|set a 2 ex 1000|persist a|expire a 1000|incr a|incrbyfloat a 0.5|append a 1|setrange a 0 7|setbit b 1 1
+mset c 1 d 2 c 3|rename c e|copy e f|move f 1|getdel e|del a b missing|getex d ex 100|expire d -1|del missing
+rpush l 3 1 2 4 5 6|lpush l 0|linsert l before 1 9|lset l 0 8|lrem l 1 9|sort l store m|ltrim l 0 4|lpop l|rpop l
+lmove l l left right|lmove l n left right|lpop l 10|hset h f 1|hincrby h f 1|hincrbyfloat h f 0.5|hdel h f
+sadd s 1 2 3|sadd s 1|srem s 1|smove s t 2|sunionstore u s t|sinterstore v s u|sdiffstore w u s|spop s
+zadd z 1 a 2 b 3 c 4 d 5 e 6 f 7 g|zincrby z 1 g|zunionstore y 1 z|zinterstore y 1 z|zdiffstore y 1 z
+zrangestore y z 0 1|zrem z a|zpopmin z|zpopmax z|zremrangebyscore z 3 3|zremrangebyrank z 0 0|zremrangebylex z - +
+xadd x 1-1 f v|xadd x 2-1 f v|xadd x maxlen 2 3-1 f v|xgroup create x g 0|xgroup createconsumer x g c
+xreadgroup group g d streams x >|xack x g 2-1|xgroup setid x g 0|xgroup delconsumer x g c|xgroup destroy x g
+xdel x 2-1|xsetid x 9-9|xtrim x maxlen 0
+multi|set p 1|rpush q 1|incr p|lpop q|del p|exec
+eval "redis.call('sadd', 'r', 1) redis.call('expire', 'r', 100) redis.call('set', 'p', 1) redis.call('del', 'r')" 0
+""".replace("\n", "|").strip("|").split("|")  # fmt: skip
+
+
+@installed
+def test_a_subscriber_receives_what_redis_sends(conn: Client, tmp_path: Path) -> None:
+    subscriber, seen = conn.another(), b""
+    subscriber("psubscribe __key*")
+    with closing(RealRedis(tmp_path, 2, ["--notify-keyspace-events", "KEA"])) as redis:
+        redis(b"psubscribe", b"__key*", connection=1)
+        for command in COMMANDS:
+            arguments = [word.encode() for word in shlex.split(command)]
+            redis(*arguments)
+            assert not isinstance(conn(*arguments), CommandError), command
+            ours, theirs = heard(subscriber), redis.messages(1)
+            if command.startswith("move"):      # there is no order between databases
+                assert sorted(ours.split(b"*4")) == sorted(theirs.split(b"*4"))
+            else:
+                assert ours == theirs, command
+            seen += ours
+    assert {name for name in EVENT_NAMES.values() if b"__:%b\r\n" % name not in seen} == {b"expired", b"restore"}
+
+
+def test_a_woken_pop_and_an_expiry_are_reported_once(conn: Client) -> None:
+    subscriber, blocked = conn.another(), conn.another()
+    subscriber("subscribe __keyspace@0__:q")
+
+    async def push_later() -> None:
+        while not conn.session.clients.blocked:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        await conn.send("rpush q a")
+
+    conn.wait(blocked.send("blpop q 0"), push_later())
+    conn("sadd q a")
+    conn("pexpire q 100")
+    conn.pass_time(0.2)
+    conn("hset q f v")
+    assert words(heard(subscriber)) == [b"rpush", b"lpop", b"del", b"sadd", b"expire", b"expired", b"hset"]
+
+
+def test_an_event_channel_carries_only_its_event(conn: Client) -> None:
+    subscriber = conn.another()
+    subscriber("subscribe __keyevent@0__:xgroup-create")
+    for command in ("set a 1", "xadd x * f v", "xgroup create x g 0", "del x"):
+        conn(command)
+    assert heard(subscriber) == encode([b"message", b"__keyevent@0__:xgroup-create", b"x"], 2)
+
+
+def test_a_write_through_another_api_is_a_set(conn: Client) -> None:
+    subscriber = conn.another()
+    subscriber("subscribe __keyspace@0__:k")
+    conn("set k 1 ex 100")
+    conn.service.kv.write(conn.session.caller, Put(b"k", b"v"), lambda result: None)
+    conn.settle()
+    assert words(heard(subscriber)) == [b"set", b"expire", b"set"]
+
+
+def test_an_older_cluster_reports_set_and_del() -> None:
+    with connected(7) as conn:
+        subscriber = conn.another()
+        subscriber("subscribe __keyspace@0__:k")
+        conn("incr k")
+        conn("del k")
+        assert words(heard(subscriber)) == [b"set", b"del"]
+
+
+def test_a_watcher_sees_only_the_changes(conn: Client) -> None:
+    received: list[Events | Failure] = []
+    conn("set k 1 ex 100")
+    conn("rename k l")
+    conn.service.kv.watch(conn.session.caller, Watch(b"", b"", after=0), received.append, lambda: 0)
+    conn("expire l -1")
+    heard(conn)
+    changes = [(event.key, event.cause) for events in received if isinstance(events, Events) for event in events]
+    assert sorted(changes) == [(key, cause) for key in (b"k", b"l") for cause in (Cause.CHANGED, Cause.DELETED)]
