@@ -30,7 +30,7 @@ from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
 MAX_REFUSALS: Final = 1 << 16
 """The refusals that are kept for each origin, to repeat one whose frame was lost."""
 SILENT_TIMEOUTS: Final = 3
-"""An origin repeats its blocked commands once per request timeout. After this many without a frame, it is gone."""
+"""An origin repeats each blocked command once per request timeout. After this many, it no longer waits for it."""
 
 
 class _Origin:
@@ -46,6 +46,8 @@ class _Origin:
         """The batches whose last outcome is not applied yet."""
         self.refusals: dict[int, tuple[int, int]] = {}
         """(executed requests, status) by ID."""
+        self.expiring: deque[tuple[int, int]] = deque()
+        """(tick, ID) of the refusals for which the origin waits only until a deadline."""
 
     def admit(self, batch_id: int, floor: int) -> bool:
         """Return whether a batch is new, and remember it."""
@@ -57,6 +59,11 @@ class _Origin:
         self.seen.add(batch_id)
         self.arrivals.append(batch_id)
         return True
+
+    def forget_refusals(self, before: int) -> None:
+        """Drop the expiring refusals from before a tick."""
+        while self.expiring and self.expiring[0][0] < before:
+            self.refusals.pop(self.expiring.popleft()[1], None)
 
 
 class CommandLeader:
@@ -84,9 +91,9 @@ class CommandLeader:
         self._origins: dict[int, _Origin] = {}
         self._term = 0
         """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
-        self._stamped: list[Job] = []
-        """The new jobs whose permissions may be outdated."""
-        self._auth_version = self._ticket = self._ran_at = self._recheck_at = self._entry_index = 0
+        self._stamps: set[int] = set()
+        """The stamps of the new jobs, whose permissions may be outdated."""
+        self._auth_version = self._ticket = self._now = self._ran_at = self._recheck_at = self._entry_index = 0
         self._has_foreign_entries = False
         self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
 
@@ -110,6 +117,7 @@ class CommandLeader:
         if term != self._term:
             self._refuse_jobs(lambda job: True, Status.NOT_LEADER)
             self._origins, self._term, self._ran_at = {}, term, 0
+            self._executor = Executor(self._engine, self._parameters.command_slice_bytes)
             self._writes.held = False
 
     # -- batches -------------------------------------------------------------------------------------------------------
@@ -124,10 +132,10 @@ class CommandLeader:
             origin = self._origins[message.origin] = _Origin(node_id)
         origin.heard_at = now
         if not origin.admit(message.batch_id, message.floor):
-            self._handle_duplicate(origin, message)
+            self._handle_duplicate(origin, message, now)
             return
         job = Job(message.origin, message.batch_id, message.requests, message.skip, message.stamp)
-        job.cancelled = message.cancel
+        job.cancelled, job.heard_at = message.cancel, now
         if self._ingress.refuse_writes:
             self._refuse(job, self._ingress.refuse_writes)
         elif self._executor.queued_bytes > self._parameters.waiting_limit_bytes:
@@ -140,15 +148,15 @@ class CommandLeader:
             origin.jobs[message.batch_id] = job
             self._executor.submit(job)
             if message.stamp:
-                self._stamped.append(job)
+                self._stamps.add(message.stamp)
 
-    def _handle_duplicate(self, origin: _Origin, message: Execute) -> None:
+    def _handle_duplicate(self, origin: _Origin, message: Execute, now: int) -> None:
         job, refusal = origin.jobs.get(message.batch_id), origin.refusals.get(message.batch_id)
         if refusal is not None:
             self._send_refusal(origin, message.origin, message.batch_id, refusal)
-        elif job is not None and message.cancel:
-            job.cancelled = True
-            if job.is_blocked:
+        elif job is not None:
+            job.cancelled, job.heard_at = job.cancelled or message.cancel, now
+            if job.cancelled and job.is_blocked:
                 self._executor.unblock(job)
                 self._refuse(job, Status.TIMEOUT)
 
@@ -164,6 +172,8 @@ class CommandLeader:
             if len(origin.refusals) >= MAX_REFUSALS:
                 origin.refusals = dict(list(origin.refusals.items())[MAX_REFUSALS // 2 :])
             origin.refusals[job.batch_id] = refusal
+            if job.cancelled or not job.has_blocked:
+                origin.expiring.append((self._now, job.batch_id))
         self._send_refusal(origin, job.origin, job.batch_id, refusal)
 
     def _send_refusal(self, origin: _Origin, origin_id: int, batch_id: int, refusal: tuple[int, int]) -> None:
@@ -186,9 +196,12 @@ class CommandLeader:
 
     # -- execution -----------------------------------------------------------------------------------------------------
 
-    def run(self, now: int) -> None:
-        """Execute the queued commands and propose their entry, or hold other writes back until that is possible."""
-        if not self.busy:
+    def run(self, now: int, has_open_batch: bool) -> None:
+        """Execute the queued commands and propose their entry, or hold other writes back until that is possible.
+
+        With `has_open_batch`, this node has further commands, which it submits once the log is applied.
+        """
+        if not self.busy and not has_open_batch:
             if self._writes.held:
                 self._writes.release()
             return
@@ -200,7 +213,8 @@ class CommandLeader:
             self._writes.release()
         elif machine.applied_index < raft.log.last_index:
             # Garbage waits for a pause in the other writes, but not for ever.
-            self._writes.held = executor.has_jobs or now - self._ran_at > self._parameters.status_ticks
+            has_commands = has_open_batch or executor.has_jobs
+            self._writes.held = has_commands or now - self._ran_at > self._parameters.status_ticks
         else:
             self._execute(now)
             self._writes.release()
@@ -224,10 +238,10 @@ class CommandLeader:
     def _check_permissions(self) -> None:
         """Refuse the jobs that were authorized under other permissions; see `auth_guard`."""
         guard, version = self._guard, self._table.auth.version
-        if version != self._auth_version or any(not guard.accepts(job.stamp) for job in self._stamped):
+        if version != self._auth_version or any(not guard.accepts(stamp) for stamp in self._stamps):
             self._refuse_jobs(lambda job: not guard.accepts(job.stamp), Status.OVERLOADED)
         self._auth_version = version
-        self._stamped.clear()
+        self._stamps.clear()
 
     # -- failures ------------------------------------------------------------------------------------------------------
 
@@ -243,7 +257,8 @@ class CommandLeader:
                     self._send_refusal(origin, origin_id, batch_id, refusal)
 
     def tick(self, now: int) -> None:
-        """Refuse the jobs that cannot run, and those of silent nodes."""
+        """Refuse the jobs that cannot run, and those for which nobody waits any more."""
+        self._now = now
         if not self._origins:
             return
         executor, parameters = self._executor, self._parameters
@@ -252,20 +267,25 @@ class CommandLeader:
                 self._refuse_jobs(lambda job: not job.is_blocked, self._ingress.refuse_writes)
             elif now - self._ran_at > parameters.leader_wait_ticks // 2:
                 self._refuse_jobs(lambda job: not job.is_blocked, Status.OVERLOADED)
-        if executor.blocked_count and now >= self._recheck_at:
-            self._recheck_at = now + parameters.status_ticks
-            gone = {number for number, origin in self._origins.items() if origin.jobs and self._is_gone(origin, now)}
-            if gone:
-                self._refuse_jobs(lambda job: job.origin in gone, Status.NOT_LEADER)
-            if self._has_foreign_entries or self._machine.applied_index > self._entry_index:
-                self._has_foreign_entries, self._entry_index = False, self._raft.log.last_index
-                executor.wake_all()     # FLUSHALL, an expiry or another API may have deleted a stream
+        if now < self._recheck_at:
+            return
+        self._recheck_at = now + parameters.status_ticks
+        silent_since = now - SILENT_TIMEOUTS * parameters.request_timeout_ticks
+        abandoned: set[Job] = set()
+        for origin in self._origins.values():
+            origin.forget_refusals(silent_since)
+            is_gone = self._is_gone(origin, now)
+            abandoned.update([job for job in origin.jobs.values() if is_gone or job.heard_at < silent_since])
+        if abandoned:
+            self._refuse_jobs(lambda job: job in abandoned, Status.NOT_LEADER)
+        if executor.blocked_count and (self._has_foreign_entries or self._machine.applied_index > self._entry_index):
+            self._has_foreign_entries, self._entry_index = False, self._raft.log.last_index
+            executor.wake_all()     # FLUSHALL, an expiry or another API may have deleted a stream
 
     def _is_gone(self, origin: _Origin, now: int) -> bool:
         if origin.node_id == self._raft.node_id or now - origin.heard_at <= self._parameters.status_expiry_ticks:
             return False
-        is_silent = now - origin.heard_at > SILENT_TIMEOUTS * self._parameters.request_timeout_ticks
-        return is_silent or self._gossip.status_of(origin.node_id, now) is None
+        return self._gossip.status_of(origin.node_id, now) is None
 
     def stop(self) -> None:
         """Refuse all jobs at shutdown."""

@@ -46,7 +46,7 @@ class PendingBatch:
         """(executed requests, status), until the replies of those requests have arrived."""
         self.has_gap = False
         """Whether this node has skipped entries during the attempt, by installing a snapshot."""
-        self.is_blocked = False
+        self.may_block = self.is_blocked = False
         self.timeout_ns = 0
         """When a blocked command stops waiting; 0 for never."""
         self.cancelled = False
@@ -122,7 +122,9 @@ class CommandPath:
     def submit_blocking(self, batch: CommandBatch) -> BlockingRequest:
         """Submit a batch of one command with MAY_BLOCK."""
         self.ingress.ingress.request_wake()
-        return BlockingRequest(self, self._accept(batch))
+        pending = self._accept(batch)
+        pending.may_block = True
+        return BlockingRequest(self, pending)
 
     def cancel(self, pending: PendingBatch) -> None:
         """Ask the leader to end the wait of a blocking command."""
@@ -154,9 +156,7 @@ class CommandPath:
             self._run_timers()
         if self._unsent:
             self._send_unsent()
-        leader.run(now)
-        if self.ingress.has_writes:
-            self._writes.held = True
+        leader.run(now, self.ingress.has_writes)
         self.ingress.wakes = not (self.ingress.has_writes and self._writes.held)
 
     def _accept(self, batch: CommandBatch) -> PendingBatch:
@@ -174,6 +174,8 @@ class CommandPath:
     def _send_unsent(self) -> None:
         unsent, self._unsent = self._unsent, []
         now, parameters = self._now, self._parameters
+        if len(unsent) > 1:     # a retried batch goes before the newer ones
+            unsent.sort(key=lambda pending: pending.started_ns)
         for pending in unsent:
             if not pending.deadline:
                 pending.deadline = now + parameters.request_timeout_ticks
@@ -197,15 +199,16 @@ class CommandPath:
         self._last_id += 1
         pending.batch_id, pending.term, pending.leader = self._last_id, raft.term, raft.leader
         self._active[pending.batch_id] = pending
-        if self._send(pending):
+        if self._send(pending, is_first=True):
             return True
         self._end_attempt(pending)
         pending.repeat_at = 0
         return False
 
-    def _send(self, pending: PendingBatch) -> bool:
+    def _send(self, pending: PendingBatch, *, is_first: bool = False) -> bool:
         """Send or repeat the current attempt. Return False if there is no link."""
-        pending.repeat_at = self._now + self._parameters.status_expiry_ticks
+        parameters = self._parameters
+        pending.repeat_at = self._now + min(parameters.status_expiry_ticks, parameters.request_timeout_ticks // 2)
         floor = next(iter(self._active), self._last_id + 1)
         message = Execute(
             self._origin, pending.batch_id, pending.term, floor, pending.answered, pending.stamp,
@@ -217,8 +220,9 @@ class CommandPath:
         if pending.batch.scripts:
             message.scripts = self._missing_scripts(pending)
         frame = encode_execute(message)
-        if len(frame) > self._parameters.peer_frame_bytes:
-            self._fail(pending, Status.TRANSACTION_TOO_LARGE)
+        if len(frame) > parameters.peer_frame_bytes:
+            if is_first:        # a repetition may have more scripts than the frame that the leader has received
+                self._fail(pending, Status.TRANSACTION_TOO_LARGE)
             return True
         return self._transport.send(pending.leader, frame)
 
@@ -344,11 +348,23 @@ class CommandPath:
             self._accept(self.ingress.take_writes())
         for pending in list(self._active.values()):
             if now >= pending.deadline:
-                self._fail(pending, Status.OUTCOME_UNKNOWN)
+                self._give_up(pending)
             elif now >= pending.repeat_at and pending.batch_id:
                 self._send(pending)
         self._run_timers()
         return bool(self._unsent) or (self._leader.busy and not self._leader.is_waiting_for_log)
+
+    def _give_up(self, pending: PendingBatch) -> None:
+        """Report an unknown outcome. A blocking command is also cancelled, or it would take an element for nobody."""
+        batch_id = pending.batch_id
+        self._fail(pending, Status.OUTCOME_UNKNOWN)
+        if pending.may_block:
+            floor = next(iter(self._active), self._last_id + 1)
+            message = Execute(self._origin, batch_id, pending.term, floor, 0, pending.stamp, True, pending.data)
+            if pending.leader == self._raft.node_id:
+                self._leader.receive(pending.leader, message, self._now)
+            else:
+                self._transport.send(pending.leader, encode_execute(message))
 
     def _run_timers(self) -> None:
         while self._timers and self._timers[0][0] <= self._now:
@@ -403,4 +419,4 @@ class CommandPath:
         for pending in unsent:
             self._fail(pending, Status.SHUTTING_DOWN)
         for pending in self._attempts():
-            self._fail(pending, Status.OUTCOME_UNKNOWN)
+            self._give_up(pending)

@@ -8,7 +8,9 @@ class Job:
     batch_id: int
     stamp: int
     cancelled: bool
+    heard_at: int
     finished: bool
+    has_blocked: bool
     def __init__(self, origin: int, batch_id: int, data: bytes, skip: int = 0, stamp: int = 0) -> None: ...
     @property
     def is_blocked(self) -> bool: ...

@@ -31,7 +31,9 @@ cdef class Job:
     cdef readonly uint64_t batch_id
     cdef public int stamp           # of the permissions that it carries; see `node/auth_guard.py`
     cdef public bint cancelled      # it must not wait: the executor drops it if it blocks
+    cdef public Py_ssize_t heard_at     # the tick at which its node last sent it
     cdef readonly bint finished
+    cdef readonly bint has_blocked
     cdef bytes data
     cdef Position position
     cdef list keys                  # for which it is blocked, or None
@@ -56,7 +58,10 @@ cdef class Job:
 
 @cython.final
 cdef class Executor:
-    """Executes jobs in order. The state must not change between `run` and the application of its entry."""
+    """Executes jobs in order. The state must not change between `run` and the application of its entry.
+
+    It serves one term, because it assumes that all its entries are applied.
+    """
 
     cdef Engine engine
     cdef Workspace workspace
@@ -72,6 +77,7 @@ cdef class Executor:
         self.engine, self.workspace, self.collector = engine, engine.workspace, GarbageCollector(engine.workspace)
         self.queue, self.woken, self.dropped = deque(), deque(), []
         self.slice_bytes = slice_bytes
+        self.workspace.ready.clear()
 
     @property
     def has_jobs(self):
@@ -199,6 +205,7 @@ cdef class Executor:
         start_position(&job.position, job.data, len(job.data))
         for key in keys:
             self.workspace.awaited.setdefault(key, {})[job] = None
+        job.has_blocked = True
         self.blocked_count += 1
         return True
 
@@ -208,7 +215,7 @@ cdef class Executor:
         cdef Job job
         while (self.woken or ready) and not self.is_full():
             if not self.woken:
-                self.wake(ready.pop(0))
+                self.wake(ready[0])
                 continue
             job = self.woken[0]
             if job.keys is not None:
@@ -217,7 +224,7 @@ cdef class Executor:
         return 0
 
     cdef int wake(self, bytes key) except -1:
-        """Queue the jobs that a changed key may satisfy.
+        """Queue the jobs that the first key in `ready` may satisfy, and remove it from there.
 
         Of those that pop, only the first is queued, which keeps a push O(1). The key is then considered again;
         until then it is first in `ready`, which tells the command where to pop (`pops.pyx`).
@@ -225,6 +232,7 @@ cdef class Executor:
         cdef Job job
         self.workspace.begin_request()
         cdef Value value = self.workspace.find(key, False)
+        del self.workspace.ready[0]     # only now, because the key may have been on disk
         for job in self.workspace.awaited.get(key, ()):
             self.workspace.work += 1
             if not job.key_type or value is not None and value.key_type == job.key_type:
