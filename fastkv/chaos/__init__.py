@@ -8,6 +8,7 @@ A run:
 * `workload` runs the clients through `client_adapters` (the client library or `http_client`), and `history` records
   their operations.
 * `watchers` watch the keys, and `watch_checker` compares their events with the history.
+* `queue_workload` pushes and pops jobs through `resp_client`, and `queue_checker` checks their delivery.
 * `monitor` samples the leader and each node's `resources`; `convergence` compares the replicas at the end.
 * `timeline`, `chart` and `progress` display the run.
 

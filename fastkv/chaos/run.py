@@ -1,7 +1,7 @@
 """A chaos run: start a cluster, apply a workload and faults, then check the history and the replicas.
 
-A run writes `history.jsonl`, `verdict.json`, `timeline.json` and `timeline.png` to its directory, along with each
-node's log, configuration and data.
+A run writes `history.jsonl`, `queues.jsonl`, `verdict.json`, `timeline.json` and `timeline.png` to its directory, along
+with each node's log, configuration and data.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ from fastkv.chaos.namespaces import NamespaceNetwork
 from fastkv.chaos.network import Network, PrerequisiteError, ProxyNetwork
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.progress import Progress
+from fastkv.chaos.queue_checker import check_queues, read_queue_history
+from fastkv.chaos.queue_workload import QueueWorkload
 from fastkv.chaos.report import check_history
 from fastkv.chaos.run_checker import RunResult, check_run, missing_coverage
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, RunRecord
@@ -38,6 +40,7 @@ from fastkv.chaos.watchers import Watchers
 from fastkv.chaos.workload import HOT_DATABASES, HOT_PREFIX, Workload
 
 HISTORY = "history.jsonl"
+QUEUE_HISTORY = "queues.jsonl"
 WARM_UP_S = 0.5
 """How long the clients run before the first fault."""
 MAX_EXTENSION_S = 120.0
@@ -74,13 +77,14 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
         await network.start()
         progress.log(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
         await cluster.start()
-        with Recorder(plan.directory / HISTORY) as recorder:
+        with Recorder(plan.directory / HISTORY) as recorder, (plan.directory / QUEUE_HISTORY).open("wb") as jobs:
             async with AsyncExitStack() as stack:
                 watchers = [Watchers(cluster.endpoints, watch_log, plan.seed) for watch_log in watch_logs]
                 for pair in watchers:
                     pair.start()
                     stack.push_async_callback(pair.stop)
-                await _Run(plan, record, cluster, recorder, progress).execute()
+                queues = QueueWorkload(cluster.endpoints.split(","), jobs, plan.seed)
+                await _Run(plan, record, cluster, recorder, queues, progress).execute()
                 if not record.convergence.divergence:
                     for pair in watchers:
                         await pair.catch_up()
@@ -94,6 +98,7 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     record.changes_told = sum(len(watch_log.changes) for watch_log in watch_logs)
     record.past_reads = sum(watch_log.past_reads for watch_log in watch_logs)
     record.watch_violations = [text for watch_log in watch_logs for text in watch_log.violations(history)]
+    record.queues = check_queues(read_queue_history(plan.directory / QUEUE_HISTORY))
     result = check_run(record)
     _write_results(plan, record, result, progress)
     return result
@@ -136,8 +141,9 @@ class _Run:
     """The active phase of a run, followed by the convergence check."""
 
     def __init__(
-        self, plan: RunPlan, record: RunRecord, cluster: Cluster, recorder: Recorder, progress: Progress
-    ) -> None:
+        self, plan: RunPlan, record: RunRecord, cluster: Cluster, recorder: Recorder, queues: QueueWorkload,
+        progress: Progress,
+    ) -> None:  # fmt: skip
         self._plan = plan
         self._mode = MODES[plan.mode]
         self._record = record
@@ -146,6 +152,7 @@ class _Run:
         self._began = time.monotonic()
         self._context = FaultContext(cluster)
         self._workload = Workload(cluster, self._mode.workload, recorder, seed=plan.seed, seconds=plan.seconds)
+        self._queues = queues
         self._monitor = ClusterMonitor(cluster, self._now)
         self._last_fault = ""
 
@@ -157,14 +164,17 @@ class _Run:
         record, cluster = self._record, self._cluster
         self._began = time.monotonic()
         self._workload.start()
+        self._queues.start()
         self._monitor.start()
         try:
             await self._run_faults()
             record.seconds = self._now()
             self._progress.update("waiting for in-flight operations")
             await self._workload.stop()
+            await self._queues.stop()
         except BaseException:
             await self._workload.abort()
+            await self._queues.abort()
             raise
         finally:
             await self._monitor.stop()
@@ -173,6 +183,7 @@ class _Run:
         record.convergence = await check_convergence(cluster, self._workload.once)
         if not record.convergence.divergence:
             await self._workload.read_back(cluster.endpoints)
+            await self._queues.read_rest()
         cluster.check_exits()
         record.unexpected_exits += cluster.unexpected_exits
 

@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field
 from itertools import pairwise
 from typing import Any
 
+from fastkv.chaos.queue_checker import QueueReport
 from fastkv.chaos.resources import growth
 from fastkv.chaos.run_record import LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES
@@ -55,6 +56,9 @@ class RunStats:
     keys: int
     changes_told: int
     past_reads: int
+    jobs_pushed: int = 0
+    jobs_popped: int = 0
+    unknown_pops: int = 0
 
 
 @dataclass(frozen=True)
@@ -85,6 +89,7 @@ def check_run(record: RunRecord) -> RunResult:
         *(f"acknowledged write lost: {text}" for text in record.convergence.lost),
         *(f"nodes diverged: {text}" for text in record.convergence.divergence),
         *record.watch_violations,
+        *(record.queues.violations if record.queues else ()),
         *record.unexpected_exits,
         *record.errors,
         *grown,
@@ -94,6 +99,8 @@ def check_run(record: RunRecord) -> RunResult:
     missing = [*missing_coverage(record), *undersampled]
     if record.linearizable is None:
         missing.append("the linearizability check was inconclusive")
+    if record.queues and not record.queues.delivered:
+        missing.append("no job was popped from a queue")
     outcome = FAIL if violations else NOT_ENOUGH if missing else PASS
     return RunResult(outcome, _figures(record), violations, missing, record.explanation)
 
@@ -119,6 +126,7 @@ def _figures(record: RunRecord) -> RunStats:
     acks = acknowledgements(record.samples)
     gaps = [gap_after(kill, acks) for kill in record.kills]
     by_kind = {kind: availability(record.samples, kind) for kind in sorted({s.kind for s in record.samples})}
+    queues = record.queues or QueueReport(0, 0, 0, [])
     return RunStats(
         seconds=record.seconds,
         operations=len(record.samples),
@@ -141,6 +149,9 @@ def _figures(record: RunRecord) -> RunStats:
         keys=record.convergence.keys,
         changes_told=record.changes_told,
         past_reads=record.past_reads,
+        jobs_pushed=queues.acknowledged,
+        jobs_popped=queues.delivered,
+        unknown_pops=queues.unknown_pops,
     )
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from fastkv.chaos import resources
 from fastkv.chaos.convergence import Convergence
+from fastkv.chaos.queue_checker import QueueReport
 from fastkv.chaos.workload import OperationSample
 
 
@@ -63,6 +64,7 @@ class RunRecord:
     past_reads: int = 0
     watch_violations: list[str] = field(default_factory=list)
     """Violations found in watch events and historical reads."""
+    queues: QueueReport | None = None
     unexpected_exits: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
     """Errors that aborted the fault schedule."""

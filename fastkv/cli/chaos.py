@@ -7,8 +7,9 @@ import itertools
 import random
 import signal
 import sys
+from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -17,6 +18,7 @@ from fastkv.cli.options import NonEmptyPath, NumberRange, json_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 
 if TYPE_CHECKING:
+    from fastkv.chaos.queue_checker import QueueReport
     from fastkv.chaos.report import Report
     from fastkv.chaos.run import RunPlan
     from fastkv.chaos.run_checker import RunResult
@@ -150,6 +152,8 @@ def _print_summary(summary: dict[str, Any], directory: Path) -> None:
         "acknowledged lost": f"{figures['acknowledged_lost']} of {figures['acknowledged_writes']:,} writes",
         "linearizable": figures["linearizable"],
         "watched": f"{figures['changes_told']:,} changes, {figures['past_reads']:,} historical reads",
+        "queued jobs": f"{figures['jobs_pushed']:,} pushed, {figures['jobs_popped']:,} popped, "
+                       f"{figures['unknown_pops']:,} pops with unknown outcome",
         "availability": f"{figures['availability']:.2%} completed within 1 s, for clients that know all nodes",
         "longest write gap": f"{figures['longest_write_gap_s']:.2f} s",
         "after a leader kill": "none was killed" if gap is None else f"{gap:.0f} ms without a write (median of "
@@ -180,7 +184,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
     """Check whether HISTORY, a JSON Lines file, is linearizable.
 
     If it is not, prints a minimal counterexample. Exit status: 0 linearizable, 1 not linearizable or undecided after
-    --max-steps, 2 invalid history file.
+    --max-steps, 2 invalid history file. A run's queues.jsonl is checked for lost, duplicated and reordered jobs.
 
     \b
     Example:
@@ -188,9 +192,12 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
       fastkv chaos check history.jsonl --json
     """
     from fastkv.chaos.history import HistoryError, read_history
+    from fastkv.chaos.queue_checker import check_queues, is_queue_history, read_queue_history
     from fastkv.chaos.report import check_history
 
     try:
+        if history.is_file() and is_queue_history(history):     # a pipe can be read only once
+            _exit_with_queue_report(check_queues(read_queue_history(history)), as_json)
         operations = read_history(history)
     except OSError as error:
         fail(f"cannot read {history}: {error.strerror}", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
@@ -205,6 +212,14 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
         for line in report.lines():
             click.echo(line)
     sys.exit(Exit.DONE if report.linearizable else Exit.FAILED)
+
+
+def _exit_with_queue_report(report: QueueReport, as_json: bool) -> NoReturn:
+    if as_json:
+        print_json(asdict(report))
+    else:
+        click.echo("\n".join(report.lines()))
+    sys.exit(Exit.FAILED if report.violations else Exit.DONE)
 
 
 def _as_json(report: Report) -> dict[str, Any]:

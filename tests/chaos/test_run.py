@@ -22,7 +22,8 @@ from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.convergence import check_convergence
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.linearizability import Verdict
-from fastkv.chaos.run import HISTORY, check_linearizability
+from fastkv.chaos.queue_checker import check_queues, read_queue_history
+from fastkv.chaos.run import HISTORY, QUEUE_HISTORY, check_linearizability
 from fastkv.chaos.run_checker import FAIL, check_run
 from fastkv.chaos.run_record import RunRecord
 from fastkv.chaos.scenarios import MODES
@@ -67,6 +68,7 @@ def check(verdict: dict[str, Any], mode: str) -> None:
     assert figures["linearizable"] == "yes"
     assert figures["changes_told"] > 0
     assert figures["past_reads"] > 0
+    assert figures["jobs_popped"] > 0
     assert figures["seconds"] >= SECONDS - ROUNDED_S
     assert set(MODES[mode].required) <= figures["faults"].keys()
     assert sum(figures["faults"].values()) >= 3
@@ -122,6 +124,15 @@ def lines(directory: Path) -> list[dict[str, Any]]:
 def checked(changed: list[dict[str, Any]], path: Path) -> Verdict:
     path.write_text("".join(json.dumps(line) + "\n" for line in changed))
     return linearizability.check(read_history(path)).verdict
+
+
+def test_a_lost_and_a_duplicated_job_are_detected(random_failures: tuple[dict[str, Any], Path]) -> None:
+    history = read_queue_history(random_failures[1] / QUEUE_HISTORY)
+    assert check_queues(history).violations == []
+    pop = next(op for op in history if (op.f, op.ev) == ("pop", "ok") and op.jobs)
+    assert "delivered twice" in check_queues([*history, pop]).violations[0]
+    without_pops = [op for op in history if op.f != "pop"]
+    assert "is lost" in check_queues(without_pops).violations[0]
 
 
 def test_a_stale_read_in_its_history_is_seen(random_failures: tuple[dict[str, Any], Path], tmp_path: Path) -> None:
