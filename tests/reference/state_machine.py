@@ -16,6 +16,7 @@ from fastkv._core.state.history import Cause
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from tests.reference.delete_revisions import DeleteRevisions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
+from tests.reference.effects import DELETE, ENDS_REVISION, EXPIRE, PRIVATE, WRITE, EffectsEntry, decode_effects
 from tests.reference.entry import (
     ARGUMENT,
     KEEP_LEASE,
@@ -26,7 +27,7 @@ from tests.reference.entry import (
     decode_as_user,
     decode_command,
 )
-from tests.reference.internal_key import encode_key
+from tests.reference.internal_key import decode_key, encode_key
 from tests.reference.operations import DECIDE, KEEPS_LEASE, NEEDS_STRING
 from tests.reference.sessions import IdempotencyEntry, Result, Sessions, fingerprint_of
 from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transaction, decode
@@ -39,6 +40,9 @@ LEASE_ID_STRIDE = 2**42
 RESULT_LIMIT, OLD_RESULT_LIMIT = 20 << 20, 4 << 20
 RESULT_BYTES = 16
 RECORD_HEADER = struct.Struct("<QQQQ")
+HEAD = struct.Struct("<BQQ")
+"""The start of a collection's value: HEAD_FORMAT, its ID (0 without pages) and its last page."""
+HEAD_FORMAT = 0xC1
 ITEM_HEADER = struct.Struct("<HHI")
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
 
@@ -92,6 +96,8 @@ class State:
 
     def __init__(self) -> None:
         self.databases: defaultdict[int, dict[bytes, Record]] = defaultdict(dict)
+        self.private: dict[bytes, Record] = {}
+        """Pages and garbage markers, by their internal keys."""
         self.revision = self.compact_revision = 0
         self.applied_index = 0
         self.sessions = Sessions()
@@ -133,6 +139,8 @@ class State:
             return Result(Status.OK, 0, session_id).encode()
         if kind == Kind.ENTRY_TIME:
             self.expire(int.from_bytes(body[:8], "little"), int.from_bytes(body[8:], "little") or MAX_EXPIRED_PER_ENTRY)
+        if kind == Kind.ENTRY_EFFECTS:
+            return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
             self.auth = self.auth[0] + 1, body[8:]
         user = None
@@ -197,9 +205,44 @@ class State:
         return Status.OK
 
     def finish_entry(self, events: list[Event]) -> None:
-        """Advance the revision if the entry made any changes."""
-        self.revision += bool(events)
+        """Finish the revision of an entry, and mark the pages of the collections that it has dropped as garbage."""
+        self.finish_revision(events, bool(events))
+        for head in [event.prev.value[: HEAD.size] for event in events if event.prev and event.prev.key_type]:
+            if len(head) == HEAD.size and head[0] == HEAD_FORMAT and (collection := HEAD.unpack(head)[1]):
+                self.store_private(PRIVATE + b"g" + collection.to_bytes(8, "big"), head)
+
+    def finish_revision(self, events: list[Event], advances: bool) -> None:
+        self.revision += advances
         self.deletions.commit([(event.db, event.key) for event in events if event.record is None], self.revision)
+
+    # -- effects of Redis commands -------------------------------------------------------------------------------------
+
+    def apply_effects(self, entry: EffectsEntry) -> Status:
+        if entry.revision != self.revision:
+            return Status.INVALID_REQUEST
+        if entry.time_ms:
+            self.set_time(entry.time_ms)
+        before = len(self.events)
+        for effect in entry.effects:
+            if effect.key.startswith(PRIVATE) and effect.kind <= EXPIRE:
+                old = self.private.pop(effect.key, None)
+                if effect.kind == WRITE:
+                    self.store_private(effect.key, effect.value(old.value if old else b""))
+            elif effect.kind <= EXPIRE:
+                db, key = decode_key(effect.key)
+                old = self.databases[db].get(key)
+                if effect.kind == WRITE:
+                    value = effect.value(old.value if old else b"")
+                    self.change(Cause.CHANGED, db, key, value, effect.lease, effect.key_type)
+                elif old is not None:
+                    self.change(Cause.DELETED if effect.kind == DELETE else Cause.EXPIRED, db, key)
+            if effect.flags & ENDS_REVISION:
+                self.finish_revision(self.events[before:], True)        # even if it only created and deleted a key
+                before = len(self.events)
+        return Status.OK
+
+    def store_private(self, key: bytes, value: bytes) -> None:
+        self.private[key] = Record(max(self.revision, 1), 1, 1, 0, value)
 
     # -- one key -----------------------------------------------------------------------------------------------------
 
@@ -374,12 +417,15 @@ class State:
             self.change(cause, db, key)
         return bool(keys)
 
-    def expire(self, time_ms: int, most: int) -> None:
+    def set_time(self, time_ms: int) -> None:
         self.time_ms = max(self.time_ms, time_ms)
-        before = len(self.events)
         for lease_id, lease in self.leases.items():
             if not lease.deadline:      # restored from etcd
                 self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
+
+    def expire(self, time_ms: int, most: int) -> None:
+        self.set_time(time_ms)
+        before = len(self.events)
         due = [(lease.deadline, 0, lease_id, 0, b"") for lease_id, lease in self.leases.items()]
         due += [(r.lease - TTL_FLAG, 1, 0, db, key) for db, key, r in self.all_records() if r.lease >= TTL_FLAG]
         for deadline, _, lease_id, db, key in sorted(due):
@@ -409,7 +455,8 @@ class State:
 
     def stored_records(self) -> list[tuple[bytes, bytes]]:
         """Return the keys and records as a store holds them, ordered by database and then by key."""
-        return [(encode_key(db, key), record.encode()) for db, key, record in self.all_records()]
+        keys = [(encode_key(db, key), record.encode()) for db, key, record in self.all_records()]
+        return keys + [(key, record.encode()) for key, record in sorted(self.private.items())]
 
     def stored_auth(self) -> dict[bytes, bytes]:
         version, document = self.auth

@@ -41,7 +41,7 @@ def main() -> int:
         return 1 if any(taken.count(None) > STARTS // 2 for taken in medians.values()) else 0
     if args.bug:
         caught = seeds_until_caught(args.bug, first=args.seed, operations=args.operations, nodes=args.nodes)
-        print(f"caught by seed {args.seed + caught[0] - 1}: {caught[1]}" if caught else f"not caught by {LIMIT} seeds")
+        print(f"caught after {caught[0]} seeds: {caught[1]}" if caught else f"not caught by {LIMIT} seeds")
         return 0 if caught else 1
     return run_seeds(args)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest import mock
@@ -16,24 +16,29 @@ from unittest import mock
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.redis.executor import Job
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.command_leader import CommandLeader, _Origin
+from fastkv.node.command_path import CommandPath, PendingBatch
 from fastkv.node.peer_clocks import Age, PeerClocks
 from fastkv.node.pending_writes import ProposalQueue
 from fastkv.node.reads import ReadPath
 from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
-from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
+from fastkv.raft import Message, NotLeader, Overloaded, Raft, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.leader_state import LeaderState
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import PRE_VOTE_REPLY, VOTE_REPLY
 from fastkv.raft_log_types import HardState, Segment
+from fastkv.wire.commands import Execute
+from tests.reference.effects import HEADER
 from tests.reference.txn_codec import Transaction, decode
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryLogStore
 from tests.sim.memory_store import MemorySnapshot, MemoryStore
-from tests.sim.plan import LONG_PAUSES, STALE_STATUSES, draw
+from tests.sim.plan import FIRST_REDIS_SEED, LONG_PAUSES, STALE_STATUSES, draw
 from tests.sim.process import Process
 from tests.sim.world import Violation, World
 
@@ -335,6 +340,116 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(WatchFilter, "in_db", unbounded)
 
 
+# -- Redis commands: only the seeds from FIRST_REDIS_SEED on can expose these ------------------------------------------
+
+
+@bug("redis-early-resend", "a node sends a batch to a new leader before it has applied an entry of the new term")
+def _() -> AbstractContextManager[Any]:
+    advance = CommandPath.advance
+
+    def resend(self: CommandPath, now: int) -> None:
+        for pending in self._attempts():
+            if pending.term < self._raft.term:
+                self._retry(pending, 0)
+        advance(self, now)
+
+    return mock.patch.object(CommandPath, "advance", resend)
+
+
+@bug(
+    "redis-no-resend",
+    "a node never sends its blocked commands to a new leader",
+    faults=(("crash leader", 1),),
+    changes=(),
+    blocking_share=0.8,
+    redis_clients=30,
+)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(CommandPath, "_attempts", lambda self: list(self._active.values()))
+
+
+@bug("redis-duplicates", "the leader executes a batch again when its frame is repeated")
+def _() -> AbstractContextManager[Any]:
+    admit = _Origin.admit
+
+    def admit_again(self: _Origin, batch_id: int, floor: int) -> bool:
+        return admit(self, batch_id, floor) or (batch_id not in self.jobs and batch_id not in self.refusals)
+
+    return mock.patch.object(_Origin, "admit", admit_again)
+
+
+@bug("redis-unapplied-log", "the leader executes commands before it has applied its whole log")
+def _() -> AbstractContextManager[Any]:
+    def run(self: CommandLeader, now: int, has_open_batch: bool) -> None:
+        if self.busy and self._time.can_propose and not self._raft.transferee:
+            with suppress(Overloaded):
+                self._execute(now)
+
+    return mock.patch.object(CommandLeader, "run", run)
+
+
+@bug("redis-reply-before-commit", "the leader sends the replies when it appends their entry")
+def _() -> AbstractContextManager[Any]:
+    execute = CommandLeader._execute
+
+    def execute_and_reply(self: CommandLeader, now: int) -> None:
+        log = self._raft.log
+        first = log.last_index + 1
+        execute(self, now)
+        if log.last_index == first:
+            body = bytes(log.slice(first, 1 << 30, 1)[0].batch.entries()[0].body)
+            self.applied(body[HEADER.size + HEADER.unpack_from(body)[2] :])
+
+    return mock.patch.object(CommandLeader, "_execute", execute_and_reply)
+
+
+@bug(
+    "redis-no-gap",
+    "a node resends a batch although a snapshot may have replaced the entry with its replies",
+    faults=(("cut off leader", 2), ("split", 1)),
+    changes=(),
+    lasting_us=500 * MS,
+    fault_us=(300 * MS, 600 * MS),
+    patience=5,
+    snapshot_log_bytes=1,
+    checkpoint_log_bytes=1000,
+)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(CommandPath, "installed", return_value=None)
+
+
+@bug("redis-local-timeout", "a node ends the wait of a blocked command without the leader's consent")
+def _() -> AbstractContextManager[Any]:
+    send = CommandPath._send
+
+    def send_and_fail(self: CommandPath, pending: PendingBatch, *, is_first: bool = False) -> bool:
+        is_sent = send(self, pending, is_first=is_first)
+        if pending.cancelled and pending.batch_id:
+            self._fail(pending, Status.TIMEOUT)
+        return is_sent
+
+    return mock.patch.object(CommandPath, "_send", send_and_fail)
+
+
+@bug("redis-loses-place", "a blocked command goes to the end of the queue when its node sends another batch")
+def _() -> AbstractContextManager[Any]:
+    receive = CommandLeader.receive
+
+    def requeue(self: CommandLeader, node_id: str, message: Execute, now: int) -> None:
+        receive(self, node_id, message, now)
+        earlier = self.__dict__.setdefault("messages", {})
+        earlier[message.origin, message.batch_id] = message
+        origin = self._origins.get(message.origin)
+        for job in [job for job in origin.jobs.values() if job.is_blocked][:1] if origin else ():
+            self._executor.unblock(job)
+            requests = earlier[job.origin, job.batch_id].requests
+            again = origin.jobs[job.batch_id] = Job(job.origin, job.batch_id, requests)
+            again.heard_at = now
+            self._executor.submit(again)
+
+    return mock.patch.object(CommandLeader, "receive", requeue)
+
+
 STARTS = 5
 LIMIT = 200
 
@@ -346,6 +461,8 @@ def seeds_until_caught(
 
     With `hunted`, apply the bug's plan overrides to each seed's plan.
     """
+    if name.startswith("redis-"):
+        first = first % FIRST_REDIS_SEED + FIRST_REDIS_SEED
     with BUGS[name].switch():
         for seed in range(first, first + limit):
             plan = replace(draw(seed), **BUGS[name].hunt) if hunted else None

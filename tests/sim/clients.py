@@ -71,13 +71,14 @@ class Observations:
         self.stale: list[StaleRead] = []
         self.refused = 0
         """Attempts that were certainly not done; they are not part of the history."""
+        self._redis_replies = 0
         self._wanted = wanted
         self._enough = enough
 
     @property
     def operations(self) -> int:
-        """The number of operations, including stale reads."""
-        return len(self.history) + len(self.stale)
+        """The number of operations, including stale reads and Redis requests."""
+        return len(self.history) + len(self.stale) + self._redis_replies
 
     def add(self, operation: Operation) -> None:
         self.history.append(operation)
@@ -87,8 +88,12 @@ class Observations:
         self.stale.append(read)
         self._stop_if_enough()
 
+    def add_redis_reply(self) -> None:
+        self._redis_replies += 1
+        self._stop_if_enough()
+
     def _stop_if_enough(self) -> None:
-        if len(self.history) + len(self.stale) >= self._wanted:
+        if self.operations >= self._wanted:
             self._enough()
 
 
@@ -127,7 +132,7 @@ class Client:
         self._seen = seen
         self._names = [name for name, _ in plan.operations]
         self._weights = list(accumulate(weight for _, weight in plan.operations))
-        self._timeout_us = plan.election_us * 6
+        self._timeout_us = plan.election_us * 6 * plan.patience
         self._revisions: dict[str, int] = {}
         self._attempt = 0
         self._issued = 0

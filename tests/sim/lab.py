@@ -320,7 +320,7 @@ class Lab(World):
         self.heal()
         for client in self.clients:
             client.stopped = True
-        self._settle()
+        self.settle()
         check_states(self, replayed(self))
         check_stale_reads(self)
         check_history(self)

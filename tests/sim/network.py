@@ -1,8 +1,8 @@
 """The simulated network. It delays every frame, may drop, duplicate or reorder frames, and may break links.
 
 As with TCP, a frame reaches the right process intact or not at all, and a sender eventually notices a broken link.
-Unlike TCP, a working link may drop, duplicate and reorder Raft's frames. Forwarded client batches are never duplicated:
-TCP does not do that, and no higher layer guards against it.
+Unlike TCP, a working link may drop, duplicate and reorder the frames of Raft and of Redis commands. Other forwarded
+batches are never duplicated: TCP does not do that, and no higher layer guards against it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Protocol
 from fastkv._core.codes import Opcode
 from tests.sim.events import MS, Events
 
-DUPLICABLE = frozenset({Opcode.RAFT, Opcode.APPEND})
+DUPLICABLE = frozenset({Opcode.RAFT, Opcode.APPEND, Opcode.EXECUTE, Opcode.EXECUTE_REPLY})
 Link = tuple[str, str]
 
 

@@ -16,6 +16,9 @@ from typing import Any
 
 from tests.sim.events import MS
 
+FIRST_REDIS_SEED = 1_000_000
+"""From this seed on, Redis clients replace most of the others."""
+
 FAULTS = {
     "crash": 5,
     "crash leader": 3,
@@ -126,6 +129,12 @@ class Plan:
     """Whether clients, workers and watchers use several databases and long keys."""
     busy_signals: bool
     """Whether a paused process sends BUSY, like one whose event loop is stalled."""
+    redis_clients: int = 0
+    blocking_share: float = 0.4
+    """The share of the Redis clients' requests that may block."""
+    command_slice_bytes: int = 4 << 20
+    patience: int = 1
+    """A factor for the time that a request may take, and that it may wait for a leader."""
 
     @property
     def leader_lease_ns(self) -> int:
@@ -164,7 +173,7 @@ class Plan:
         """Scale the byte limits with the requests. Otherwise retries of long keys overload a cluster forever."""
         limits = "max_append_bytes", "max_inflight_bytes", "max_uncommitted_bytes", "waiting_limit_bytes"
         scaled: dict[str, Any] = {name: 20 * getattr(self, name) for name in limits}
-        return replace(self, **scaled) if self.extended_keys else self
+        return replace(self, **scaled) if self.extended_keys or self.redis_clients else self
 
     def ticks(self, elections: float) -> int:
         """Convert a duration from election timeouts to ticks."""
@@ -174,6 +183,17 @@ class Plan:
 def draw(seed: int) -> Plan:
     """Return the plan of a seed. It has its own random generator, so that skipping a fault does not change it."""
     rng = random.Random(f"plan {seed}")
+    plan = _draw_without_redis(rng)
+    if seed < FIRST_REDIS_SEED:
+        return plan
+    return replace(
+        plan, clients=rng.choice([5, 20]), workers=plan.workers // 10, watchers=plan.watchers // 5,
+        redis_clients=rng.choice([8, 30]), command_slice_bytes=rng.choice([100, 3000, 4 << 20]),
+        snapshot_chunk_bytes=20 * plan.snapshot_chunk_bytes, patience=rng.choice([1, 1, 1, 3]),
+    )  # fmt: skip
+
+
+def _draw_without_redis(rng: random.Random) -> Plan:
     tick_us = 10 * MS
     election_ticks, heartbeat_ticks = rng.choice([(4, 1), (5, 1), (6, 1), (6, 2), (8, 2), (10, 3)])
     election_us = tick_us * election_ticks

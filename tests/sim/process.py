@@ -90,7 +90,7 @@ class Process:
         self._committed = self.raft.commit_index
         self._applied = -1
         self._knows_time = False
-        self._sink = CallbackSink(self.node.outbox, _raise)
+        self.sink = CallbackSink(self.node.outbox, _raise)
 
     def start(self) -> None:
         """Connect to the network and start ticking."""
@@ -120,7 +120,7 @@ class Process:
 
     def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object, db: int) -> None:
         ingress = self.node.ingress
-        sink = self._sink if caller is None else CallbackSink(self.node.outbox, _raise, caller)
+        sink = self.sink if caller is None else CallbackSink(self.node.outbox, _raise, caller)
         if opcode == Opcode.ADVANCE_REVISION:       # it has no frame
             command = decode_command(Kind.ENTRY_ADVANCE_REVISION, body)
             ingress.submit(sink, sink.expect(deliver), opcode, b"", command.value, session=command.session)
@@ -231,7 +231,10 @@ class Process:
     def _run_iteration(self) -> None:
         self._iteration_pending = False
         self.ticker.count()
-        self.node.pump()
+        try:
+            self.node.pump()
+        finally:        # the disk may fail after a batch was sent
+            self.world.batches.observe(self)
         self.ticker.reschedule()
         self._check()
         if not self._syncing:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import FrameFlag, Kind, ScanFlag, Status
 from fastkv._core.log.command import decode_command
+from fastkv._core.log.entry import Entry
 from fastkv.wire.transactions import TTL_FLAG
 from tests.reference.entry import KEYLESS
 from tests.reference.sessions import Result
@@ -40,7 +41,7 @@ def check_replay(world: World) -> State:
     model = State()
     reads.advance(model, 0)
     for index, (_, entry) in enumerate(world.oracle.applied, 1):
-        if entry.kind == Kind.ENTRY_TIME and not has_deadlines(model):
+        if time_of(entry) and not has_deadlines(model):
             world.oracle.without_deadlines.add(index)
         result = Result(*_split(model.apply_one(entry.kind, bytes(entry.body))))
         if Kind.ENTRY_PUT <= entry.kind < Kind.ENTRY_CONFIG or entry.kind in KEYLESS:
@@ -55,6 +56,12 @@ def check_replay(world: World) -> State:
     for watcher in world.watchers:
         check_watcher(watcher, model)
     return model
+
+
+def time_of(entry: Entry) -> int:
+    """Return the cluster time that an entry sets, or 0."""
+    start = {Kind.ENTRY_TIME: 0, Kind.ENTRY_EFFECTS: 8}.get(entry.kind)
+    return 0 if start is None else int.from_bytes(entry.body[start : start + 8], "little")
 
 
 def has_deadlines(model: State) -> bool:
@@ -86,7 +93,7 @@ def check_watcher(watcher: Watcher, model: State) -> None:
     """Check that the watcher received exactly the changes that match its filter."""
     for span in watcher.spans:
         wanted = [
-            (event.cause, event.revision, event.key, b"" if event.record is None else event.record.value)
+            (event.cause, event.revision, event.key, b"" if event.record is None else event.record.visible().value)
             for event in model.events
             if span.begin < event.revision <= span.end and _concerns(watcher, event)
         ]
@@ -169,9 +176,9 @@ def check_time(world: World) -> None:
     least_ahead, most_behind, walls, term, changes = None, None, 0, 0, 0
     for index, (entry_term, entry) in enumerate(oracle.applied, 1):
         changes, term = changes + (entry_term != term), entry_term
-        if entry.kind != Kind.ENTRY_TIME:
+        if not time_of(entry):
             continue
-        time_ms, true_us = int.from_bytes(entry.body[:8], "little"), oracle.proposed_at[index, entry_term]
+        time_ms, true_us = time_of(entry), oracle.proposed_at[index, entry_term]
         true_ms = true_us / MS
         while walls < len(oracle.wall_clock_inits) and oracle.wall_clock_inits[walls] <= true_us:
             walls, most_behind = walls + 1, None

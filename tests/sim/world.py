@@ -5,7 +5,8 @@ A run injects faults under a client workload, then heals everything:
 * during the run, the invariants of `oracle` and `durability` are checked after each step;
 * once the faults stop, the cluster must converge within a bound to the state that the reference model computes from its
   log;
-* the clients' history must be linearizable, and each stale read must match the state at its applied index.
+* the clients' history must be linearizable, and each stale read must match the state at its applied index;
+* the replies to Redis clients must agree with the log (`redis_checks`).
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ from tests.sim.operator import Operator
 from tests.sim.oracle import Oracle, Violation
 from tests.sim.plan import Plan, draw
 from tests.sim.process import Process
+from tests.sim.redis_checks import check_blocked_clients, check_nothing_left, check_redis, empty_lists
+from tests.sim.redis_clients import Batches, RedisClient
 from tests.sim.replay_checks import check_replay, check_time
 from tests.sim.watchers import Watcher
 from tests.sim.workers import Worker
@@ -87,6 +90,8 @@ class World:
         self.clients: list[Client] = []
         self.workers: list[Worker] = []
         self.watchers: list[Watcher] = []
+        self.redis_clients: list[RedisClient] = []
+        self.batches = Batches()
         self.endpoints = list(self.machines.values())
         """The machines that clients send requests to."""
 
@@ -119,11 +124,12 @@ class World:
         ]
         for machine in self.machines.values():
             machine.start()
-        if self.plan.workers or self.plan.extended_keys:
+        if self.plan.workers or self.plan.extended_keys or self.plan.redis_clients:
             self._wait_for_protocol_upgrade()
         self.workers = [Worker(n, self.events, self.plan, self.endpoints) for n in range(self.plan.workers)]
         self.watchers = [Watcher(self, self.endpoints) for _ in range(self.plan.watchers)]
-        for client in (*self.clients, *self.workers, *self.watchers):
+        self.redis_clients = [RedisClient(n, self) for n in range(self.plan.redis_clients)]
+        for client in (*self.clients, *self.workers, *self.watchers, *self.redis_clients):
             client.start()
         if faults:
             self.faults.start()
@@ -132,25 +138,33 @@ class World:
             raise Violation(f"only {self.seen.operations} of {operations} operations within ten minutes")
         self.faults.stop()
         self.operator.settle()
-        for client in (*self.clients, *self.workers):
+        for client in (*self.clients, *self.workers, *self.redis_clients):
             client.stopped = True
-        self._settle()
-        check_states(self, check_replay(self))
+        self.settle()
+        if self.redis_clients:
+            check_blocked_clients(self)
+            empty_lists(self)
+            check_redis(self)
+        model = check_replay(self)
+        check_states(self, model)
+        if self.redis_clients:
+            check_nothing_left(self, model)
         check_stale_reads(self)
         check_history(self)
         check_time(self)
 
     def _wait_for_protocol_upgrade(self) -> None:
-        """Run until the cluster has upgraded to the newest protocol version, which workers and databases need."""
+        """Run until the cluster has upgraded to the newest protocol version, which all but plain clients need."""
         while all(machine.version < PROTOCOL_VERSION for machine in self.machines.values()):
             self.events.run(self.events.now + self.plan.election_us)
 
-    def _settle(self) -> None:
+    def settle(self) -> None:
         """Run until all clients are idle and all nodes have the same log. Raise Violation if that takes too long."""
         step, deadline = self.plan.election_us // 2, self.events.now + 200 * self.plan.election_us
         while True:
             self.events.run(self.events.now + step)
-            quiet = all(client.idle for client in (*self.clients, *self.workers)) and self.operator.healthy
+            clients = (*self.clients, *self.workers, *self.redis_clients)
+            quiet = all(client.idle for client in clients) and self.operator.healthy
             if quiet and converged(self) and self._watchers_caught_up():
                 return
             if self.events.now > deadline:

@@ -1,0 +1,247 @@
+"""Checks the Redis clients' replies against the log, and that a quiet cluster has nothing left of their requests.
+
+The log has the replies, and so orders all executed requests. Each must appear at most once, between its call and its
+return, with the reply that a model of lists gives. A read must match the model at some moment between its call and its
+return. The history is then linearizable: no acknowledged push is lost, and elements leave a list once and in order. An
+element can thus be missing only if it was popped for a request whose outcome is unknown, or whose node died.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from fastkv._core.codes import Kind, Status
+from fastkv._core.redis.requests import encode_list
+from fastkv.node.command_leader import SILENT_TIMEOUTS
+from tests.reference.effects import EXPIRE, PRIVATE, Outcome, decode_effects
+from tests.reference.state_machine import State
+from tests.sim.clients import NOT_DONE
+from tests.sim.final_checks import members
+from tests.sim.oracle import Violation
+from tests.sim.redis_clients import PAGED, QUEUES, Command, RedisRequest
+
+if TYPE_CHECKING:
+    from tests.sim.world import World
+
+Attempt = tuple[int, int]
+
+
+def bulk(value: bytes | None) -> bytes:
+    """Encode a string in RESP2."""
+    return b"$-1\r\n" if value is None else b"$%d\r\n%s\r\n" % (len(value), value)
+
+
+def array(values: list[bytes]) -> bytes:
+    """Encode strings in RESP2."""
+    return b"*%d\r\n" % len(values) + b"".join(map(bulk, values))
+
+
+class Lists:
+    """A model of the commands that the clients use. It learns of expiry from the log."""
+
+    def __init__(self) -> None:
+        self.lists: defaultdict[bytes, list[bytes]] = defaultdict(list)
+        self.counter = 0
+        self.popped: list[bytes] = []
+        """The keys from which the last request has taken an element."""
+
+    def reply_to(self, request: RedisRequest, woken_by: bytes | None = None) -> bytes:
+        """Execute a request. A BLPOP that has waited pops from the key that woke it."""
+        self.popped = []
+        if woken_by is not None:
+            return self._execute([b"BLPOP", woken_by, b"0"])
+        replies = [self._execute(command) for command in request.commands]
+        return encode_list(replies) if request.is_transaction else replies[0]
+
+    def _execute(self, command: Command) -> bytes:
+        name, key, *rest = command
+        elements = self.lists[key]
+        match name:
+            case b"RPUSH" | b"LLEN":
+                elements += rest
+                return b":%d\r\n" % len(elements)
+            case b"LRANGE":
+                return array(elements)
+            case b"LPOP":
+                return bulk(self._pop(key))
+            case b"BLPOP":
+                key = next((key for key in command[1:-1] if self.lists[key]), key)
+                return b"blocked" if (element := self._pop(key)) is None else array([key, element])
+            case b"LMOVE" | b"BLMOVE":
+                if (element := self._pop(key)) is not None:
+                    self.lists[rest[0]].append(element)
+                return b"blocked" if element is None and name == b"BLMOVE" else bulk(element)
+            case b"DEL":
+                return b":%d\r\n" % bool(self.lists.pop(key))
+            case b"PEXPIRE":
+                return b":%d\r\n" % bool(elements)
+            case b"INCR":
+                self.counter += 1
+                return b":%d\r\n" % self.counter
+        return bulk(b"%d" % self.counter if self.counter else None)
+
+    def _pop(self, key: bytes) -> bytes | None:
+        if not self.lists[key]:
+            return None
+        self.popped.append(key)
+        return self.lists[key].pop(0)
+
+
+class Replay:
+    """Executes the requests on the model, in the order of their outcomes in the log."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.model = Lists()
+        self.executed: dict[RedisRequest, tuple[int, bytes]] = {}
+        """The index and the reply of each request in the log."""
+        self._waiting: dict[Attempt, RedisRequest] = {}
+        """The attempts that have blocked, in that order. Some have been refused since, which the log does not show."""
+        self._overtaken: dict[Attempt, RedisRequest] = {}
+
+    def apply(self, index: int, outcome: Outcome) -> None:
+        """Check one outcome."""
+        attempt = outcome.origin, outcome.batch_id
+        requests = self._world.batches.attempts.get(attempt)
+        if not outcome.replies:
+            if requests is not None:        # otherwise it was refused in the iteration that sent it
+                self._waiting[attempt] = requests[0]
+                if any(self.model.lists[key] for key in requests[0].awaited):
+                    raise Violation(f"{requests[0]} blocks in entry {index}, although there is an element")
+            return
+        if requests is None:
+            raise Violation(f"entry {index} executes batch {attempt}, which no node was waiting for")
+        for request, reply in zip(requests[outcome.first :], outcome.replies, strict=False):
+            self._execute(index, attempt, request, reply)
+
+    def _execute(self, index: int, attempt: Attempt, request: RedisRequest, reply: tuple[int, bytes]) -> None:
+        if request in self.executed:
+            raise Violation(f"{request} is executed twice, in entries {self.executed[request][0]} and {index}")
+        if attempt in self._overtaken:
+            raise Violation(f"{self._overtaken[attempt]} got an element before {request}, which was waiting for it")
+        has_waited = attempt in self._waiting or attempt in self._overtaken
+        keys = [key for key in request.awaited if reply[1].startswith(b"*2\r\n" + bulk(key))] if has_waited else []
+        wanted = self.model.reply_to(request, keys[0] if keys else None)
+        if reply != (Status.OK, wanted):
+            raise Violation(f"entry {index} replies {reply!r:.200} to {request}, and the model {wanted!r:.200}")
+        self.executed[request] = index, wanted
+        if self.model.popped and not request.is_transaction:        # a transaction may pop what it has pushed
+            self._note_overtaken(attempt, request)
+        self._waiting.pop(attempt, None)
+
+    def _note_overtaken(self, attempt: Attempt, request: RedisRequest) -> None:
+        for other, waiting in list(self._waiting.items()):
+            if other == attempt:
+                break
+            if self.model.popped[0] in waiting.awaited:
+                self._overtaken[other] = request
+                del self._waiting[other]
+
+
+def check_redis(world: World) -> None:
+    """Check every reply that a Redis client has received."""
+    requests = [request for client in world.redis_clients for request in client.requests]
+    applied_at, replay, state = world.oracle.applied_at, Replay(world), State()
+    reads = [request for request in requests if request.is_read and request.status == Status.OK]
+    later, open_reads = sorted(reads, key=lambda read: -read.called), []
+    for index, (_, entry) in enumerate(world.oracle.applied, 1):
+        known = len(state.events)
+        revision = state.revision
+        state.apply_one(entry.kind, bytes(entry.body))
+        if entry.kind == Kind.ENTRY_EFFECTS:
+            decoded = decode_effects(bytes(entry.body))
+            if decoded.revision != revision:
+                raise Violation(f"entry {index} was computed at revision {decoded.revision}, and applied at {revision}")
+            gone, outcomes = [effect.key for effect in decoded.effects if effect.kind == EXPIRE], decoded.outcomes
+        else:
+            gone, outcomes = [event.key for event in state.events[known:] if not event.db], []
+        for key in gone:
+            replay.model.lists.pop(key, None)
+        for outcome in outcomes:
+            replay.apply(index, outcome)
+        while later and bisect_left(applied_at, later[-1].called) <= index:
+            open_reads.append(later.pop())
+        open_reads = [read for read in open_reads if replay.model.reply_to(read) != read.payload]
+        for read in open_reads:
+            if bisect_right(applied_at, read.returned) <= index:
+                raise Violation(f"{read} matches no state between its call and its reply")
+    for request in requests:
+        _check_reply(world, request, replay.executed.get(request))
+
+
+def _check_reply(world: World, request: RedisRequest, executed: tuple[int, bytes] | None) -> None:
+    if request.status in NOT_DONE:
+        if executed is not None:
+            raise Violation(f"{request} was reported as not done, and entry {executed[0]} executes it")
+        if request.may_block and request.status == Status.TIMEOUT and not request.cancelled:
+            timeout_us = float(request.commands[0][-1]) * 1e6
+            if not 0 < timeout_us <= (request.returned - request.called) * world.plan.clock_rates[1] + 1000:
+                raise Violation(f"{request} timed out early")
+    elif request.status == Status.OK and not request.is_read:
+        if executed is None or executed[1] != request.payload:
+            raise Violation(f"{request} was acknowledged, and the log has {executed!r:.200}")
+        if not request.called <= world.oracle.applied_at[executed[0] - 1] <= request.returned:
+            raise Violation(f"{request} was applied at {world.oracle.applied_at[executed[0] - 1]} us")
+    elif request.status not in (None, Status.OK, Status.OUTCOME_UNKNOWN):
+        raise Violation(f"{request} has an unexpected status")
+
+
+# -- the quiet cluster -------------------------------------------------------------------------------------------------
+
+
+def _wait_until_forgotten(world: World) -> None:
+    """Run for longer than a leader keeps anything for a node that has stopped asking."""
+    parameters, plan = members(world)[0].node.parameters, world.plan
+    ticks = SILENT_TIMEOUTS * parameters.request_timeout_ticks + 2 * parameters.status_ticks + parameters.idle_ticks
+    world.events.run(world.events.now + int(ticks * plan.tick_us / plan.clock_rates[0]))
+    world.settle()
+
+
+def check_blocked_clients(world: World) -> None:
+    """Check that exactly the clients' commands wait on the leader, and only for empty lists."""
+    _wait_until_forgotten(world)
+    leader, processes = world.leader(), members(world)
+    assert leader is not None
+    assert leader.process is not None
+    blocked = [client.blocked for client in world.redis_clients if client.blocked and client.process in processes]
+    for request in blocked:
+        if any(leader.process.state.table.get(key) is not None for key in request.awaited):
+            raise Violation(f"{request} is still blocked, although there is an element")
+    waiting = leader.process.node.commands._leader._executor.blocked_count
+    if waiting != len(blocked):
+        raise Violation(f"{waiting} commands wait on the leader, and the clients wait for {blocked}")
+
+
+def empty_lists(world: World) -> None:
+    """Cancel the blocked commands, then read the lists a last time and delete them."""
+    for client in world.redis_clients:
+        client.cancel()
+    world.settle()
+    client, keys = world.redis_clients[0], [*QUEUES, PAGED]
+    commands = [*([b"LRANGE", key, b"0", b"-1"] for key in keys), *([b"DEL", key] for key in keys)]
+    while True:
+        client.send(members(world)[0], commands, is_transaction=True)
+        world.settle()
+        if client.requests[-1].status == Status.OK:
+            break
+    _wait_until_forgotten(world)
+
+
+def check_nothing_left(world: World, model: State) -> None:
+    """Check that no page outlives its list, and that no node holds memory for a request."""
+    if leaked := sorted(set(model.private) - {PRIVATE + b"n"}):
+        raise Violation(f"{len(leaked)} private records are left without any list, such as {leaked[0]!r}")
+    for process in members(world):
+        path = process.node.commands
+        leader = path._leader
+        held = {
+            "bytes": path._nbytes, "unsent": path._unsent, "active": path._active, "blocked": path._blocked,
+            "timers": path._timers, "queued bytes": leader._executor.queued_bytes,
+            "blocked jobs": leader._executor.blocked_count, "runnable jobs": leader._executor.has_jobs,
+            "jobs": [job for origin in leader._origins.values() for job in origin.jobs],
+            "refusals": [refusal for origin in leader._origins.values() for refusal in origin.expiring],
+        }  # fmt: skip
+        if left := {name: value for name, value in held.items() if value}:
+            raise Violation(f"{process.node_id} is idle and still holds {left}")

@@ -1,0 +1,84 @@
+"""Simulator runs with Redis clients. `redis_checks` has the invariants that hold under all faults."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from fastkv._core.codes import Kind, Status
+from tests.reference.effects import EXPIRE, PRIVATE, decode_effects
+from tests.seeds import seeds
+from tests.sim.events import MS
+from tests.sim.plan import FIRST_REDIS_SEED, draw
+from tests.sim.redis_clients import RedisRequest
+from tests.sim.world import World
+
+BATCH = 10
+NO_LIMITS = {"max_uncommitted_bytes": 1 << 20, "waiting_limit_bytes": 1 << 20, "snapshot_log_bytes": 1 << 30}
+PROMPT = {"max_append_bytes": 8000, "max_append_entries": 128, "max_inflight_bytes": 8000, "workers": 0, "watchers": 0}
+
+
+def run(number: int, *, operations: int = 1500, has_faults: bool = True, **overrides: Any) -> World:
+    seed = FIRST_REDIS_SEED + number
+    world = World(seed, nodes=3 + seed % 2 * 2, plan=replace(draw(seed), **overrides))
+    world.run(operations=operations, faults=has_faults)
+    return world
+
+
+def requests_of(world: World) -> list[RedisRequest]:
+    return [request for client in world.redis_clients for request in client.requests]
+
+
+def errors_of(world: World) -> list[RedisRequest]:
+    return [
+        request
+        for request in requests_of(world)
+        if request.status not in (None, Status.OK) and not (request.may_block and request.status == Status.TIMEOUT)
+    ]
+
+
+@pytest.mark.parametrize("number", seeds(4, quick=1))
+def test_seeds(number: int) -> None:
+    run(number, operations=600)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(100, 130, BATCH))
+def test_many_seeds_reach_every_outcome(first: int) -> None:
+    worlds = [run(number) for number in range(first, first + BATCH)]
+    statuses = Counter(request.status for world in worlds for request in requests_of(world))
+    assert {None, Status.OK, Status.TIMEOUT, Status.NO_LEADER, Status.OUTCOME_UNKNOWN} <= set(statuses)
+    entries = [entry for world in worlds for _, entry in world.oracle.applied if entry.kind == Kind.ENTRY_EFFECTS]
+    effects = [effect for entry in entries for effect in decode_effects(bytes(entry.body)).effects]
+    assert any(effect.key.startswith(PRIVATE + b"p") for effect in effects), "no list had pages"
+    assert any(effect.key.startswith(PRIVATE + b"g") for effect in effects), "no garbage was collected"
+    assert any(effect.kind == EXPIRE for effect in effects), "no command found an expired key"
+
+
+@pytest.mark.parametrize("number", seeds(8, quick=1))
+def test_a_change_of_leader_causes_no_error_on_surviving_nodes(number: int) -> None:
+    world = run(
+        number, faults=(("crash leader", 1),), fault_us=(300 * MS, 600 * MS), changes=(("transfer", 1),),
+        change_us=(100 * MS, 400 * MS), patience=8, clients=3, operations=1000, redis_clients=8, **NO_LIMITS, **PROMPT,
+    )  # fmt: skip
+    assert len(world.oracle.leaders) > 2
+    assert errors_of(world) == []
+
+
+@pytest.mark.parametrize("number", seeds(4, quick=1))
+def test_neither_native_writes_nor_redis_commands_starve(number: int) -> None:
+    """The ticks are long, so that a request which has to wait for one is noticed. All times are virtual."""
+    world = run(
+        number, has_faults=False, tick_us=2000 * MS, iteration_us=500, wire_us=400, fsync_us=1000, think_us=MS,
+        clients=20, redis_clients=4, operations=1500, command_slice_bytes=4 << 20, blocking_share=0,
+        **NO_LIMITS, **PROMPT,
+    )  # fmt: skip
+    began = min(request.called for request in requests_of(world))
+    writes = [request for request in requests_of(world) if not request.may_block and not request.is_read]
+    assert errors_of(world) == []
+    assert len(writes) > 20
+    assert max(request.returned - request.called for request in writes) < 500 * MS
+    assert max(op.returned - op.called for op in world.history if op.called >= began and op.f == "put") < 500 * MS
