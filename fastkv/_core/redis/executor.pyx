@@ -1,7 +1,7 @@
 """The leader's queue of batches. Each `run` executes what fits into one log entry, and returns that entry.
 
 Blocked commands wait here, in arrival order for each key. After each request, the commands that it has woken run
-before the next one, as in Redis. They exist only in the leader's memory; after an election, their nodes send them again.
+before the next one, as in Redis. They exist only in the leader's memory; after an election, their nodes resend them.
 """
 
 cimport cython
