@@ -144,6 +144,14 @@ class ServerSettings:
             choices=("linearizable", "stale"),
         ),
     )
+    redis_pop_recovery: bool = setting(
+        False,
+        Rule(
+            bool,
+            "Return the elements that LPOP, RPOP, LMPOP and their blocking forms have popped for this node's clients "
+            "to their list, if the node fails before it has delivered them. An element may then be delivered twice.",
+        ),
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,6 +40,7 @@ from fastkv.node.idle import IdleTracker
 from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
 from fastkv.node.members import Members
 from fastkv.node.persistence import Persistence
+from fastkv.node.pop_recovery import PopRecovery
 from fastkv.node.raft_io import RaftReceiver, RaftSender
 from fastkv.node.reads import ReadPath
 from fastkv.node.snapshot_install import SnapshotInstaller
@@ -140,6 +141,10 @@ class Node:
             parameters, raft, machine, transport, CommandIngress(self.ingress, engine, self._reads.read_time),
             self._command_leader, guard=guard, writes=self._writes, clock=clock,
         )  # fmt: skip
+        self.pop_recovery = PopRecovery(
+            parameters, raft, machine, self.commands.ingress, self.outbox,
+            gossip=self._gossip, run=self.time.read_clocks().run,
+        )  # fmt: skip
         guard.attach(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
         machine.disk_reader.on_done = wake
@@ -210,6 +215,7 @@ class Node:
         self._writes.expire(self.now)
         self._reads.expire(self.now)
         has_commands = self.commands.tick(self.now)
+        self.pop_recovery.tick(self.now)
         self._admin.expire(self.now)
         self._snapshots.tick(passed)
         self._fetch.tick(passed)

@@ -334,6 +334,7 @@ class Runtime:
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):
                 if self.etcd is not None:
                     await self.etcd.drain()
+                await self.redis.settle_pops()
                 await self._scheduler.until_idle()
 
     def _abort(self, error: BaseException) -> None:

@@ -17,12 +17,13 @@ class CommandRequest(NamedTuple):
     protocol: int = 2
     watches: Sequence[tuple[int, bytes, int]] | None = None
     """The database, key and revision of each key that must not have changed since that revision."""
+    prefix: Sequence[bytes] = ()
+    """An internal command that wraps the only command; see `node/pop_recovery.py`."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
         """Append the request to a batch."""
-        batch.add(
-            sink, request_id, self.commands, db=self.db, protocol=self.protocol, flags=flags, watches=self.watches
-        )
+        commands = [[*self.prefix, *self.commands[0]]] if self.prefix else self.commands
+        batch.add(sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags, watches=self.watches)
 
 
 class CommandReply(NamedTuple):

@@ -49,6 +49,7 @@ class RedisCommands:
     ) -> None:
         self._node = node
         self._sink_of = sink_of
+        self.pop_recovery = node.pop_recovery
         self._optimistic = OptimisticCommands(node, kv, limits.request_timeout_ms / 1000)
 
     @property

@@ -41,6 +41,7 @@ from fastkv._core.redis.requests cimport Client, CommandBatch, ENCODED_REPLY
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.resp import RespProtocolError
+from fastkv._core.redis.kept_pops import LIST_POPS
 
 cdef extern from "<sys/socket.h>" nogil:
     ssize_t c_recv "recv"(int fd, void* data, size_t nbytes, int flags)
@@ -94,10 +95,11 @@ cdef class RedisConnection(BaseConnection):
     cdef bint stale                     # reads may be served from this node's local state
     cdef public bint wrote              # the client made a write that this node may not have applied yet
     cdef public bint used_db            # the client has selected a database or accessed a key
+    cdef public bint keeps_pops         # list pops go to the owner, which follows their delivery
     cdef uint8_t db                     # the selected database
     cdef bint pipelined                 # the client has sent several commands without waiting for a reply
     cdef Py_ssize_t burst_bytes         # received since the connection was last idle
-    cdef uint32_t received_us           # when the last input arrived
+    cdef readonly uint32_t received_us  # when the last input arrived
     cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
     cdef Py_ssize_t pipeline_limit_bytes
     cdef bytes rejection                # the reply to each command while the backlog is rejected; otherwise None
@@ -341,6 +343,8 @@ cdef class RedisConnection(BaseConnection):
         if command is None or command.traits & (BLOCKS | NESTED) or not command.accepts(self.reader.count):
             return None
         if command.traits & WRITES and self.ingress.protocol_version < EFFECTS_MIN_VERSION:
+            return None
+        if self.keeps_pops and command.name in LIST_POPS:
             return None
         if command.traits & NAMES_SCRIPT and self.commands.engine.scripts.source(self.reader.argument(1)) is None:
             return None             # the owner fetches the script from another node

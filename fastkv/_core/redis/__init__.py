@@ -9,5 +9,6 @@
 * `command_table` has the descriptors. A handler reads and writes keys through its `Context`, and writes a `Reply`.
 * `workspace` holds uncommitted changes above the applied state, and encodes them as a log entry.
 * `collection` and `tree` store lists, hashes, sets, sorted sets and streams as counted B+trees.
+* `kept_pops` keeps popped list elements until they are delivered, for `server.redis_pop_recovery`.
 * `commands/` has the handlers, and `lua/` the interpreter for scripts.
 """

@@ -30,6 +30,7 @@ cdef class Engine:
     cdef Workspace workspace
     cdef Reply reply
     cdef readonly object scripts
+    cdef readonly object kept_pops
     cdef Py_ssize_t client_limit_bytes
     cdef dict known_grants
 

@@ -1,12 +1,14 @@
 from collections.abc import Callable
 
 from fastkv._core.redis.commands.scripting import Scripts
+from fastkv._core.redis.kept_pops import KeptPops
 from fastkv._core.state.keyspace import Keyspace
 
 MAX_REPLY_BYTES: int
 
 class Engine:
     scripts: Scripts
+    kept_pops: KeptPops
     count_subscribers: Callable[[bytes], int] | None
     def __init__(
         self,

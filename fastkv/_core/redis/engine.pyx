@@ -25,6 +25,7 @@ import logging
 from fastkv._core.redis import commands
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.errors import Abort, KeyExpired
+from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KeptPops
 from fastkv._core.state.store_lookup import WouldBlock
 
 log = logging.getLogger(__name__)
@@ -66,7 +67,7 @@ cdef class Engine:
     ):
         self.workspace, self.reply = Workspace(table, write_limit_bytes), Reply(MAX_REPLY_BYTES)
         self.scripts, self.known_grants, self.client_limit_bytes = Scripts(), {}, client_limit_bytes
-        self.context = Context.__new__(Context)
+        self.context, self.kept_pops = Context.__new__(Context), KeptPops(table)
         self.context.workspace, self.context.reply, self.context.scripts = self.workspace, self.reply, self.scripts
         self.context.value_limit_bytes, self.context.databases = value_limit_bytes, databases
         self.context.random_state = seed
@@ -178,10 +179,12 @@ cdef class Engine:
     cdef bint run_command(self, list arguments, bint nested) except -1:
         cdef bytes name = arguments[0]
         cdef Command command = find_command(name, len(name))
-        if command is None or not command.accepts(len(arguments)):      # the client's node has a newer release
-            raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
         if self.context.db >= self.context.databases:
             raise Abort(b"ERR DB index is out of range", Status.INVALID_DATABASE)
+        if command is None and name in INTERNAL_COMMANDS:
+            return self.kept_pops.run(self.context, arguments)
+        if command is None or not command.accepts(len(arguments)):      # the client's node has a newer release
+            raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
         return self.context.run_nested(command, arguments) if nested else self.context.run(command, arguments)
 
     cdef bint is_unchanged(self, list watches) except -1:

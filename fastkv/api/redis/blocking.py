@@ -10,11 +10,13 @@ import asyncio
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv.api.redis.arguments import stream_option
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.pop_delivery import give_back, keeping_pops
 from fastkv.api.redis.push_back import push_back
 from fastkv.api.redis.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, to_reply
@@ -46,13 +48,13 @@ async def execute(session: Session, command: Command, arguments: list[bytes]) ->
     blocked = session.blocked = BlockedCommand()
     session.clients.blocked.add(blocked)
     try:
-        result = await _wait(session, blocked, command.name, request)
+        result = await keeping_pops(session, request, partial(_wait, session, blocked, command.name))
         blocked.was_executed = result is not None
     finally:
         session.blocked = None
         session.clients.blocked.remove(blocked)
         blocked.ended.set()
-    if session.gone and (result is None or await push_back(session.service, request, result)):
+    if session.gone and (result is None or give_back(session) or await push_back(session.service, request, result)):
         session.close_after_reply = True
         return NO_REPLY
     if result is None:

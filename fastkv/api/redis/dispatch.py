@@ -25,6 +25,7 @@ from fastkv.api.redis import (
 )
 from fastkv.api.redis.command_table import Command, engine_commands, find
 from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.pop_delivery import keeping_pops
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
@@ -130,4 +131,6 @@ async def _execute_in_engine(session: Session, command: Command, arguments: list
     if blocking.may_block(command, arguments):
         return await blocking.execute(session, command, arguments)
     request = CommandRequest([arguments], session.require_db(), session.protocol)
-    return to_reply(await (session.write(request) if command.writes else session.read(request, stale=session.stale)))
+    if command.writes:
+        return to_reply(await keeping_pops(session, request, session.write))
+    return to_reply(await session.read(request, stale=session.stale))

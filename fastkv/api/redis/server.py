@@ -16,6 +16,7 @@ from fastkv.api.redis import multi, scans
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
 from fastkv.api.redis.failover import FailoverMonitor
+from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.session import ClientRegistry, Session
@@ -69,6 +70,7 @@ class RedisServer:
         self._clients.internal_channels[scans.CHANNEL] = partial(scans.remember_cursor, self._clients)
         self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
         self._failover = FailoverMonitor(service, self._clients.sessions.values(), self._disconnect)
+        self._deliveries = PopDeliveries(service.commands.pop_recovery)
         self.idle = IdleConnections()
         """The connections that have not identified themselves, including those of the binary protocol port."""
         self._others = others
@@ -112,6 +114,11 @@ class RedisServer:
             session.stop_blocking(gone=False)
             connection.finish()
 
+    async def settle_pops(self) -> None:
+        """Wait until no popped elements are kept for this node, or the leader would return even delivered ones."""
+        while self._config.server.redis_pop_recovery and (self._tasks or self._deliveries.busy):  # noqa: ASYNC110
+            await asyncio.sleep(CLOSE_POLL_S)
+
     async def close(self) -> None:
         """Stop listening, send the remaining replies within the request timeout, and close every connection."""
         self.stop_accepting()
@@ -145,6 +152,7 @@ class RedisServer:
     def connection_made(self, connection: RedisConnection) -> None:
         """Register a new connection, and authenticate it if that needs no password."""
         session = self.connections[connection] = self._clients.add_session(connection)
+        connection.keeps_pops = self._config.server.redis_pop_recovery
         if not self._ticking:
             self._tick()
         if self._closing:
@@ -231,6 +239,9 @@ class RedisServer:
             reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
         self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, loop.time() - began)
         self._sync_session(connection, session)
+        if session.pop_ticket:
+            self._deliveries.send(connection, session.pop_ticket, reply)
+            session.pop_ticket, reply = 0, b""
         connection.finish_command(reply, session.close_after_reply)
 
     def _disconnect(self, session: Session) -> None:

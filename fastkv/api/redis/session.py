@@ -191,6 +191,8 @@ class Session:
         """False once the connection is closing."""
         self.gone = False
         """Whether the client may have stopped reading, so that a popped element would be lost."""
+        self.pop_ticket = 0
+        """Identifies the kept elements in the current command's reply, if it has any; see `pop_delivery`."""
         self.in_exec = False
         """Whether EXEC is running the queued session commands."""
         self._deadline: float | None = None

@@ -1,0 +1,14 @@
+from fastkv._core.state.keyspace import Keyspace
+
+KEEP: bytes
+RELEASE: bytes
+RETURN: bytes
+RECOVER: bytes
+INTERNAL_COMMANDS: tuple[bytes, ...]
+LIST_POPS: frozenset[bytes]
+
+class KeptPops:
+    holders: set[bytes]
+    def __init__(self, table: Keyspace) -> None: ...
+    def find_holders(self) -> None: ...
+    def run(self, c: object, arguments: list[bytes]) -> bool: ...

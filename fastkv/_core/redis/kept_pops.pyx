@@ -1,0 +1,181 @@
+"""Keeps a copy of popped list elements until their node has delivered them (docs/adr/0067).
+
+Nodes send these internal commands (`node/pop_recovery.py`). They are not in the command table, so no client can.
+
+    KEEP holder ticket command…     executes a list pop, and stores what it has popped
+    RELEASE holder ticket…          deletes those records
+    RETURN holder ticket            pushes the elements back; if there are none yet, the pop is refused from now on
+    RECOVER holder                  pushes back the newest elements of a holder that is gone, up to a limit
+
+A *holder* names a process, and a *ticket* is a big-endian u64 that numbers its pops. A record's key in the private
+database is `k`, holder, a zero byte, ticket. Its value is an encoded list (`requests.pyx`): the database as one byte,
+the command that undoes the pop, the key, and the elements as they were popped. An empty list refuses the pop.
+"""
+
+cimport cython
+
+from fastkv._core.codes cimport KeyType, Status
+from fastkv._core.redis.command_table cimport find_command
+from fastkv._core.redis.context cimport Command, Context
+from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.keyspace cimport Keyspace
+
+import logging
+
+from fastkv._core.redis.errors import Abort
+from fastkv._core.redis.requests import decode_list, encode_list
+from fastkv._core.state.read_view import decode_items
+
+log = logging.getLogger(__name__)
+
+KEEP, RELEASE, RETURN, RECOVER = INTERNAL_COMMANDS = b"pop:keep", b"pop:release", b"pop:return", b"pop:recover"
+LIST_POPS = frozenset({b"lpop", b"rpop", b"lmpop", b"blpop", b"brpop", b"blmpop"})
+
+cdef enum:
+    MAX_ELEMENTS = 10_000           # of one pop, so that one request can return them
+    RECOVER_RECORDS = 128           # per request
+    RECOVER_BYTES = 1 << 16         # no further record is returned by a request that has returned this much
+
+cdef bytes FIRST_KEY = b"\xff\xffk", KEYS_END = b"\xff\xffl", REFUSED = encode_list([])
+
+
+@cython.final
+cdef class KeptPops:
+    """The internal commands of one engine."""
+
+    cdef Keyspace table
+    cdef readonly set holders       # that may have records; complete on a leader that has called `find_holders`
+
+    def __init__(self, Keyspace table not None):
+        self.table, self.holders = table, set()
+
+    def find_holders(self):
+        """Add the holders of the applied records to `holders`. This takes one seek for each, and may read the disk."""
+        cdef bint blocking = self.table.blocking
+        cdef bytes start = FIRST_KEY
+        if self.table.key_count == self.table.user_key_count:
+            return
+        self.table.blocking = True
+        try:
+            while keys := self.scan(start, KEYS_END, 1, False):
+                holder = keys[0][len(FIRST_KEY):].partition(b"\0")[0]
+                self.holders.add(holder)
+                start = FIRST_KEY + holder + b"\1"
+        finally:
+            self.table.blocking = blocking
+
+    def run(self, Context c not None, list arguments not None):
+        """Execute one of INTERNAL_COMMANDS, as `Context.run` does. RETURN and RECOVER count their elements."""
+        cdef bytes name = arguments[0], holder = arguments[1], prefix = FIRST_KEY + holder + b"\0"
+        if name == KEEP:
+            return self.keep(c, prefix + arguments[2], arguments)
+        if name == RELEASE:
+            for ticket in arguments[2:]:
+                c.workspace.write(prefix + ticket, None)
+            c.reply.integer(0)
+        elif name == RECOVER:
+            c.reply.integer(self.recover(c, holder, prefix))
+        elif (record := c.workspace.read(prefix + arguments[2])) not in (None, REFUSED):
+            c.reply.integer(push_back(c, prefix + arguments[2], record))
+        else:
+            self.store(c, holder, prefix + arguments[2], REFUSED)
+            c.reply.integer(0)
+        return True
+
+    cdef bint keep(self, Context c, bytes key, list arguments) except -1:
+        cdef list popped, pop = arguments[3:]
+        cdef Py_ssize_t start = c.reply.length
+        if c.workspace.read(key) is not None:
+            raise Abort(b"ERR the node has stopped waiting for this command", Status.INVALID_REQUEST)
+        if not run(c, pop):
+            return False
+        if c.blocked is not None:
+            c.blocked = c.blocked[:3] + (arguments,)
+            return True
+        popped = bulk_strings((<const char*>c.reply.data)[start:c.reply.length])
+        if not popped:
+            return True
+        if pop[0].lower() in (b"lpop", b"rpop"):
+            popped.insert(0, pop[1])
+        if len(popped) - 1 > MAX_ELEMENTS or sum(map(len, popped[1:])) > c.value_limit_bytes and len(popped) > 2:
+            raise Abort(
+                b"ERR with server.redis_pop_recovery, a command can pop at most %d elements and %d bytes; "
+                b"use a lower count" % (MAX_ELEMENTS, c.value_limit_bytes))
+        self.store(c, arguments[1], key, encode_list([bytes([c.db]), inverse_of(pop)] + popped))
+        return True
+
+    cdef int store(self, Context c, bytes holder, bytes key, bytes record) except -1:
+        self.holders.add(holder)
+        return c.workspace.write(key, record)
+
+    cdef Py_ssize_t recover(self, Context c, bytes holder, bytes prefix) except -1:
+        cdef list keys = self.scan(prefix, FIRST_KEY + holder + b"\1", RECOVER_RECORDS, True)
+        cdef Py_ssize_t count = 0, nbytes = 0
+        cdef bytes key, record
+        # The scan does not see the records of this entry.
+        if not keys and not any([key.startswith(prefix) for key in c.workspace.changes]):
+            self.holders.discard(holder)
+        for key in keys:
+            record = c.workspace.read(key)
+            if record is None:
+                continue
+            if nbytes and nbytes + len(record) > RECOVER_BYTES:
+                break
+            nbytes += len(record)
+            count += push_back(c, key, record)
+        return count
+
+    cdef list scan(self, bytes start, bytes end, Py_ssize_t limit, bint reverse):
+        items = self.table.scan_now(start, end, limit, 0, reverse, True)[0]
+        return [b"\xff\xff" + key for key, _ in decode_items(items)]
+
+
+cdef bint run(Context c, list arguments) except -1:
+    cdef bytes name = arguments[0]
+    cdef Command command = find_command(name, len(name))
+    return c.run(command, arguments)
+
+
+cdef bytes inverse_of(list pop):
+    """Return the name of the command that pushes to the end from which a valid command pops."""
+    cdef bytes name = pop[0].lower()
+    cdef Py_ssize_t count_at = 2 if name == b"blmpop" else 1
+    if name.endswith(b"mpop"):
+        return b"lpush" if pop[count_at + 1 + int(pop[count_at])].lower() == b"left" else b"rpush"
+    return b"lpush" if name.endswith(b"lpop") else b"rpush"
+
+
+cdef list bulk_strings(bytes resp):
+    """Return the bulk strings of a pop's reply. Stop once they are known to exceed MAX_ELEMENTS."""
+    cdef list found = []
+    cdef Py_ssize_t at = 0, end, nbytes
+    while at < len(resp) and len(found) <= MAX_ELEMENTS + 1:
+        end = resp.index(b"\r\n", at)
+        nbytes = int(resp[at + 1:end]) if resp.startswith(b"$", at) else -1
+        at = end + 2
+        if nbytes >= 0:
+            found.append(resp[at:at + nbytes])
+            at += nbytes + 2
+    return found
+
+
+cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record) except -1:
+    """Delete a record, push its elements back, and return how many that were."""
+    cdef Py_ssize_t start = c.reply.length
+    cdef list elements
+    cdef Value value
+    c.workspace.write(record_key, None)
+    if record == REFUSED:
+        return 0
+    db, push, key, *elements = decode_list(record)
+    c.db = db[0]
+    value = c.inspect(key)
+    if value is not None and value.key_type != KeyType.TYPE_LIST:
+        log.error(
+            "dropping %d popped elements that may not have been delivered, because key %r in database %d is no longer "
+            "a list", len(elements), key, db[0])
+        return 0
+    elements.reverse()
+    run(c, [push, key] + elements)
+    c.reply.length = start
+    return len(elements)

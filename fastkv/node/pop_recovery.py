@@ -1,0 +1,137 @@
+"""Releases or returns the list elements that are kept for this node's clients, and those of nodes that are gone.
+
+`_core/redis/kept_pops.pyx` has the commands. All are idempotent, so they are simply retried. See docs/adr/0067.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from functools import partial
+from typing import Final
+
+from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.frontend.command_ingress import CommandIngress
+from fastkv._core.frontend.replies import CallbackSink, Outbox
+from fastkv._core.redis.kept_pops import KEEP, RECOVER, RELEASE, RETURN
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.gossip import Gossip
+from fastkv.node.interfaces import NodeParameters
+from fastkv.raft import LEADER, Raft
+
+log = logging.getLogger(__name__)
+
+TICKETS_PER_RELEASE: Final = 1000
+MAX_IN_FLIGHT: Final = 64
+
+
+class PopRecovery:
+    """The kept pops of one process. `run` identifies it, as in the statuses that it sends."""
+
+    def __init__(
+        self,
+        parameters: NodeParameters,
+        raft: Raft,
+        machine: StateMachine,
+        ingress: CommandIngress,
+        outbox: Outbox,
+        *,
+        gossip: Gossip,
+        run: str,
+    ) -> None:
+        self._parameters, self._raft, self._machine = parameters, raft, machine
+        self._ingress, self._gossip, self._kept = ingress, gossip, ingress.engine.kept_pops
+        self._sink = CallbackSink(outbox, _reraise)
+        self._holder = _holder_of(parameters.node_id, run)
+        self._last_ticket = self._now = self._retry_at = self._in_flight = self._searched_term = 0
+        self._released: list[int] = []
+        self._returned: list[int] = []
+        self._unsent: deque[list[bytes]] = deque()
+        self._missed_since: dict[bytes, int] = {}
+        """On the leader, the tick since which each holder has had no recent status."""
+        self._recovering: set[bytes] = set()
+        self.returned_count = 0
+        """The elements that were pushed back at this node's request."""
+
+    @property
+    def busy(self) -> bool:
+        """Whether a release or a return is not committed yet."""
+        return bool(self._released or self._returned or self._unsent or self._in_flight)
+
+    def new_ticket(self) -> tuple[int, list[bytes]]:
+        """Return a ticket for a pop, and the arguments to put before the pop's own.
+
+        If the pop may have taken elements, the caller must pass the ticket to `release` or `give_back`.
+        """
+        self._last_ticket += 1
+        return self._last_ticket, [KEEP, self._holder, _encode(self._last_ticket)]
+
+    def release(self, ticket: int) -> None:
+        """Forget the elements of a pop, because its client has them."""
+        self._released.append(ticket)
+
+    def give_back(self, ticket: int) -> None:
+        """Undo a pop, or prevent it if it has not been executed yet."""
+        self._returned.append(ticket)
+
+    def tick(self, now: int) -> None:
+        """Send what is due and, on the leader, look for holders that are gone."""
+        self._now = now
+        if self._raft.role == LEADER and self._machine.applied_term == self._raft.term:
+            self._recover_gone_holders()
+        if self._released or self._returned or self._unsent:
+            self.flush()
+
+    def flush(self) -> None:
+        """Send the releases and returns now, unless one has just failed."""
+        released, returned, self._released, self._returned = self._released, self._returned, [], []
+        for start in range(0, len(released), TICKETS_PER_RELEASE):
+            self._unsent.append([RELEASE, self._holder, *map(_encode, released[start : start + TICKETS_PER_RELEASE])])
+        self._unsent.extend([RETURN, self._holder, _encode(ticket)] for ticket in sorted(returned, reverse=True))
+        if self._now < self._retry_at or self._ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
+            return
+        while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
+            command = self._unsent.popleft()
+            self._in_flight += 1
+            batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
+
+    def _answered(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
+        self._in_flight -= 1
+        if status == Status.OK and (count := int(payload[1:])):
+            self.returned_count += count
+            log.warning("returned %d popped list elements that %s may not have delivered", count, command[1].decode())
+        elif status != Status.OK:
+            self._retry_at = self._now + self._parameters.status_ticks
+            if payload.startswith(b"-"):
+                log.error("cannot return popped list elements, and will retry: %s", payload[1:].decode().strip())
+        if command[0] == RECOVER:
+            self._recovering.discard(command[1])        # the leader continues while the holder has records
+        elif status != Status.OK:
+            self._unsent.append(command)
+
+    def _recover_gone_holders(self) -> None:
+        if self._searched_term != self._raft.term:
+            self._searched_term, self._missed_since = self._raft.term, {}
+            self._kept.find_holders()
+        if not self._kept.holders:
+            return
+        now, statuses = self._now, self._gossip.recent_statuses(self._now)
+        alive = {_holder_of(peer, status.clocks.run) for peer, status in statuses.items() if status.clocks is not None}
+        missed = sorted(self._kept.holders - alive - {self._holder})
+        self._missed_since = {holder: self._missed_since.get(holder, now) for holder in missed}
+        for holder, since in self._missed_since.items():
+            if now - since >= self._parameters.status_expiry_ticks and holder not in self._recovering:
+                self._recovering.add(holder)
+                self._unsent.append([RECOVER, holder])
+
+
+def _holder_of(node_id: str, run: str) -> bytes:
+    return f"{node_id}/{run}".encode()
+
+
+def _encode(ticket: int) -> bytes:
+    return ticket.to_bytes(8, "big")
+
+
+def _reraise(error: Exception) -> None:
+    raise error
