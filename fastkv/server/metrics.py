@@ -73,6 +73,8 @@ class NodeStats:
     rate_limited: Mapping[str, int] = field(default_factory=dict)
     """Requests rejected by rate limits, by kind of limit: user or address."""
     log_lines_lost: int = 0
+    pops_returned: int = 0
+    """List elements that were pushed back at this node's request; see `fastkv.node.pop_recovery`."""
     """Log lines dropped because their reader was too slow."""
 
 
@@ -163,6 +165,7 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
     yield _counter("snapshot_received_bytes", "Bytes of snapshots received.", node.snapshot_bytes_received)
     yield _gauge("state_alarm", "1 while this node's state has diverged or is corrupt.", bool(node.alarm))
     yield _counter("log_lines_lost", "Log lines dropped because the reader was too slow.", stats.log_lines_lost)
+    yield _counter("redis_pops_returned", "Popped list elements that were returned to their list.", stats.pops_returned)
     expires_at = stats.certificate_expires_at
     yield _gauge("certificate_expiry_timestamp_seconds", "Certificate expiry time; 0 without TLS.", expires_at)
 

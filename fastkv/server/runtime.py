@@ -400,6 +400,7 @@ class Runtime:
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},
             stall_seconds=self._stall_monitor.stalls,
             log_lines_lost=lost_lines(),
+            pops_returned=self.node.pop_recovery.returned_count,
             certificate_expires_at=self._encryption.ports.expires_at if self._encryption else 0.0,
         )
 

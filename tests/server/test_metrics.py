@@ -54,6 +54,7 @@ PROMISED = {
     "database_keys": "gauge",
     "keys_expiring": "gauge",
     "keys_expired_total": "counter",
+    "redis_pops_returned_total": "counter",
     "cluster_time_known": "gauge",
     "watchers": "gauge",
     "watchers_dropped_total": "counter",

@@ -36,6 +36,7 @@ async def keeping_pops(
     except CommandError as error:
         if error.code == Status.OUTCOME_UNKNOWN.name:
             recovery.give_back(ticket)
+            recovery.flush()
         raise
     if result is not None and result.status == Status.OK and result.payload not in NOTHING_POPPED:
         session.pop_ticket = ticket
@@ -46,7 +47,9 @@ def give_back(session: Session) -> bool:
     """Return the elements that the current command has popped to their list. Return False if none are kept."""
     ticket, session.pop_ticket = session.pop_ticket, 0
     if ticket:
-        session.service.commands.pop_recovery.give_back(ticket)
+        recovery = session.service.commands.pop_recovery
+        recovery.give_back(ticket)
+        recovery.flush()
     return bool(ticket)
 
 

@@ -61,11 +61,11 @@ class Conversation:
 class Served:
     """A Redis port over a node of its own."""
 
-    def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION) -> None:
+    def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION, **server) -> None:
         loop = asyncio.get_running_loop()
         self.bench = DrivenNode(loop, protocol_version=version)
         self.bench.begin()
-        self.config = replace(NodeConfig(), limits=limits)
+        self.config = replace(NodeConfig(), limits=limits, server=replace(NodeConfig().server, **server))
         self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
         self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0, encryption=tls)
 
@@ -80,9 +80,9 @@ class Served:
 
 @asynccontextmanager
 async def serving(
-    limits: Limits | None = None, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION
+    limits: Limits | None = None, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION, **server
 ) -> AsyncIterator[Served]:
-    served = Served(limits or Limits(), tls, version)
+    served = Served(limits or Limits(), tls, version, **server)
     await served.server.start("127.0.0.1", 0)
     try:
         yield served

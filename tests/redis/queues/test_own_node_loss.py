@@ -76,6 +76,13 @@ def test_only_the_popped_job_is_lost(cluster: Cluster, tmp_path: Path, library: 
         assert sorted(application.journal("ran")) == sorted(LATER_JOBS)
 
 
+@pytest.mark.parametrize("server_settings", [{"redis_pop_recovery": True}], ids=["recovery"])
+@pytest.mark.parametrize("library", [CELERY, RQ_SEVERAL_QUEUES, HUEY], ids=lambda library: library.name)
+def test_pop_recovery_returns_the_job_to_its_list(cluster: Cluster, tmp_path: Path, library: Library) -> None:
+    with losing_a_reply(cluster, tmp_path, library) as application:
+        application.wait_for("ran", [VICTIM])
+
+
 def test_rq_keeps_the_job_of_a_single_queue(cluster: Cluster, tmp_path: Path) -> None:
     """RQ's maintenance later moves it from there to the failed jobs."""
     with losing_a_reply(cluster, tmp_path, RQ_ONE_QUEUE), redis.Redis(port=cluster.leader().raft_port) as client:
