@@ -11,6 +11,8 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Literal
 
+from fastkv.cli.import_export.collection_reader import ReplyError
+from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.conditional_puts import ConditionalPuts
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
 from fastkv.cli.output import ProgressCallback
@@ -84,6 +86,7 @@ class ImportSummary:
 
 async def store(
     client_of: Callable[[int], AsyncClient],
+    collections: CollectionWriter,
     entries: Iterable[Entry | Refused],
     outcome: ImportSummary,
     report: ProgressCallback,
@@ -95,7 +98,7 @@ async def store(
     If the cluster refuses one entry, such as a value that is too large, it is counted and the import continues. Any
     other error is raised; earlier batches are then stored, and the current batch may be partly stored.
     """
-    writer_of = cache(lambda db: _Writer(client_of(db), policy, outcome))
+    writer_of = cache(lambda db: _Writer(client_of(db), collections, policy, outcome))
     for batch in _batches(entries, outcome):
         for result in await asyncio.gather(*(writer_of(entry.db).store(entry) for entry in batch.values())):
             if isinstance(result, Refused):
@@ -120,7 +123,7 @@ def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iter
             yield batch
             batch, size = {}, 0
         batch[entry.db, entry.key] = entry
-        size += len(entry.key) + len(entry.value)
+        size += len(entry.key) + len(entry.value) + (entry.elements.nbytes if entry.elements else 0)
     if batch:
         yield batch
 
@@ -128,9 +131,10 @@ def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iter
 class _Writer:
     """Compares entries with the store, and writes those that differ in value or expiry."""
 
-    def __init__(self, kv: AsyncClient, policy: Policy, outcome: ImportSummary) -> None:
+    def __init__(self, kv: AsyncClient, collections: CollectionWriter, policy: Policy, outcome: ImportSummary) -> None:
         self._kv = kv
         self._puts = ConditionalPuts(kv)
+        self._collections = collections
         self._policy = policy
         self._outcome = outcome
         self._offset_s: float | None = None
@@ -151,7 +155,7 @@ class _Writer:
                 return await self._write(entry, await self._kv.get(entry.key))
             except PreconditionFailed:
                 continue        # the key changed after it was read, and may have a lease now
-            except RequestError as error:
+            except (RequestError, ReplyError) as error:
                 return refused_key(entry.line, entry.key, error, entry.db)
         return refused_key(entry.line, entry.key, CONTENDED, entry.db)
 
@@ -175,19 +179,28 @@ class _Writer:
             self._outcome.warn(EXPIRED)
             return "skipped"
         if current.lease:     # a put would detach the key from its lease, and take a lock from its holder
-            if current.value != entry.value:
+            if not await self._same_value(entry, current):
                 return refused_key(entry.line, entry.key, LEASE_IN_STORE, entry.db)
             self._outcome.warn("the stored key has the same value, and stays attached to its lease")
             return "unchanged"
-        if current.value == entry.value and await self._same_expiry(left_s, current):
+        if await self._same_value(entry, current) and await self._same_expiry(left_s, current):
             return "unchanged"
-        if not self._policy.dry_run:
+        if self._policy.dry_run:
+            pass
+        elif entry.elements is None:
             await self._puts.put(entry.key, entry.value, current.revision, left_s)
-        if current.type != "string":
-            self._outcome.warn(f"the stored key was a {current.type}, and becomes a string")
+        else:
+            await self._collections.put(entry, lambda: _left_s(entry))
+        if current.exists and current.type != entry.type:
+            self._outcome.warn(f"the stored key was a {current.type}, and becomes a {entry.type}")
         if current.deadline_ms and left_s is None:
             self._outcome.warn("the stored key had a TTL and the source has none, so the key becomes permanent")
         return "replaced" if current.exists else "new"
+
+    async def _same_value(self, entry: Entry, current: Item) -> bool:
+        if entry.elements is None:
+            return current.value == entry.value
+        return current.type == entry.type and await self._collections.is_stored(entry)
 
     async def _same_expiry(self, left_s: float | None, current: Item) -> bool:
         if left_s is None or not current.deadline_ms:

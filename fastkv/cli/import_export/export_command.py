@@ -14,11 +14,12 @@ from typing import Any, BinaryIO
 import click
 
 from fastkv.cli.client_factory import connect, selected_db
-from fastkv.cli.import_export import csv_format, expiry
+from fastkv.cli.import_export import collection_json, csv_format, expiry
+from fastkv.cli.import_export.collection_export import CollectionExport, Found
 from fastkv.cli.import_export.database_scan import DatabaseScan
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES
 from fastkv.cli.import_export.records import from_base64
-from fastkv.cli.item_format import not_a_string
+from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option, db_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
@@ -28,6 +29,7 @@ from fastkv.errors import NotDone, RequestError
 
 REPORT_EVERY = 1000
 MAX_REPORTED_KEYS = 10
+NOT_IN_CSV = "CSV cannot hold collections; use --format json"
 FILE_SUFFIXES = (".csv", ".jsonl")
 """A single argument with one of these may be FILE. `.json` is missing because many keys end in it."""
 
@@ -59,8 +61,10 @@ def export(
     written as base64, so that `fastkv import` restores the same bytes. FILE is created or replaced only when the export
     is complete. An export has no revisions, so it is not a cluster backup; use `fastkv snapshot save` for that.
 
-    Without --db, all databases are exported at one revision. A key outside database 0 has the field `db`. Redis
-    collections cannot be exported: they are reported, the other keys are written, and the exit status is 1.
+    Without --db, all databases are exported at one revision. A key outside database 0 has the field `db`.
+
+    Redis collections are read after the other keys. One that has changed by then is exported in a later state, with a
+    warning. CSV cannot hold collections: they are reported, the other keys are written, and the exit status is 1.
 
     A single argument that ends in .csv or .jsonl is a new FILE for all keys, unless a key starts with it. To replace
     an existing file, pass both PREFIX and FILE.
@@ -82,26 +86,39 @@ def export(
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
-    count = left_out = 0
+    count = left_out = changed = 0
     with (
         exit_on_error(as_json=as_json),
         connect(endpoints, timeout=timeout_s) as kv,
+        RespClient(endpoints, timeout_s) as resp,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
         scan = DatabaseScan(kv, argument_bytes(prefix), consistency, selected_db())
 
         def records() -> Iterator[dict[str, Any]]:
-            nonlocal count, left_out
+            nonlocal count, left_out, changed
             expiries = _Expiries(kv)
-            for db, item in scan:
-                if item.value is None:
+            keys = CollectionExport(resp, stale=consistency == "stale").complete(scan)
+            if kind == "csv":
+                keys = (Found(db, item, failure=NOT_IN_CSV if item.value is None else "") for db, item in scan)
+            for found in keys:
+                db, item = found.db, found.item
+                if found.failure:
                     left_out += 1
                     if left_out <= MAX_REPORTED_KEYS:
-                        click.echo(f"not exported from database {db}: {not_a_string(item)}", err=True)
+                        what = f"the {item.type} {escape_bytes(item.key[:60])!r}"
+                        click.echo(f"not exported from database {db}: {what}: {found.failure}", err=True)
                     continue
-                record = {**as_fields("key", item.key), **as_fields("value", item.value), **expiries.fields(item)}
-                yield {**record, "db": db} if db else record
+                changed += found.changed
+                if found.changed and changed <= MAX_REPORTED_KEYS:
+                    what = "changed, and is exported in a later state" if item.exists else "was deleted, and is omitted"
+                    scan.warnings.append(f"database {db}: {escape_bytes(item.key[:60])!r} {what}")
+                if not item.exists:
+                    continue
+                value = {"type": item.type} if item.value is None else as_fields("value", item.value)
+                record = {**as_fields("key", item.key), **value, **expiries.fields(item), **({"db": db} if db else {})}
+                yield from [record] if found.elements is None else collection_json.to_records(record, found.elements)
                 count += 1
                 if count % REPORT_EVERY == 0:
                     report(count, None)
@@ -110,13 +127,15 @@ def export(
             _write_table(_by_database(records()), out, escaped=not raw)
         else:
             out.writelines(dumps(record) + b"\n" for record in _by_database(records()))
+    if changed > MAX_REPORTED_KEYS:
+        scan.warnings.append(f"{changed - MAX_REPORTED_KEYS:,} more collections changed during the export")
     for warning in scan.warnings:
         click.echo(f"warning: {warning}", err=True)
     if as_json:
         gaps = {"left_out": left_out, "warnings": scan.warnings} if left_out or scan.warnings else {}
         print_json({"keys": count, "file": str(file), **gaps})
     elif left_out:
-        click.echo(f"{count:,} keys exported; {left_out:,} left out because they are not strings", err=True)
+        click.echo(f"{count:,} keys exported; {left_out:,} left out", err=True)
     elif count == 0:
         hint = '; FILE comes after PREFIX, and the prefix "" selects all keys' if prefix and str(file) == "-" else ""
         click.echo(f"no keys found with prefix {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)

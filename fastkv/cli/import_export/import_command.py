@@ -21,11 +21,13 @@ import click
 from fastkv.cli.client_factory import async_client, selected_db
 from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.cli.import_export.charset import open_text
+from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
+from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, exit_on_error, print_json, progress_bar
 from fastkv.client import AsyncClient
@@ -83,8 +85,8 @@ def import_(
     imported: a leased key gets a TTL, or is refused if the remaining time is unknown.
 
     To import from Redis, pass an RDB file from `redis-cli --rdb`, or the URL of a running server:
-    redis://HOST:PORT, or rediss:// for TLS. Strings are imported with their remaining TTLs. The password is read from
-    REDISCLI_AUTH.
+    redis://HOST:PORT, or rediss:// for TLS. Strings, lists, hashes, sets, sorted sets and streams are imported with
+    their remaining TTLs. The password is read from REDISCLI_AUTH.
 
     Each key goes to the database that it has in the source, or to database 0 if it has none. With --db, all keys go to
     that database; a source with several databases then requires --source-db. A URL that ends in /DATABASE reads only
@@ -109,6 +111,7 @@ def import_(
         exit_on_error(as_json=as_json),
         _read(file, kind, encoding, timeout_s, choice, header=header, partial=partial) as (total, entries),
         progress_bar("import", quiet=as_json) as report,
+        RespClient(endpoints, timeout_s) as resp,
     ):
 
         async def run() -> None:
@@ -121,7 +124,8 @@ def import_(
                     others.push_async_callback(other.close)
                     return other
 
-                await store(client_of, entries, outcome, report, total, Policy(dry_run, leased, lease_ttl_s))
+                policy = Policy(dry_run, leased, lease_ttl_s)
+                await store(client_of, CollectionWriter(resp), entries, outcome, report, total, policy)
 
         try:
             asyncio.run(run())

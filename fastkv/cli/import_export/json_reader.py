@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, TextIO
 
-from fastkv.cli.import_export import expiry
+from fastkv.cli.import_export import collection_json, expiry
+from fastkv.cli.import_export.collection_json import Part, join_parts
 from fastkv.cli.import_export.etcd import is_etcd, read_etcd
 from fastkv.cli.import_export.records import (
     BadImportError,
@@ -47,8 +48,8 @@ def read_json(text: TextIO, *, partial: bool = False) -> Iterator[Entry | Refuse
     except ValueError:
         alone = None
     if isinstance(alone, dict) and not is_etcd(alone):
-        return _lines(text)
-    return _documents(text.read(), partial)
+        return join_parts(_lines(text))
+    return join_parts(_documents(text.read(), partial))
 
 
 def _parse_json(text: str) -> Any:
@@ -60,7 +61,7 @@ def _content(text: TextIO) -> Iterator[tuple[int, str]]:
     return ((number, line) for number, line in enumerate(text, 1) if not BLANK.fullmatch(line))
 
 
-def _lines(text: TextIO) -> Iterator[Entry | Refused]:
+def _lines(text: TextIO) -> Iterator[Entry | Refused | Part]:
     invalid: Refused | None = None      # held back: on the last line it means that the file is truncated
     for number, line in _content(text):
         if invalid is not None:
@@ -76,7 +77,7 @@ def _lines(text: TextIO) -> Iterator[Entry | Refused]:
         raise BadImportError(f"line {invalid.line}: the file is truncated, or its last line is {invalid.cause}")
 
 
-def _documents(text: str, partial: bool) -> Iterator[Entry | Refused]:
+def _documents(text: str, partial: bool) -> Iterator[Entry | Refused | Part]:
     """Yield the entries of JSON values that follow each other, in an array or not."""
     values = list(_values(text))
     etcd = [(line, found) for line, found in values if is_etcd(found)]
@@ -127,13 +128,16 @@ def _pair(line: int, key: str, value: object) -> Entry | Refused:
         return refused_key(line, key.encode(errors="replace"), error)
 
 
-def _entry(line: int, found: object) -> Entry | Refused:
+def _entry(line: int, found: object) -> Entry | Refused | Part:
     """Convert a fastkv object, or a Consul object, which has `flags` and a base64 value."""
     if not isinstance(found, dict):
         return Refused(line, EXPECTED)
     named = {name.lower(): value for name, value in found.items()}
     others = {expiry.field_name(name): value for name, value in found.items() if name.lower() not in FIELDS}
     try:
+        if collection_json.is_part(named):
+            others = {name: value for name, value in others.items() if name not in collection_json.FIELDS}
+            return collection_json.parse_part(expiry.apply(Entry(line, _text(named, "key"), b""), others), named)
         if "flags" not in named:
             entry = Entry(line, _text(named, "key"), _text(named, "value"))
         else:

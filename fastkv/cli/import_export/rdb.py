@@ -1,21 +1,24 @@
-"""Reads the strings and their TTLs from a Redis RDB file.
+"""Reads the keys and their TTLs from a Redis RDB file.
 
 The file is a sequence of records, each starting with a type byte. Records have no length prefix, so types that fastkv
-cannot store, such as lists and streams, must be parsed in order to skip them. A `Skipper` does that.
+cannot store, such as those of modules, must be parsed in order to skip them. A `Skipper` does that.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import struct
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import BinaryIO
 
+from fastkv.cli.import_export.elements import Elements
+from fastkv.cli.import_export.rdb_collections import DECODERS, PRODUCERS, UNOWNED
 from fastkv.cli.import_export.rdb_encoding import Cursor
-from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
+from fastkv.cli.import_export.records import FIELD_TTLS, BadImportError, Entry, Refused, incomplete, refused_key
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
 HEADER_BYTES = 9
@@ -52,12 +55,6 @@ def _counted(*skippers: Skipper) -> Skipper:
     return skip
 
 
-def _score(cursor: Cursor) -> None:
-    """Skip a score stored as text. The three highest lengths mean NaN or infinity and have no digits."""
-    nbytes = cursor.number(1)
-    cursor.read(nbytes if nbytes < 253 else 0)
-
-
 def _module(cursor: Cursor) -> None:
     """Skip a module ID and the module's fields, each of which starts with its type."""
     fields = (_length, _length, _fixed(4), _fixed(8), _string)
@@ -68,39 +65,13 @@ def _module(cursor: Cursor) -> None:
         fields[kind - 1](cursor)
 
 
-def _stream(version: int) -> Skipper:
-    """Return a skipper for a stream: entries, then groups with their pending entries and consumers."""
-
-    def since(first: int, *skippers: Skipper) -> Skipper:
-        return _row(*skippers) if version >= first else _row()
-
-    entry_id, moment, pair = _fixed(16), _fixed(8), _row(_length, _length)
-    pending = _counted(entry_id, moment, _length)
-    consumers = _counted(_string, moment, since(3, moment), _counted(entry_id))
-    groups = _counted(_string, pair, since(2, _length), pending, consumers, since(5, _counted(entry_id)))
-    producers = _counted(_string, _counted(_string, pair))
-    counters = _row(_length, pair, since(2, pair, pair, _length))
-    return _row(_counted(_string, _string), counters, groups, since(4, pair, producers, pair))
-
-
-TYPES: dict[str, dict[int, Skipper]] = {
-    "list": {1: _counted(_string), 10: _string, 14: _counted(_string), 18: _counted(_length, _string)},
-    "set": {2: _counted(_string), 11: _string, 20: _string},
-    "sorted set": {3: _counted(_string, _score), 5: _counted(_string, _fixed(8)), 12: _string, 17: _string},
-    "hash": {
-        4: _counted(_string, _string),
-        9: _string,
-        13: _string,
-        16: _string,
-        22: _counted(_string, _string, _fixed(8)),      # with expiring fields: one Valkey type, two Redis types
-        24: _row(_fixed(8), _counted(_length, _string, _string)),
-        25: _row(_fixed(8), _string),
-    },
-    "stream": {15: _stream(1), 19: _stream(2), 21: _stream(3), 26: _stream(4), 27: _stream(5)},
-    "module's value": {7: _module},
+UNSUPPORTED: dict[int, tuple[str, Skipper]] = {
+    7: ("the value belongs to a Redis module, which fastkv does not support", _module),
+    22: (FIELD_TTLS, _counted(_string, _string, _fixed(8))),        # Valkey's form
+    24: (FIELD_TTLS, _row(_fixed(8), _counted(_length, _string, _string))),
+    25: (FIELD_TTLS, _row(_fixed(8), _string)),
 }
-"""The skipper for each record type of each non-string Redis type."""
-VALUES = {kind: (name, skipper) for name, kinds in TYPES.items() for kind, skipper in kinds.items()}
+"""Why a kind of record is refused, and its skipper."""
 METADATA_RECORDS: dict[int, Skipper] = {
     SLOT_INFO: _row(_length, _length, _length),
     245: _string,                               # a function library
@@ -171,11 +142,28 @@ def _skip_metadata(cursor: Cursor, kind: int) -> bool:
 
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:
-    if kind != STRING and kind not in VALUES:
+    if kind != STRING and kind not in DECODERS and kind not in UNSUPPORTED:
         raise BadImportError(f"unknown RDB record type {kind}. If the file is not corrupt, {IMPORT_VIA_REDIS}")
     key = cursor.string()
-    if kind != STRING:
-        name, skipper = VALUES[kind]
+    if kind == STRING:
+        return Entry(number, key, cursor.string(), ttl_s, db=database)
+    if kind in UNSUPPORTED:
+        cause, skipper = UNSUPPORTED[kind]
         skipper(cursor)
-        return refused_key(number, key, f"fastkv stores strings, and this is a {name}", database)
-    return Entry(number, key, cursor.string(), ttl_s, db=database)
+        return refused_key(number, key, cause, database)
+    name, decode = DECODERS[kind]
+    elements, unsupported = Elements(), set()
+    try:
+        for row in decode(cursor):
+            if name == "stream" and row[0] in (UNOWNED, PRODUCERS):
+                unsupported.add(row[0])
+            else:
+                elements.extend([row])
+    except (ValueError, IndexError, struct.error) as error:
+        raise cursor.corruption_error(f"invalid {name} ({error})") from None
+    if UNOWNED in unsupported:
+        return refused_key(number, key, "the stream has pending entries without a consumer; claim them first", database)
+    if not elements.chunk_count:
+        return refused_key(number, key, f"the {name} is empty", database)
+    warnings = ("the stream's record of idempotent producers is not imported",) if unsupported else ()
+    return Entry(number, key, b"", ttl_s, warnings=warnings, db=database, type=name, elements=elements)

@@ -6,8 +6,11 @@ import base64
 import binascii
 from dataclasses import dataclass, field
 
+from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.output import escape_bytes
 from fastkv.errors import FastKVError
+
+FIELD_TTLS = "the hash has fields with their own TTL, which fastkv does not support; remove them with HPERSIST"
 
 
 class BadImportError(FastKVError):
@@ -38,6 +41,9 @@ class Entry:
     """Warnings about this entry, such as ignored fields. Identical warnings are reported once, with a count."""
     db: int = 0
     """The key's database; 0 if the source has none."""
+    type: str = "string"
+    elements: Elements | None = None
+    """The contents of a collection, whose `value` is empty."""
 
 
 @dataclass(frozen=True, slots=True)

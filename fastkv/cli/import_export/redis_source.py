@@ -1,4 +1,4 @@
-"""Reads a running Redis with commands that every version and fork supports: SCAN, GET and PTTL."""
+"""Reads a running Redis with ordinary read commands, because replication and DUMP differ between versions."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ import os
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import count
 from typing import Any
 from urllib.parse import urlsplit
 
-from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
+from fastkv.cli.import_export.collection_reader import PAGE_SIZES, Argument, CollectionReader, ReplyError
+from fastkv.cli.import_export.elements import TYPES, Elements
+from fastkv.cli.import_export.records import FIELD_TTLS, BadImportError, Entry, Refused, incomplete, refused_key
 
 SCAN_COUNT = 1000
 MAX_PROBED_DATABASES = 1024
@@ -99,13 +101,15 @@ class RedisSource:
         return total
 
     def entries(self, databases: Iterable[int]) -> Iterator[Entry | Refused]:
-        """Yield every string key of the databases with its deadline. Keys of other types are refused."""
+        """Yield every key of the databases with its deadline."""
         numbers = count(1)
         for db in databases:
-            with self._open(db=db) as redis:
-                yield from self._entries(redis, db, numbers)
+            with self._open(db=db) as redis, closing(_Collections(self._open(db=db, protocol=2), db)) as collections:
+                yield from self._entries(redis, collections, db, numbers)
 
-    def _entries(self, redis: Any, db: int, numbers: Iterator[int]) -> Iterator[Entry | Refused]:
+    def _entries(
+        self, redis: Any, collections: _Collections, db: int, numbers: Iterator[int]
+    ) -> Iterator[Entry | Refused]:
         cursor = 0
         while True:
             with _redis_errors(self._url):
@@ -119,7 +123,10 @@ class RedisSource:
             for key, value, left_ms in zip(keys, replies[::2], replies[1::2], strict=True):
                 number = next(numbers)
                 if isinstance(value, Exception) and str(value).startswith("WRONGTYPE"):
-                    yield refused_key(number, key, "fastkv stores strings, and this key has another type", db)
+                    with _redis_errors(self._url):
+                        found = collections.read(number, key)
+                    if found is not None:
+                        yield found
                 elif errors := [reply for reply in (value, left_ms) if isinstance(reply, Exception)]:
                     cause = f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}"
                     yield refused_key(number, key, cause, db)
@@ -128,6 +135,76 @@ class RedisSource:
                     yield Entry(number, key, value, expires_at=expires_at, db=db)
             if not cursor:
                 return
+
+
+class _Collections:
+    """Reads collections on a connection of its own, because a reconnecting client would silently lose a WATCH."""
+
+    def __init__(self, redis: Any, db: int) -> None:
+        self._connection = redis.connection_pool.make_connection()
+        self._db = db
+        self._has_field_ttls = True
+
+    def close(self) -> None:
+        self._connection.disconnect()
+
+    def read(self, number: int, key: bytes) -> Entry | Refused | None:
+        """Return one state of a collection, or None if the key no longer exists."""
+        try:
+            for page_size in PAGE_SIZES:
+                watched = self._watch(key)
+                kind, left_ms = self._call("TYPE", key).decode(), self._call("PTTL", key)
+                expires_at = None if left_ms == NO_DEADLINE else time.time() + left_ms / 1000
+                if kind == "none" or left_ms == NO_KEY:
+                    return None
+                if kind not in TYPES:
+                    return refused_key(number, key, f"fastkv cannot import the type {kind}", self._db)
+                reader = CollectionReader(self._call, key, page_size)
+                elements = reader.read(kind)
+                if elements is None or (watched and not reader.was_atomic and self._has_changed()):
+                    continue
+                if kind == "hash" and self._any_field_expires(key, elements):
+                    return refused_key(number, key, FIELD_TTLS, self._db)
+                unchecked = "Redis denies WATCH, so a change to the collection while it was read would go unnoticed"
+                warnings = () if watched or reader.was_atomic else (unchecked,)
+                return Entry(number, key, b"", None, expires_at, False, warnings, self._db, kind, elements)
+        except ReplyError as error:
+            return refused_key(number, key, f"Redis refused to read it: {error}", self._db)
+        cause = "the collection changed during every attempt to read it; pause its writers, or import an RDB file"
+        return refused_key(number, key, cause, self._db)
+
+    def _call(self, *command: Argument) -> Any:
+        from redis import ResponseError
+
+        self._connection.send_command(*command)
+        try:
+            return self._connection.read_response()
+        except ResponseError as error:
+            raise ReplyError(str(error)) from None
+
+    def _watch(self, key: bytes) -> bool:
+        try:
+            self._call("UNWATCH")
+            self._call("WATCH", key)
+        except ReplyError:
+            return False
+        return True
+
+    def _has_changed(self) -> bool:
+        self._call("MULTI")
+        return self._call("EXEC") is None
+
+    def _any_field_expires(self, key: bytes, elements: Elements) -> bool:
+        try:
+            return self._has_field_ttls and any(
+                max(self._call("HPTTL", key, "FIELDS", len(rows), *(row[0] for row in rows)), default=-1) >= 0
+                for rows in elements.chunks()
+            )
+        except ReplyError as error:
+            if "unknown command" not in str(error):
+                raise
+            self._has_field_ttls = False
+            return False
 
 
 def _check_address(url: str) -> None:

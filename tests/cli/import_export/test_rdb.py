@@ -1,9 +1,10 @@
-"""The files that a real Redis saves: strings are read, all else is walked through, and damage is noticed."""
+"""The files that a real Redis saves: every encoding is read, and corruption is detected."""
 
 from __future__ import annotations
 
 import io
 import random
+import struct
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -11,14 +12,16 @@ from pathlib import Path
 
 import pytest
 
+from fastkv.cli.import_export.collection_reader import CollectionReader
 from fastkv.cli.import_export.rdb import read_rdb
-from fastkv.cli.import_export.records import BadImportError, Entry, Refused
+from fastkv.cli.import_export.records import FIELD_TTLS, BadImportError, Entry, Refused
 from tests.api.redis.real_redis import RealRedis, installed
+from tests.e2e.cluster import eventually
+from tests.e2e.redis_collections import raw_redis
 
 pytestmark = installed
 
 LONG = "x" * 10_000
-"""With it, Redis keeps a collection in its other form."""
 
 
 @pytest.fixture
@@ -60,19 +63,82 @@ def test_keys_keep_their_remaining_ttl(redis: RealRedis, monkeypatch: pytest.Mon
     assert {key: entry.ttl_s for key, entry in read(data)[0].items()} == {b"soon": 50, b"stays": None}
 
 
-def test_what_fastkv_cannot_store_is_named(redis: RealRedis) -> None:
-    makers = {"list": "rpush {} {}", "set": "sadd {} {}", "sorted set": "zadd {} 1.5 {}", "hash": "hset {} f {}"}
-    makers["stream"] = "xadd {} * f {}"
-    commands, expected = [], []
-    for name, maker in makers.items():
-        for member in ("1", "ab", LONG):
-            key = f"{maker[:4]}-{len(member)}"
-            commands.append(maker.format(key, member))
-            expected.append(f"'{key}': fastkv stores strings, and this is a {name}")
-    commands += ["xgroup create xadd-1 g 0", "xreadgroup group g c streams xadd-1 >"]
+def test_functions_are_skipped_and_keys_keep_their_database(redis: RealRedis) -> None:
     redis(b"function", b"load", b"#!lua name=l\nredis.register_function('f', function() end)")
-    entries, refused = read(saved(redis, *commands, "set k v", "select 1", "set other v"))
-    assert ({key: entry.db for key, entry in entries.items()}, refused) == ({b"k": 0, b"other": 1}, sorted(expected))
+    entries, refused = read(saved(redis, "set k v", "select 1", "rpush other v"))
+    assert ({key: entry.db for key, entry in entries.items()}, refused) == ({b"k": 0, b"other": 1}, [])
+
+
+def string(data: bytes) -> bytes:
+    return b"\x80" + len(data).to_bytes(4, "big") + data
+
+
+def ziplist(*entries: bytes) -> bytes:
+    body, previous = b"", 0
+    for entry in entries:
+        stored = (bytes([previous]) if previous < 254 else b"\xfe" + previous.to_bytes(4, "little")) + entry
+        body, previous = body + stored, len(stored)
+    return string(struct.pack("<IIH", 11 + len(body), 10 + len(body) - previous, len(entries)) + body + b"\xff")
+
+
+def listpack(*cells: bytes) -> bytes:
+    body = b"".join(bytes([0x80 | len(cell)]) + cell + bytes([len(cell) + 1]) for cell in cells)
+    return string(struct.pack("<IH", 7 + len(body), len(cells)) + body + b"\xff")
+
+
+def file_with(record: bytes) -> bytes:
+    return b"REDIS0009" + record[:1] + b"\x01k" + record[1:] + b"\xff" + bytes(8)
+
+
+ZIPLIST = ziplist(
+    b"\x01a", b"\x41\x2c" + b"b" * 300, b"\x80\0\0\x40\0" + b"c" * 16_384, b"\xf1", b"\xfd", b"\xfe\x80",
+    b"\xc0\0\x80", b"\xf0\0\0\x80", b"\xd0\0\0\0\x80", b"\xe0" + bytes(7) + b"\x80",
+)  # fmt: skip
+STREAM_ID = struct.pack(">QQ", 5, 1)
+STREAM = b"\x01" + string(STREAM_ID) + listpack(b"1", b"0", b"1", b"f", b"0", b"2", b"0", b"0", b"v", b"4") + b"\1\5\1"
+PENDING = b"\x01" + STREAM_ID + (1000).to_bytes(8, "little") + b"\x03\x01\x01c" + bytes(8)
+OLD_RECORDS = {
+    "linked list": b"\x01\x02\x01a\xc0\x07",
+    "ziplist": b"\x0a" + ZIPLIST,
+    "quicklist": b"\x0e\x02" + ZIPLIST + ZIPLIST,
+    "plain node": b"\x12\x02\x01\x03big\x02" + listpack(b"a"),
+    "text scores": b"\x03\x03\x01a\xff\x01b\x031.5\x01c\xfe",
+    "zset ziplist": b"\x0c" + ziplist(b"\x01a", b"\x031.5", b"\x01b", b"\xf3"),
+    "zipmap": b"\x09" + string(b"\x02\x01f\x01\x02v..\x01g\x02\x00ww\xff"),
+    "hash ziplist": b"\x0d" + ziplist(b"\x01f", b"\xf3"),
+    "stream 1": b"\x0f" + STREAM + b"\x01\x01g\x05\x01" + PENDING + b"\x01" + STREAM_ID,
+}
+
+
+@pytest.mark.parametrize("name", OLD_RECORDS)
+def test_older_encodings_are_read_as_redis_reads_them(tmp_path: Path, name: str) -> None:
+    data = file_with(OLD_RECORDS[name])
+    (tmp_path / "dump.rdb").write_bytes(data)
+    entry = read(data)[0][b"k"]
+    with closing(RealRedis(tmp_path)) as redis, raw_redis(f"unix://{tmp_path}/redis.sock") as call:
+        eventually(lambda: redis(b"exists", b"k") == b":1\r\n", within_s=60, what="Redis to load the file")
+        expected = list(CollectionReader(call, b"k").read(entry.type) or ())
+    if entry.type == "zset":
+        expected = [(member, repr(float(score)).encode()) for member, score in expected]
+    if entry.type == "stream":      # Redis estimates how many entries the group has read
+        expected[2] = (*expected[2][:3], b"-1")
+    assert list(entry.elements or ()) == expected != []
+
+
+def test_the_encodings_of_redis_7_2_are_read() -> None:
+    assert list(read(file_with(b"\x14" + listpack(b"a", b"b")))[0][b"k"].elements or ()) == [(b"a",), (b"b",)]
+    record = b"\x15" + STREAM + b"\5\1\0\0\x09" + b"\x01\x01g\x05\x01\x08" + PENDING + bytes(8) + b"\x01" + STREAM_ID
+    assert list(read(file_with(record))[0][b"k"].elements or ()) == [
+        (b"entry", b"5-1", b"f", b"v"), (b"state", b"5-1", b"9", b"0-0"), (b"group", b"g", b"5-1", b"8"),
+        (b"consumer", b"g", b"c"), (b"pending", b"g", b"c", b"5-1", b"1000", b"3"),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "record", [b"\x16\1\1f\1v" + bytes(8), b"\x18" + bytes(8) + b"\1\1\1f\1v", b"\x19" + bytes(8) + listpack(b"f")]
+)
+def test_a_hash_with_field_ttls_is_refused(record: bytes) -> None:
+    assert read(file_with(record)) == ({}, [f"'k': {FIELD_TTLS}"])
 
 
 def test_any_corruption_is_detected(redis: RealRedis) -> None:
@@ -83,7 +149,7 @@ def test_any_corruption_is_detected(redis: RealRedis) -> None:
     for each in broken:
         with pytest.raises(BadImportError):
             read(each)
-    assert list(read(data[:-8] + bytes(8))[0]) == [b"k"], "a file may have no checksum"
+    assert set(read(data[:-8] + bytes(8))[0]) == {b"k", b"l", b"s"}, "a file may have no checksum"
 
 
 @pytest.mark.parametrize("mark", [b"\xf4\x05\x01\x00", b"\xfa\x09slot-info\x055,1,0"], ids=["redis", "valkey"])

@@ -17,7 +17,7 @@ from tests.e2e.cluster import eventually, running_cluster
 pytestmark = [pytest.mark.e2e, installed]
 
 
-def test_strings_keep_their_ttl_and_other_types_are_reported(tmp_path) -> None:
+def test_keys_keep_their_ttl(tmp_path) -> None:
     redis = RealRedis(tmp_path)
     address = f"unix://{tmp_path}/redis.sock"
     try:
@@ -27,8 +27,7 @@ def test_strings_keep_their_ttl_and_other_types_are_reported(tmp_path) -> None:
             redis(b"set", b"session", b"s", b"ex", b"1000")
             redis(b"rpush", b"jobs", b"1")
             status, out, errors = fastkv(node, "import", address)
-            assert (status, out) == (1, b"2,501 new, 0 replaced, 0 unchanged, 1 refused\n")
-            assert "'jobs': fastkv stores strings" in errors
+            assert (status, out) == (0, b"2,502 new, 0 replaced, 0 unchanged, 0 refused\n"), errors
             with connect(node.endpoint) as kv:
                 assert {item.key: item.value for item in kv.scan("n:")} == {
                     b"n:%d" % number: b"\xff%d" % number for number in range(2500)

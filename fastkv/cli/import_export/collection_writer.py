@@ -1,0 +1,170 @@
+"""Replaces a key with a collection, so that other clients see either the old value or all of the new one.
+
+A small collection is written in one transaction. Any other is built under a temporary key that expires, and then
+renamed. An interrupted attempt is never continued, because its last request may or may not have been executed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import secrets
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import groupby
+
+from xxhash import xxh3_128_intdigest
+
+from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
+from fastkv.cli.import_export.elements import Elements, Row, parse_id
+from fastkv.cli.import_export.records import Entry
+from fastkv.cli.import_export.resp_client import Command, Connection, Interrupted, RespClient
+from fastkv.codec import MAX_KEY_BYTES
+from fastkv.errors import PreconditionFailed
+
+TEMPORARY_TTL_MS = 600_000
+"""Renewed by every request, so only the temporary key of a killed import expires."""
+MAX_COMMIT_ATTEMPTS = 100
+ADD_COMMANDS = {"list": "RPUSH", "set": "SADD", "hash": "HSET", "zset": "ZADD"}
+TOO_OLD = "collections require cluster protocol version 8: upgrade all nodes, and import again"
+
+
+class CollectionWriter:
+    """Compares and writes collections. Its methods raise ReplyError if the cluster refuses one."""
+
+    def __init__(self, client: RespClient) -> None:
+        self._client = client
+        self._too_old = False
+
+    async def is_stored(self, entry: Entry) -> bool:
+        """Return whether the key has the same elements as the entry."""
+
+        def compare(connection: Connection) -> bool:
+            stored = CollectionReader(connection.call, entry.key).read(entry.type)
+            return stored is not None and _digest(entry.type, stored) == _digest(entry.type, entry.elements or ())
+
+        return await asyncio.wrap_future(self._client.threads.submit(self._client.run, entry.db, compare))
+
+    async def put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
+        """Write a collection, whose TTL `left_s` returns. Raises PreconditionFailed if the key has a lease."""
+        await asyncio.wrap_future(self._client.threads.submit(self._put, entry, left_s))
+
+    def _put(self, entry: Entry, left_s: Callable[[], float | None]) -> None:
+        if self._too_old:
+            raise ReplyError(TOO_OLD)
+        abandoned: list[bytes] = []
+        try:
+            self._client.run(entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True)
+        except ReplyError as error:
+            if "until all nodes of the cluster are upgraded" not in str(error) and "unknown command" not in str(error):
+                raise
+            self._too_old = True
+            raise ReplyError(TOO_OLD) from None
+
+    def _write(
+        self, connection: Connection, entry: Entry, left_s: Callable[[], float | None], abandoned: list[bytes]
+    ) -> None:
+        """Make one attempt. `abandoned` collects the temporary keys of all attempts."""
+        key, elements = entry.key, entry.elements
+        assert elements is not None
+        if entry.type != "stream" and elements.chunk_count == 1:    # a stream's commands can fail one by one
+            add = _add(entry.type, key, elements)
+            self._commit(connection, entry, lambda: [("DEL", key), add, _expire(key, left_s())])
+            return
+        suffix = b".importing-" + secrets.token_hex(8).encode()
+        temporary = key[: MAX_KEY_BYTES - len(suffix)] + suffix       # permissions for a prefix cover it
+        if abandoned:
+            connection.call("DEL", *abandoned)
+        abandoned.append(temporary)
+        try:
+            self._build(connection, temporary, entry.type, elements)
+            self._commit(connection, entry, lambda: [_expire(temporary, left_s()), ("RENAME", temporary, key)])
+        except (ReplyError, PreconditionFailed):
+            with suppress(ReplyError, Interrupted):     # it expires anyway
+                connection.call("DEL", temporary)
+            raise
+
+    def _build(self, connection: Connection, key: bytes, kind: str, elements: Elements) -> None:
+        requests: Iterable[list[Command]] = ([_add(kind, key, rows)] for rows in elements.chunks())
+        if kind == "stream":
+            requests = (list(chunk) for chunk in Elements(_stream_commands(key, elements)).chunks())
+        for number, commands in enumerate(requests):
+            self._client.check_open()
+            replies = connection.transaction([("EXISTS", key), *commands, ("PEXPIRE", key, TEMPORARY_TTL_MS)])
+            if number and replies and not replies[0]:
+                raise Interrupted("the temporary key expired or was deleted")
+
+    def _commit(self, connection: Connection, entry: Entry, commands: Callable[[], list[Command]]) -> None:
+        for _ in range(MAX_COMMIT_ATTEMPTS):
+            connection.call("WATCH", entry.key)
+            if self._client.lookup(entry.db, entry.key).lease:
+                connection.call("UNWATCH")
+                raise PreconditionFailed("the key was attached to a lease during the import")
+            if connection.transaction(commands()) is not None:
+                return
+        raise ReplyError(f"another client changed the key during each of {MAX_COMMIT_ATTEMPTS} attempts")
+
+
+def _add(kind: str, key: bytes, rows: Iterable[Row]) -> Command:
+    return [ADD_COMMANDS[kind], key, *(cell for row in rows for cell in (row[::-1] if kind == "zset" else row))]
+
+
+def _expire(key: bytes, left_s: float | None) -> Command:
+    return ("PERSIST", key) if left_s is None else ("PEXPIRE", key, max(1, round(left_s * 1000)))
+
+
+def _stream_commands(key: bytes, elements: Elements) -> Iterator[Row]:
+    """Yield the commands that create a stream.
+
+    XCLAIM can only make an existing entry pending. So a pending entry that was trimmed or deleted gets a placeholder,
+    which is removed in the same way.
+    """
+
+    def rows(tag: bytes) -> Iterator[Row]:
+        return (row[1:] for row in elements if row[0] == tag)
+
+    yield b"XGROUP", b"CREATE", key, b"", b"0", b"MKSTREAM"       # a stream may be empty
+    yield b"XGROUP", b"DESTROY", key, b""
+    pending = ((b"%d-%d" % each,) for each in sorted({parse_id(row[2]) for row in rows(b"pending")}))
+    first_id, last_trimmed, deleted = None, None, []
+    for _, same in groupby(heapq.merge(rows(b"entry"), pending, key=_id_of), _id_of):
+        found = list(same)
+        for entry in [row for row in found if len(row) > 1]:
+            first_id = first_id or entry[0]
+            yield b"XADD", key, *entry
+        if len(found[0]) == 1:
+            yield b"XADD", key, found[0][0], b"", b""
+            if first_id is None:
+                last_trimmed = found[0][0]
+            else:
+                deleted.append(found[0][0])
+    for name, last_id, read in rows(b"group"):
+        yield b"XGROUP", b"CREATE", key, name, last_id, b"ENTRIESREAD", read
+    for group, name in rows(b"consumer"):
+        yield b"XGROUP", b"CREATECONSUMER", key, group, name
+    for group, name, entry_id, time_ms, count in rows(b"pending"):
+        yield b"XCLAIM", key, group, name, b"0", entry_id, b"TIME", time_ms, b"RETRYCOUNT", count, b"FORCE", b"JUSTID"
+    if last_trimmed is not None:
+        yield b"XTRIM", key, *((b"MINID", first_id) if first_id else (b"MAXLEN", b"0"))
+    yield from ((b"XDEL", key, entry_id) for entry_id in deleted)
+    for last_id, added, highest_deleted in rows(b"state"):
+        yield b"XSETID", key, last_id, b"ENTRIESADDED", added, b"MAXDELETEDID", highest_deleted
+
+
+def _id_of(row: Row) -> tuple[int, int]:
+    return parse_id(row[0])
+
+
+def _digest(kind: str, rows: Iterable[Row]) -> int:
+    """Return a hash of the elements. Their order counts only in a list, and delivery times do not count."""
+    total = 0
+    for position, row in enumerate(rows):
+        cells: object = row
+        if kind == "list":
+            cells = position, row
+        elif kind == "zset":
+            cells = row[0], float(row[1]) + 0.0
+        elif kind == "stream" and row[0] == b"pending":
+            cells = row[:4], row[5]
+        total += xxh3_128_intdigest(repr(cells).encode())
+    return total

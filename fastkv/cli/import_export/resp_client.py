@@ -1,0 +1,198 @@
+"""Blocking connections to the nodes' Redis API, which is the only one that has the elements of collections."""
+
+from __future__ import annotations
+
+import re
+import socket
+import threading
+from base64 import b64decode
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Self, TypeVar
+
+from fastkv.cli.client_factory import client_tls, credentials
+from fastkv.cli.import_export.collection_reader import Argument, ReplyError
+from fastkv.client import Client, Item
+from fastkv.client.addresses import Address, parse_endpoints
+from fastkv.client.settings import PASSWORD_CHECK_S
+from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
+
+T = TypeVar("T")
+Command = Sequence[Argument]
+
+THREADS = 16
+MAX_ATTEMPTS = 8
+TEMPORARY = re.compile(r"(EXECABORT [^:]*: )?(LOADING|NOTDONE|UNCERTAIN) ")
+
+
+class Interrupted(Exception):
+    """A request failed for a temporary reason, and may have been executed."""
+
+
+class Connection:
+    """A connection to one database of one node."""
+
+    def __init__(self, stream: socket.socket) -> None:
+        self._socket = stream
+        self._input = stream.makefile("rb")
+        self.db = 0
+
+    def close(self) -> None:
+        """Close the socket."""
+        self._input.close()
+        self._socket.close()
+
+    def call(self, *command: Argument) -> Any:
+        """Execute a command. Raises ReplyError or Interrupted."""
+        return self._pipeline([command])[0]
+
+    def transaction(self, commands: Sequence[Command]) -> list[Any] | None:
+        """Execute commands atomically. Return their replies, or None if a watched key has changed."""
+        replies: list[Any] | None = self._pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+        _raise_errors(replies or [])
+        return replies
+
+    def _pipeline(self, commands: Sequence[Command]) -> list[Any]:
+        parts = []
+        for command in commands:
+            parts.append(b"*%d\r\n" % len(command))
+            for argument in command:
+                data = argument if isinstance(argument, bytes) else str(argument).encode()
+                parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
+        try:
+            self._socket.sendall(b"".join(parts))
+            replies = [self._read() for _ in commands]
+        except OSError as error:
+            raise Interrupted(str(error)) from None
+        _raise_errors(replies)
+        return replies
+
+    def _read(self) -> Any:
+        line = self._input.readline()
+        kind, text = line[:1], line[1:-2]
+        if not line.endswith(b"\r\n") or kind not in b"+-:$*":
+            raise ConnectionError("the node closed the connection")
+        if kind in b"+-":
+            return text if kind == b"+" else ReplyError(text.decode(errors="replace"))
+        number = int(text)
+        if kind == b":" or number < 0:
+            return number if kind == b":" else None
+        if kind == b"*":
+            return [self._read() for _ in range(number)]
+        data = self._input.read(number + 2)
+        if len(data) < number + 2:
+            raise ConnectionError("the node closed the connection")
+        return data[:-2]
+
+
+def _raise_errors(replies: list[Any]) -> None:
+    for reply in replies:
+        if isinstance(reply, ReplyError):
+            raise Interrupted(str(reply)) if TEMPORARY.match(str(reply)) else reply
+
+
+class RespClient:
+    """Threads with one connection each, which use the command's TLS options and credentials. Connects on demand."""
+
+    def __init__(self, endpoints: str, timeout_s: float) -> None:
+        self.threads = ThreadPoolExecutor(THREADS)
+        self._addresses = list(parse_endpoints(endpoints))
+        self._timeout_s = timeout_s
+        self._tls, self._credentials = client_tls(), credentials()
+        self._endpoints = endpoints
+        self._clients: dict[int, Client] = {}
+        self._clients_lock = threading.Lock()
+        self._connections: dict[int, Connection] = {}
+        self._knows_members = False
+        self._closed = threading.Event()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._closed.set()
+        self.threads.shutdown(cancel_futures=True)
+        for connection in self._connections.values():
+            connection.close()
+        for client in self._clients.values():
+            client.close()
+
+    def check_open(self) -> None:
+        """Raise Unavailable if the command is ending, so that a long task stops."""
+        if self._closed.is_set():
+            raise Unavailable("the command was interrupted")
+
+    def lookup(self, db: int, key: bytes) -> Item:
+        """Return a key's current revision, type and expiry."""
+        return self._native(db).get(key)
+
+    def _native(self, db: int) -> Client:
+        with self._clients_lock:
+            if db not in self._clients:
+                self._clients[db] = Client(
+                    self._endpoints, timeout=self._timeout_s, tls=self._tls or False, credentials=self._credentials,
+                    db=db,
+                )  # fmt: skip
+            return self._clients[db]
+
+    def run(self, db: int, task: Callable[[Connection], T], *, writes: bool = False) -> T:
+        """Run a task on this thread's connection. If it is interrupted, run it again from its start on a new one."""
+        for attempt in range(MAX_ATTEMPTS):
+            self.check_open()
+            try:
+                connection = self._connections.get(threading.get_ident()) or self._connect(attempt)
+                if connection.db != db:
+                    connection.call("SELECT", db)
+                    connection.db = db
+                return task(connection)
+            except Interrupted as error:
+                cause = str(error)
+                self._disconnect()
+                self._closed.wait(min(0.05 * 2**attempt, self._timeout_s / 4))
+            except ReplyError:
+                self._disconnect()      # it may still watch a key
+                raise
+        failure = f"a collection could not be {'written' if writes else 'read'} in {MAX_ATTEMPTS} attempts: {cause}"
+        raise OutcomeUnknown(failure) if writes else Unavailable(failure)
+
+    def _disconnect(self) -> None:
+        if connection := self._connections.pop(threading.get_ident(), None):
+            connection.close()
+
+    def _connect(self, attempt: int) -> Connection:
+        """Connect to the first node that responds. Each attempt starts with another node."""
+        addresses, causes = self._find_members(), []
+        first = attempt % len(addresses)
+        for address in addresses[first:] + addresses[:first]:
+            try:
+                return self._open(address)
+            except (OSError, Interrupted) as error:
+                self._disconnect()
+                causes.append(f"{address}: {error}")
+        raise Interrupted("; ".join(causes))
+
+    def _find_members(self) -> list[Address]:
+        """Return the endpoints, followed by the other members if the user may read the status."""
+        if not self._knows_members:
+            try:
+                nodes = self._native(0).status()["nodes"].values()
+                members = [Address.parse(node["address"]) for node in nodes]
+            except (RequestError, NotDone):
+                members = []
+            self._addresses, self._knows_members = list(dict.fromkeys(self._addresses + members)), True
+        return self._addresses
+
+    def _open(self, address: Address) -> Connection:
+        stream = socket.create_connection((address.host, address.port), self._timeout_s)
+        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._tls is not None:
+            stream = self._tls.context().wrap_socket(stream, server_hostname=address.host)
+        stream.settimeout(self._timeout_s + PASSWORD_CHECK_S)
+        connection = self._connections[threading.get_ident()] = Connection(stream)
+        scheme, _, secret = self._credentials.partition(b" ")
+        if secret:
+            try:
+                connection.call("AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
+            except ReplyError:
+                connection.call("PING")     # succeeds if the cluster needs no credentials
+        return connection
