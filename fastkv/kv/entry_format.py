@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from fastkv._core.codes import Kind, LeaseOp
+from fastkv._core.codes import PRIVATE_DB, Kind, LeaseOp
+from fastkv._core.internal_key import split_key
 from fastkv._core.log.as_user import command_of
 from fastkv._core.log.command import decode_command
 from fastkv._core.log.entry import Entry
 from fastkv._core.operations import OPERATIONS, Argument
+from fastkv._core.state.effects import EffectKind, decode_effects
 from fastkv.wire.client import appended_bytes
 from fastkv.wire.counter import decode_number
 
@@ -54,6 +56,14 @@ class Description:
     value: bytes = b""
     compare: int | None = None
     db: int = 0
+    key_count: int = 0
+    """The number of keys that an entry of Redis commands changes. `key` is the first of them."""
+
+
+def _changed_keys(body: bytes) -> list[tuple[int, bytes]]:
+    """Return the databases and keys that an entry of Redis commands changes, without the pages of collections."""
+    changed = dict.fromkeys(key for kind, key, _ in decode_effects(body) if kind < EffectKind.EFFECT_EVENT)
+    return [(db, key) for db, key in map(split_key, changed) if db != PRIVATE_DB]
 
 
 def describe(entry: Entry) -> Description:
@@ -61,6 +71,10 @@ def describe(entry: Entry) -> Description:
     if entry.kind == Kind.ENTRY_AS_USER:
         return describe(Entry(*command_of(entry.body)))
     name = NAMES.get(entry.kind, f"kind {entry.kind}")
+    if entry.kind == Kind.ENTRY_EFFECTS:
+        keys = _changed_keys(entry.body)
+        db, key = keys[0] if keys else (0, b"")
+        return Description(name, len(entry.body), key, db=db, key_count=len(keys))
     if entry.kind not in _ARGUMENTS:
         return Description(name, len(entry.body))
     command = decode_command(entry.kind, entry.body)

@@ -28,7 +28,8 @@ def describe_entries(segments: Iterable[Segment]) -> list[dict[str, Any]]:
     """Describe each entry as `{"index", "term", "kind", "bytes"}`.
 
     A write also has `key` (or `key_base64`) and `value_bytes`, and `if_revision` if it is conditional. It has `db`
-    unless it is in database 0.
+    unless it is in database 0. An entry of Redis commands has the first key that it changes, and their number in
+    `keys`.
     """
     entries = []
     for segment in segments:
@@ -39,7 +40,7 @@ def describe_entries(segments: Iterable[Segment]) -> list[dict[str, Any]]:
                 line["db"] = summary.db
             if summary.key:
                 line.update(_as_text(summary.key))
-                line["value_bytes"] = len(summary.value)
+                line.update({"keys": summary.key_count} if summary.key_count else {"value_bytes": len(summary.value)})
             if summary.compare is not None:
                 line["if_revision"] = summary.compare
             entries.append(line)

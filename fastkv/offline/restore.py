@@ -31,7 +31,7 @@ from typing import Any
 import lmdb
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.codes import LEASE_OWNER_MIN_VERSION
+from fastkv._core.codes import LEASE_OWNER_MIN_VERSION, Kind
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
 from fastkv.file_kinds import BBOLT, identify_file
@@ -47,6 +47,7 @@ from fastkv.offline.etcd_source import EtcdSource
 from fastkv.offline.postgres_source import PostgresSource, open_source
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
+from fastkv.raft_log_types import Segment
 from fastkv.storage.archive_read import ArchivedLog, find_runs
 from fastkv.storage.backup_file import Backup, Progress, copy_state, no_progress, read_backup, verify_state
 from fastkv.storage.directory import DataDirectory
@@ -399,12 +400,10 @@ class _Replay:
         machine = self._machine
         try:
             for segment in log.entries(first, last):
-                at = segment.first_index
-                while at <= segment.last_index and machine.revision != revision:
-                    # An entry adds at most one to the revision, so this many cannot overshoot it.
-                    count = segment.last_index - at + 1 if revision is None else revision - machine.revision
-                    stop = min(segment.last_index, at + count - 1)
-                    at = machine.apply(segment, at, stop, None) + 1
+                if revision is None:
+                    self._apply(segment)
+                else:
+                    self._apply_until(segment, revision)
                 self._maybe_checkpoint()
                 progress(machine.applied_index - first + 1, last - first + 1)
                 if machine.revision == revision:
@@ -419,6 +418,25 @@ class _Replay:
         finally:
             machine.close()
             self._store.close()
+
+    def _apply(self, segment: Segment) -> None:
+        at = segment.first_index
+        while at <= segment.last_index:
+            at = self._machine.apply(segment, at, segment.last_index, None) + 1
+
+    def _apply_until(self, segment: Segment, revision: int) -> None:
+        """Apply entries up to a revision. Raises RestoreRefused if it is in the middle of an entry."""
+        machine, at = self._machine, segment.first_index
+        # Only an entry of Redis commands can add more than one to the revision.
+        has_effects = any(entry.kind == Kind.ENTRY_EFFECTS for entry in segment.batch.entries())
+        while at <= segment.last_index and (before := machine.revision) != revision:
+            count = 1 if has_effects else revision - before
+            at = machine.apply(segment, at, min(segment.last_index, at + count - 1), None) + 1
+            if machine.revision > revision:
+                raise RestoreRefused(
+                    f"revision {revision} is one of several that Redis commands committed together in entry {at - 1}: "
+                    f"pass --to-revision {before} or {machine.revision}"
+                )
 
     def _maybe_checkpoint(self) -> None:
         if self._machine.checkpoint_due:

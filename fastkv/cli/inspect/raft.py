@@ -95,6 +95,8 @@ def _show(log: dict[str, Any]) -> None:
 def _cells(entry: dict[str, Any], log: dict[str, Any]) -> list[str]:
     key = shortened(text_of(entry, "key"))
     notes = [f"database {entry['db']}"] if "db" in entry else []
+    if entry.get("keys", 0) > 1:
+        notes.append(f"{entry['keys']:,} keys")
     if "if_revision" in entry:
         notes.append(f"only at revision {entry['if_revision']}")
     if log.get("commit_index") is not None and entry["index"] > log["commit_index"]:
