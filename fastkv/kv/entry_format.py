@@ -62,7 +62,11 @@ class Description:
 
 def _changed_keys(body: bytes) -> list[tuple[int, bytes]]:
     """Return the databases and keys that an entry of Redis commands changes, without the pages of collections."""
-    changed = dict.fromkeys(key for kind, key, _ in decode_effects(body) if kind < EffectKind.EFFECT_EVENT)
+    try:
+        effects = decode_effects(body)
+    except ValueError:      # the state machine applies nothing of an invalid entry
+        return []
+    changed = dict.fromkeys(key for kind, key, _ in effects if kind < EffectKind.EFFECT_EVENT)
     return [(db, key) for db, key in map(split_key, changed) if db != PRIVATE_DB]
 
 

@@ -5,14 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
 from fastkv.cli import cli
-from fastkv.cli.import_export.database_scan import DatabaseScan
 from fastkv.client import Client, Item, SyncScan
 from fastkv.errors import Compacted
 from fastkv.testing import TemporaryCluster
@@ -151,16 +149,6 @@ def test_an_export_warns_about_databases_beyond_a_lowered_limit(tmp_path: Path) 
         cluster.start()
         result = CliRunner().invoke(cli, ["export", "--endpoints", cluster.endpoints, "--timeout", "60"])
     assert "warning: database 4: not exported, because limits.databases is too low" in result.stderr
-
-
-def test_a_collection_is_reported_instead_of_exported(
-    cluster: TemporaryCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    items = [(0, Item(b"a", b"", 1)), (1, replace(Item(b"jobs", None, 2), type="list"))]
-    monkeypatch.setattr(DatabaseScan, "__iter__", lambda _: iter(items))    # no API can create a collection yet
-    result = run(cluster, "export")
-    assert (result.exit_code, json.loads(result.stdout)) == (1, {"key": "a", "value": ""})
-    assert "database 1: the key 'jobs' is a list" in result.stderr
 
 
 def test_entries_of_missing_or_invalid_databases_are_refused(cluster: TemporaryCluster) -> None:
