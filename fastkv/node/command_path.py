@@ -414,6 +414,7 @@ class CommandPath:
         """Fail all pending requests at shutdown."""
         self._handle_applied()
         self._leader.stop()
+        self.ingress.fail_paused_reads(Status.SHUTTING_DOWN)
         self.ingress.take_writes().waiters.fail(Status.SHUTTING_DOWN)
         unsent, self._unsent = self._unsent, []
         for pending in unsent:

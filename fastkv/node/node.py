@@ -371,6 +371,7 @@ class Node:
             self._take_requests()
         if self._applier.committed:
             self._applier.apply_pending()
+        self.commands.ingress.resume_reads()
         self.commands.advance(self.now)
         self._reads.start(self.now)
         turns = 0       # in a cluster of one, a postponed read starts another round immediately

@@ -15,6 +15,8 @@ cdef class CommandIngress:
     cdef CommandBatch reads             # the open batch of `read_round`
     cdef object read_round
     cdef object read_time
+    cdef object paused                  # the jobs that wait for a later slice, oldest first
+    cdef Py_ssize_t read_work           # of all reads; each pump subtracts one slice
     cdef public bint wakes              # whether a request for the leader wakes the node
 
     # Return the open batch to which to add a request, or None if requests are refused; `refusal` then has the Status.

@@ -16,11 +16,14 @@ from fastkv._core.redis.requests cimport CommandBatch, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.memtable cimport PREFETCH_BATCH
 
+from collections import deque
+
 from fastkv._core.redis.errors import KeyExpired
 from fastkv._core.state.store_lookup import WouldBlock
 
 cdef enum:
     MAX_EXPIRY_WAIT_MS = 5000
+    MAX_OWED_SLICES = 5
 
 
 @cython.final
@@ -29,7 +32,7 @@ cdef class CommandIngress:
 
     def __init__(self, Ingress ingress not None, Engine engine not None, read_time):
         self.ingress, self.engine, self.read_time = ingress, engine, read_time
-        self.writes, self.wakes = CommandBatch(), True
+        self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
 
     cpdef int refusal(self, bint writes) noexcept:
         """Return the Status with which a request is refused now, or OK."""
@@ -73,6 +76,23 @@ cdef class CommandIngress:
             job.serve()
         self.ingress.wake()         # so that the node flushes the replies
 
+    def resume_reads(self):
+        """Start the slice that all reads share until the next pump, and give the paused jobs their turns."""
+        # A long request also uses up the next slices, so that timers run and heartbeats go out before another one.
+        self.read_work = max(0, min(self.read_work, MAX_OWED_SLICES * SLICE_WORK) - SLICE_WORK)
+        if self.ingress.refuse_reads:
+            self.fail_paused_reads(self.ingress.refuse_reads)
+        for _ in range(len(self.paused)):
+            if self.read_work < SLICE_WORK:
+                self.paused.popleft().serve()
+        if self.paused:
+            self.ingress.wake()
+
+    def fail_paused_reads(self, uint16_t status):
+        """Fail the jobs that wait for a later slice."""
+        while self.paused:
+            self.paused.popleft().fail(status)
+
     @property
     def has_writes(self):
         """Whether the batch for the leader has requests."""
@@ -88,7 +108,7 @@ cdef class CommandIngress:
 cdef class ReadJob:
     """A closed batch of reads, or one read of it that waits for an expired key to be deleted.
 
-    A job that takes long continues in a later round.
+    A job that takes long continues in a later pump, after the others. A later state serves it equally well.
     """
 
     cdef CommandIngress owner
@@ -117,8 +137,9 @@ cdef class ReadJob:
         self.batch.waiters.update_clock()
         try:
             while cursor_left(&self.position.cursor):
-                if not self.stale and (engine.workspace.work >= SLICE_WORK or nbytes >= SLICE_BYTES):
-                    return ingress.add_read_task(self.serve, self.fail)
+                if self.owner.read_work + engine.workspace.work >= SLICE_WORK or nbytes >= SLICE_BYTES:
+                    self.owner.paused.append(self)
+                    return ingress.request_wake()
                 if not self.position.index % PREFETCH_BATCH:
                     engine.read_ahead(self.position, PREFETCH_BATCH, False)
                 engine.reply.length = 0
@@ -132,6 +153,7 @@ cdef class ReadJob:
         except WouldBlock as cold:
             ingress.table.defer(cold.args[0], self.serve, self.fail)
         finally:
+            self.owner.read_work += engine.workspace.work
             engine.reply.clear()
 
     cdef int postpone_next(self, uint64_t now_ms) except -1:

@@ -3,6 +3,7 @@ from enum import IntEnum
 from fastkv._core.state.keyspace import Keyspace
 
 MAX_REQUEST_S: float
+MAX_SLOWDOWN: float
 
 class OnExpired(IntEnum):
     DELETE_EXPIRED = 0

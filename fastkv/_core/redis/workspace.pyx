@@ -9,7 +9,7 @@ cimport cython
 from cpython.dict cimport PyDict_GetItemWithError
 from cpython.object cimport PyObject
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
-from posix.time cimport CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
+from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES
@@ -31,6 +31,10 @@ from fastkv._core.state.store_lookup import WouldBlock
 
 MAX_REQUEST_S = 0.5
 """The CPU time of one request. A busy leader keeps its followers for three times as long (docs/adr/0055)."""
+MAX_SLOWDOWN = 2.4
+"""On a starved machine or a slow disk, a request ends after this many times its CPU limit, so that BUSY covers it."""
+
+cdef double elapsed_deadline_s = 0  # of the running request
 
 cdef enum:
     CHECK_INTERVAL = 4096           # work between two readings of the clock
@@ -64,6 +68,12 @@ cdef inline Py_ssize_t size_of(object held) noexcept:
     if type(held) is Value:
         return len((<Value>held).data)
     return len(<bytes>held) if type(held) is bytes else 0
+
+
+cdef inline double read_clock(int clock) noexcept:
+    cdef timespec now
+    clock_gettime(clock, &now)
+    return now.tv_sec + now.tv_nsec / 1e9
 
 
 cdef inline Effect effect_of(uint8_t kind, bytes key, uint8_t event) noexcept:
@@ -225,13 +235,11 @@ cdef class Workspace(Pages):
         return 0
 
     cdef int check_time(self) except -1:
-        cdef timespec now
-        cdef double now_s
-        clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now)
-        now_s = now.tv_sec + now.tv_nsec / 1e9
+        global elapsed_deadline_s
+        cdef double cpu_s = read_clock(CLOCK_THREAD_CPUTIME_ID), now_s = read_clock(CLOCK_MONOTONIC)
         if not self.deadline_s:
-            self.deadline_s = now_s + MAX_REQUEST_S
-        if now_s > self.deadline_s:
+            self.deadline_s, elapsed_deadline_s = cpu_s + MAX_REQUEST_S, now_s + MAX_REQUEST_S * MAX_SLOWDOWN
+        if cpu_s > self.deadline_s or now_s > elapsed_deadline_s:
             raise Abort(b"ERR the request ran for more than %d ms and was aborted; split it" % (MAX_REQUEST_S * 1000))
         self.next_check = self.work + CHECK_INTERVAL
         return 0

@@ -401,6 +401,12 @@ def test_a_script_has_a_time_limit(local, monkeypatch, script):
     assert local("EVAL", "return redis.call('exists', 'k')", 0) == b":0\r\n"
 
 
+def test_the_elapsed_time_is_limited_too(local, monkeypatch):
+    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 3600)
+    monkeypatch.setattr(workspace, "MAX_SLOWDOWN", 1e-6)
+    assert b"was aborted" in local("EVAL", "for i = 1, 1e9 do end", 0)
+
+
 def test_compilation_and_conversion_have_a_time_limit(local, monkeypatch):
     monkeypatch.setattr(workspace, "MAX_REQUEST_S", 0.03)
     source = b"local a return a" + b" or a" * 100_000
