@@ -18,6 +18,7 @@ import psycopg
 from psycopg import sql
 
 from fastkv.kv.store import StoreUnavailable
+from fastkv.storage.postgres.elements_view import add_elements_view
 
 MIGRATIONS: tuple[str, ...] = (
     """
@@ -97,6 +98,8 @@ def prepare(connection: psycopg.Connection, schema: str) -> None:
         _add_primary_key(connection, table)
     if not has_table(connection, schema, "writer"):
         connection.execute(WRITER_TABLE)
+    if stored_format(connection, schema) >= EXTENDED_FORMAT:
+        add_elements_view(connection, schema)
 
 
 def _add_primary_key(connection: psycopg.Connection, table: str) -> None:
