@@ -283,6 +283,45 @@ paths:
                   - $ref: "#/components/schemas/Error"
                   - $ref: "#/components/schemas/Deleted"
         "507": {$ref: "#/components/responses/NoSpace"}
+  /elements/{key}:
+    parameters:
+      - $ref: "#/components/parameters/Key"
+    get:
+      tags: [keys]
+      operationId: elements
+      summary: List the elements of a Redis collection, with pagination
+      parameters:
+        - $ref: "#/components/parameters/Db"
+        - name: limit
+          in: query
+          description: The maximum number of elements; approximate for a hash or a set
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
+        - {name: cursor, in: query, description: The cursor from the previous page, schema: {type: string}}
+        - $ref: "#/components/parameters/Consistency"
+      responses:
+        "200":
+          description: One page, and the length of the whole collection
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: "#/components/schemas/Key"
+                  - type: object
+                    required: [type, length, elements, cursor]
+                    properties:
+                      type: {$ref: "#/components/schemas/KeyType"}
+                      length: {type: integer, minimum: 0}
+                      elements: {type: array, items: {$ref: "#/components/schemas/Element"}}
+                      cursor: {type: [string, "null"]}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/KeyNotFound"}
+        "409":
+          description: The key is a string, or no longer has the type of the cursor
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "429": {$ref: "#/components/responses/Overloaded"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /lease:
     get:
       tags: [keys]
@@ -1060,6 +1099,22 @@ components:
         value_base64: {$ref: "#/components/schemas/Base64"}
     KeyType:
       enum: [list, hash, set, zset, stream]
+    Element:
+      type: object
+      description: >-
+        position and value for a list, field and value for a hash, member for a set, position, member and score for a
+        sorted set, id and fields for a stream
+      properties:
+        position: {type: integer, minimum: 0}
+        field: {type: string}
+        field_base64: {$ref: "#/components/schemas/Base64"}
+        member: {type: string}
+        member_base64: {$ref: "#/components/schemas/Base64"}
+        value: {type: string}
+        value_base64: {$ref: "#/components/schemas/Base64"}
+        score: {oneOf: [{type: number}, {enum: [inf, -inf]}]}
+        id: {type: string}
+        fields: {type: array, description: Each has a field and a value, items: {type: object}}
     Numbers:
       type: object
       required: [revision, version]

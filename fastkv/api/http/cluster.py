@@ -17,6 +17,7 @@ ENDPOINTS = {
     "POST /kv/{key}": "increment a number or append to a value: incr, append",
     "GET /kv": "list keys: prefix, start, end, limit, reverse, keys_only, cursor, consistency, revision",
     "DELETE /kv": "delete all keys with a prefix: prefix",
+    "GET /elements/{key}": "list the elements of a Redis collection: limit, cursor, consistency",
     "GET /lease": "list leases",
     "POST /lease": "grant a lease: JSON {ttl}",
     "GET /lease/{id}": "show a lease and its keys",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from fastkv.api.http import cluster, console, delete_range, kv, leases, members, scan, txn, watch
+from fastkv.api.http import cluster, console, delete_range, elements, kv, leases, members, scan, txn, watch
 from fastkv.api.http.auth import authenticate
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
@@ -30,6 +30,7 @@ def _route(**handlers: tuple[str, Handler]) -> Route:
 
 KEY_PREFIX: Final = b"/kv/"
 KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", kv.post))
+ELEMENTS = _route(GET=("elements", elements.list_elements))
 LEASE = _route(
     GET=("lease_show", leases.lease),
     PUT=("lease_keep_alive", leases.keep_alive),
@@ -64,6 +65,8 @@ _SAFE: Final = frozenset({b"GET", b"HEAD"})
 def _find(path: bytes) -> Route | None:
     if path.startswith(KEY_PREFIX):
         return KEY
+    if path.startswith(elements.PREFIX):
+        return ELEMENTS
     if path.startswith(leases.PREFIX):
         return LEASE
     if not path.startswith(members.PREFIX):

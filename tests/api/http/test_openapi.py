@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from fastkv.api.http import cluster, kv, routes, scan, watch
+from fastkv.api.http import cluster, elements, kv, routes, scan, watch
 from fastkv.api.http.long_poll import MAX_WAIT_S, WAIT_S
 from fastkv.api.http.params import MAX_IDEMPOTENCY_KEY_BYTES, MAX_KEY_BYTES, MAX_LEASE, MAX_REVISION, MAX_TTL_S
 from fastkv.config.loader import NODE_ID
@@ -49,7 +49,7 @@ def test_the_document_has_the_routes_of_the_node() -> None:
 
 
 def test_operation_names_match_the_metrics() -> None:
-    every = [*routes.ROUTES.values(), routes.KEY, routes.LEASE, routes.MEMBER, routes.PROMOTION]
+    every = [*routes.ROUTES.values(), routes.KEY, routes.ELEMENTS, routes.LEASE, routes.MEMBER, routes.PROMOTION]
     counted = {name for route in every for name, _ in route.methods.values()}
     assert {operation["operationId"] for _, _, operation in operations()} == counted
 
@@ -75,6 +75,8 @@ def test_parameters_and_their_bounds_are_those_of_the_code() -> None:
     assert parameters("get").keys() == set(kv.READ_PARAMS)
     assert parameters("scan").keys() == set(scan.LIST_PARAMS)
     assert parameters("scan")["limit"]["maximum"] == scan.MAX_LIMIT
+    assert parameters("elements").keys() == set(elements.PARAMS)
+    assert parameters("elements")["limit"]["maximum"] == elements.MAX_LIMIT
     assert parameters("put").keys() == set(kv.PUT_PARAMS)
     assert parameters("delete").keys() == set(kv.DELETE_PARAMS)
     assert parameters("put")["ttl"]["maximum"] == MAX_TTL_S

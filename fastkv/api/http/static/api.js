@@ -100,6 +100,12 @@ export function get(db, key, signal) {
   return readWithFallback((consistency) => request(keyPath(db, key, { consistency }), { signal }));
 }
 
+/** Fetch a page of a collection's elements. `page` has the `cursor` and the `limit`. */
+export function elements(db, key, page, signal) {
+  const path = (consistency) => `elements/${percent(key)}?${queryIn(db, { ...page, consistency })}`;
+  return readWithFallback((consistency) => request(path(consistency), { signal }));
+}
+
 /**
  * Store a value if the key still matches `etag`; null requires that the key does not exist. Retries with the same
  * `idempotencyKey` are applied once. `expiryQuery` holds the `ttl` or `lease` parameter.

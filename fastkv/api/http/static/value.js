@@ -1,4 +1,5 @@
 // The value pane: shows a value as text, hex or base64, and edits or deletes it if `console.writes` is enabled.
+// A collection is shown as a table, and can only be deleted.
 //
 // Every write is conditional on the revision that was shown, so it never overwrites a value that the user has not seen.
 // It also carries an idempotency key, so it can be retried if the response is lost. On a conflict, the pane shows the
@@ -9,6 +10,7 @@ import {
   abbreviate, bytesOf, fromBase64, hexDump, isAddressable, parseKey, showKey, textOf, toBase64,
 } from './bytes.js';
 import { $, el, formatBytes, formatDateTime, formatInt, setText } from './dom.js';
+import { ElementTable } from './elements.js';
 
 const SHOWN_BYTES = 65_536;
 const VIEWS = { Text: (bytes) => textOf(bytes), Hex: hexDump, Base64: toBase64 };
@@ -21,11 +23,13 @@ export class ValuePane {
   #db;
   #key = null;
   #shown = null;
+  #drawnTable = null;
   #view = 'Text';
   #writes = false;
   #form = null;
   #conflictAction = null;
   #loading = null;
+  #tableLoad = null;
   #onWritten;
 
   /** `onWritten` is called with the key after a put, and with null after a delete. */
@@ -57,6 +61,7 @@ export class ValuePane {
 
   /** Reload the value after a change, unless this pane's own write is in flight. Unsaved edits are kept. */
   async refresh() {
+    await this.#tableLoad;      // otherwise each change of a busy collection would abort the last one's load
     if (this.#key && !this.#form?.dataset.busy) await this.#load(true);
   }
 
@@ -77,7 +82,13 @@ export class ValuePane {
         }
         return;
       }
-      this.#shown = { bytes: bytesOf(body, 'value'), etag, isStale, revision, version, expiry: expiryOf(body) };
+      const kept = isRefresh && this.#shown?.key === key && this.#shown.table?.type === body.type;
+      const table = body.type && (kept ? this.#shown.table : this.#newTable(key, body.type));
+      this.#tableLoad = table?.load();
+      await this.#tableLoad;
+      if (loading.signal.aborted || key !== this.#key || this.#form) return;
+      const expiry = expiryOf(body);
+      this.#shown = { key, bytes: bytesOf(body, 'value'), table, etag, isStale, revision, version, expiry };
       this.#show();
     } catch (error) {
       if (loading.signal.aborted || key !== this.#key) return;
@@ -88,6 +99,15 @@ export class ValuePane {
         if (isGone) this.#showConflict(null);
       }
     }
+  }
+
+  #newTable(key, type) {
+    const table = new ElementTable(this.#db, key, type, () => {
+      if (this.#shown?.table !== table || this.#form) return;
+      this.#show();
+      this.#host.querySelector('.elements')?.scrollTo(0, 0);
+    });
+    return table;
   }
 
   async #read(key, signal) {
@@ -110,17 +130,28 @@ export class ValuePane {
   }
 
   #show() {
-    const { bytes, revision, version, isStale, expiry } = this.#shown;
+    const { bytes, table, revision, version, isStale, expiry } = this.#shown;
     const isText = textOf(bytes) !== null;
     const view = isText || this.#view !== 'Text' ? this.#view : 'Hex';
-    const facts = [`revision ${formatInt(revision)}`, `version ${formatInt(version)}`, formatBytes(bytes.length),
-      isText ? 'UTF-8' : 'binary', ...(expiry.at ? [`expires at ${formatDateTime(expiry.at)}`] : []),
+    const facts = [`revision ${formatInt(revision)}`, `version ${formatInt(version)}`,
+      ...(table?.facts ?? [formatBytes(bytes.length), isText ? 'UTF-8' : 'binary']),
+      ...(expiry.at ? [`expires at ${formatDateTime(expiry.at)}`] : []),
       ...(expiry.lease ? [`expires with lease ${expiry.lease}`] : []), ...(isStale ? ['stale read: no leader'] : [])];
-    const visible = truncate(bytes, view);
-    this.#fill(
+    const top = [
       el('h3', { class: 'key' }, showKey(this.#key)),
       el('p', { class: 'note' }, facts.join(' · ')),
-      el('div', { class: 'bar' }, this.#choice(view, isText), this.#writes ? this.#actions() : null),
+      el('div', { class: 'bar' }, table?.pager() ?? this.#choice(view, isText), this.#writes ? this.#actions() : null),
+    ];
+    if (table) {
+      const scrolled = this.#host.querySelector('.elements')?.scrollTop ?? 0;     // a busy key is redrawn often
+      this.#fill(...top, table.table());
+      if (table === this.#drawnTable) this.#host.querySelector('.elements')?.scrollTo(0, scrolled);
+      this.#drawnTable = table;
+      return;
+    }
+    const visible = truncate(bytes, view);
+    this.#fill(
+      ...top,
       el('pre', { tabindex: 0, 'aria-label': `The value as ${view}` }, VIEWS[view](visible)),
       bytes.length ? null : el('p', { class: 'nothing' }, 'The value is empty.'),
       bytes.length > visible.length && el('p', { class: 'note' }, `Showing the first ${formatBytes(visible.length)}.`),
@@ -141,7 +172,8 @@ export class ValuePane {
 
   #actions() {
     return el('div', { class: 'actions' },
-      el('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() }, 'Edit'),
+      this.#shown.table ? null : el('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() },
+        'Edit'),
       el('button', { type: 'button', 'data-role': 'delete', class: 'danger', click: () => this.#confirmDelete() },
         'Delete'));
   }
@@ -276,6 +308,11 @@ export class ValuePane {
     button.onclick = () => run(other?.etag ?? null, expiryOf(other?.body ?? {}));
     setText(button, (other ? over : recreate) ?? '');
     if (!other) return;
+    if (other.body.type) {
+      const text = `Revision ${formatInt(other.body.revision)}, by another client, is a ${other.body.type}.`;
+      this.#form.querySelector('[data-role="other"]').append(el('p', { class: 'note' }, text));
+      return;
+    }
     const bytes = bytesOf(other.body, 'value');
     const view = isText && textOf(bytes) !== null ? 'Text' : 'Base64';
     const visible = truncate(bytes, view);

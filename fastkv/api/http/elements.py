@@ -1,0 +1,156 @@
+"""`GET /elements/{key}`: one page of a Redis collection.
+
+A page is one read-only transaction of the Redis engine, so its type, length and elements agree. The type is unknown for
+the first page, which therefore has the commands of every type; all but one pair fail without reading anything.
+"""
+
+from __future__ import annotations
+
+import io
+import math
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Any
+
+from fastkv._core.codes import Consistency, Status
+from fastkv._core.redis.requests import decode_list
+from fastkv.api.http.kv import key_not_found
+from fastkv.api.http.params import Params, invalid, key_from_path
+from fastkv.api.http.request import Context, Request
+from fastkv.api.http.responses import NO_STORE, HttpError, error_from_status, read_error, set_bytes
+from fastkv.service.command_request import CommandReply, CommandRequest
+from fastkv.service.results import Failure
+
+PREFIX = b"/elements/"
+PARAMS = ("cursor", "limit", "consistency", "db")
+DEFAULT_LIMIT = 100
+MAX_LIMIT = 1000
+PAGE_BYTES = 1 << 20
+"""A larger page is read again with fewer elements, so that encoding it does not block the event loop."""
+
+_LENGTH_COMMANDS = {"list": b"LLEN", "hash": b"HLEN", "set": b"SCARD", "zset": b"ZCARD", "stream": b"XLEN"}
+_CURSOR = re.compile(rb"(list|hash|set|zset):[0-9]{1,18}|stream:[0-9]{1,20}-[0-9]{1,20}")
+_INVALID_CURSOR = "invalid cursor; pass the cursor of the previous page unchanged"
+
+
+def list_elements(context: Context, request: Request) -> None:
+    """Handle `GET /elements/{key}`."""
+    key = key_from_path(request.path[len(PREFIX) :])
+    params = Params(request.query, PARAMS)
+    cursor = params.text("cursor")
+    if cursor and not _CURSOR.fullmatch(cursor):
+        invalid(_INVALID_CURSOR)
+    key_type, _, start = cursor.partition(b":")
+    _PageRead(
+        context,
+        key,
+        db=params.db(context.limits.databases),
+        types=(key_type.decode(),) if cursor else tuple(_LENGTH_COMMANDS),
+        start=start or b"0",
+        limit=params.integer("limit", DEFAULT_LIMIT, low=1, high=MAX_LIMIT),
+        stale=params.consistency() == Consistency.STALE_READ,
+    ).submit(request)
+
+
+@dataclass(frozen=True, slots=True)
+class _PageRead:
+    """The read of one page. `start` is a position, a cursor of HSCAN or SSCAN, or the ID of a stream entry."""
+
+    context: Context
+    key: bytes
+    db: int
+    types: tuple[str, ...]
+    start: bytes
+    limit: int
+    stale: bool
+
+    def submit(self, request: Request) -> None:
+        commands = [[b"TYPE", self.key]]
+        for key_type in self.types:
+            commands += [_LENGTH_COMMANDS[key_type], self.key], self._range_command(key_type)
+        transaction = CommandRequest(commands, self.db, watches=())
+        self.context.service.commands.read(request.caller, transaction, request.callback(self._done), stale=self.stale)
+
+    def _range_command(self, key_type: str) -> list[bytes]:
+        if key_type == "stream":    # the additional entry is the next page's first
+            return [b"XRANGE", self.key, self.start, b"+", b"COUNT", b"%d" % (self.limit + 1)]
+        if key_type in ("hash", "set"):
+            return [b"HSCAN" if key_type == "hash" else b"SSCAN", self.key, self.start, b"COUNT", b"%d" % self.limit]
+        positions = [self.key, self.start, b"%d" % (int(self.start) + self.limit - 1)]
+        return [b"LRANGE", *positions] if key_type == "list" else [b"ZRANGE", *positions, b"WITHSCORES"]
+
+    def _done(self, request: Request, reply: CommandReply | Failure) -> None:
+        if isinstance(reply, Failure):
+            request.fail(read_error(reply))
+        elif self.limit > 1 and (reply.status == Status.TRANSACTION_TOO_LARGE or len(reply.payload) > PAGE_BYTES):
+            replace(self, limit=max(1, self.limit // 4)).submit(request)
+        elif reply.status != Status.OK:
+            request.fail(error_from_status(reply.status, reply.payload.removeprefix(b"-ERR ").rstrip()))
+        else:
+            try:
+                request.respond_json(200, self._page(decode_list(reply.payload)), headers=NO_STORE)
+            except HttpError as error:
+                request.fail(error)
+
+    def _page(self, replies: list[bytes]) -> dict[str, Any]:
+        """Return the response for the replies of the transaction."""
+        key_type = _parse(io.BytesIO(replies[0])).decode()
+        if key_type == "none":
+            raise key_not_found(self.key)
+        if key_type not in self.types:
+            advice = "read it with GET /kv/{key}" if key_type == "string" else "start again without the cursor"
+            raise HttpError(409, "WRONG_TYPE", f"the key holds a {key_type}; {advice}")
+        at = 1 + 2 * self.types.index(key_type)
+        if replies[at + 1].startswith(b"-"):    # an ID that is out of range
+            invalid(_INVALID_CURSOR)
+        length, found = int(_parse(io.BytesIO(replies[at]))), _parse(io.BytesIO(replies[at + 1]))
+        elements, following = self._elements(key_type, length, found)
+        cursor = f"{key_type}:{following}" if following else None
+        return {**_fields(key=self.key), "type": key_type, "length": length, "elements": elements, "cursor": cursor}
+
+    def _elements(self, key_type: str, length: int, found: list[Any]) -> tuple[list[dict[str, Any]], int | str]:
+        """Return the elements in the reply of `_range_command`, and the start of the next page or 0."""
+        if key_type == "stream":
+            entries = [{"id": name.decode(), "fields": _field_values(flat)} for name, flat in found[: self.limit]]
+            return entries, found[-1][0].decode() if len(found) > self.limit else 0
+        if key_type == "hash":
+            return _field_values(found[1]), int(found[0])
+        if key_type == "set":
+            return [_fields(member=member) for member in found[1]], int(found[0])
+        if key_type == "list":
+            items = [_fields(value=value) for value in found]
+        else:
+            items = [{**_fields(member=member), "score": _score(score)} for member, score in _pairs(found)]
+        start = int(self.start)
+        end = start + len(items)
+        return [{"position": at, **item} for at, item in enumerate(items, start)], end if end < length else 0
+
+
+def _parse(stream: io.BytesIO) -> Any:
+    """Read a RESP2 value: a list for an array, and bytes for anything else."""
+    line = stream.readline()
+    if line.startswith(b"*"):
+        return [_parse(stream) for _ in range(int(line[1:]))]
+    return stream.read(int(line[1:]) + 2)[:-2] if line.startswith(b"$") else line[1:-2]
+
+
+def _pairs(flat: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    return zip(flat[::2], flat[1::2], strict=True)
+
+
+def _fields(**named: bytes) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    for name, data in named.items():
+        set_bytes(fields, name, data)
+    return fields
+
+
+def _field_values(flat: list[bytes]) -> list[dict[str, Any]]:
+    return [_fields(field=field, value=value) for field, value in _pairs(flat)]
+
+
+def _score(text: bytes) -> float | str:
+    """Return a score for JSON, which has no infinite numbers."""
+    score = float(text)
+    return score if math.isfinite(score) else text.decode()

@@ -1,0 +1,112 @@
+"""`GET /elements/{key}` on a real node that requires authentication."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+import redis
+
+import fastkv
+from tests.console.test_users import PASSWORD, authorization
+from tests.e2e.cluster import Cluster, Node, eventually
+
+pytestmark = pytest.mark.e2e
+
+ITEMS = [b"", b"\xff\r\n", *(b"%d" % number * 30 for number in range(300))]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    directory = tmp_path_factory.mktemp("elements")
+    (directory / "admin").write_text(f"admin:{PASSWORD}\n")
+    cluster = Cluster(directory, 1, extra=f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n')
+    (node,) = cluster
+    node.headers = authorization("admin")
+    try:
+        cluster.start()
+        eventually(
+            lambda: node.request("GET", "/cluster/status")[1].get("protocol_version", 0) >= 8, within_s=60, what="8"
+        )
+        yield node
+    finally:
+        cluster.close()
+
+
+@pytest.fixture(scope="module")
+def client(node: Node) -> Iterator[Any]:
+    with redis.Redis("127.0.0.1", node.raft_port, username="admin", password=PASSWORD, socket_timeout=60) as opened:
+        yield opened
+
+
+def data(item: dict[str, Any], name: str) -> bytes:
+    return item[name].encode() if name in item else b64decode(item[f"{name}_base64"])
+
+
+def all_elements(node: Node, key: str, limit: int) -> list[dict[str, Any]]:
+    found, cursor = [], ""
+    while cursor is not None:
+        status, page = node.request("GET", f"/elements/{key}?limit={limit}&cursor={cursor}")
+        assert (status, page["type"], page["length"]) == (200, key, len(ITEMS)), page
+        assert 0 < len(page["elements"]) <= limit
+        found, cursor = found + page["elements"], page["cursor"]
+    return found
+
+
+def error_of(node: Node, path: str) -> tuple[int, str]:
+    status, body = node.request("GET", f"/elements/{path}")
+    return status, body.get("code")
+
+
+def test_every_type_is_listed_in_pages(node: Node, client: Any) -> None:
+    scores = [float("-inf"), *(number / 10 for number in range(len(ITEMS) - 1))]
+    with client.pipeline() as pipe:
+        pipe.rpush("list", *ITEMS).sadd("set", *ITEMS).zadd("zset", dict(zip(ITEMS, scores, strict=True)))
+        for number, item in enumerate(ITEMS, 1):
+            pipe.hset("hash", item, item + b"!").xadd("stream", {item: "v"}, f"{number}-0")
+        pipe.execute()
+    for limit in 7, 151, 1000:
+        listed = {key: all_elements(node, key, limit) for key in ("list", "hash", "set", "zset", "stream")}
+        assert [(item["position"], data(item, "value")) for item in listed["list"]] == list(enumerate(ITEMS))
+        assert sorted(data(item, "member") for item in listed["set"]) == sorted(ITEMS)
+        assert {data(item, "field"): data(item, "value") for item in listed["hash"]} == client.hgetall("hash")
+        assert [data(item, "member") for item in listed["zset"]] == ITEMS
+        assert [item["score"] for item in listed["zset"]] == ["-inf", *scores[1:]]
+        assert [data(item["fields"][0], "field") for item in listed["stream"]] == ITEMS
+        assert listed["stream"][-1]["id"] == f"{len(ITEMS)}-0"
+    assert node.request("GET", "/elements/list?consistency=stale")[1]["cursor"] == "list:100"
+
+
+def test_errors(node: Node, client: Any) -> None:
+    client.set("text", "v")
+    client.xadd("events", {"f": "v"})
+    assert error_of(node, "missing") == error_of(node, "events?db=1") == (404, "KEY_NOT_FOUND")
+    assert error_of(node, "text") == error_of(node, "events?cursor=list:1") == (409, "WRONG_TYPE")
+    for query in "cursor=x", "cursor=list:-1", f"cursor=stream:{2**64}-0", "limit=0", "limit=1001", "revision=1":
+        assert error_of(node, f"events?{query}") == (400, "INVALID_PARAMETER")
+    client.pexpire("events", 1)
+    eventually(lambda: error_of(node, "events") == (404, "KEY_NOT_FOUND"), within_s=60, what="the expiry")
+
+
+@pytest.mark.parametrize(("count", "nbytes"), [(6, 400_000), pytest.param(18, 4 << 20, marks=pytest.mark.long)])
+def test_large_elements_make_shorter_pages(node: Node, client: Any, count: int, nbytes: int) -> None:
+    for _ in range(count):
+        client.rpush(f"large{count}", b"v" * nbytes)
+    status, page = node.request("GET", f"/elements/large{count}")
+    assert (status, page.get("length"), page.get("cursor")) == (200, count, "list:1"), page.get("error")
+    assert page["elements"] == [{"position": 0, "value": "v" * nbytes}]
+
+
+def test_read_permission_is_required(node: Node, client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    with fastkv.connect(node.endpoint, user="admin", password=PASSWORD, timeout=60) as kv:
+        kv.admin({"do": "rules", "set": "role", "name": "some", "read": ["open*"], "write": ["secret*"]})
+        kv.admin({"do": "rules", "set": "user", "name": "user", "roles": ["some"], "password": PASSWORD})
+    client.rpush("open", "v")
+    client.rpush("secret", "v")
+    monkeypatch.setattr(node, "headers", authorization("user"))
+    assert node.request("GET", "/elements/open")[0] == 200
+    assert error_of(node, "secret") == error_of(node, "secret-missing") == (403, "PERMISSION_DENIED")
+    monkeypatch.setattr(node, "headers", {})
+    assert error_of(node, "open")[0] == 401
