@@ -29,7 +29,7 @@ ELSEWHERE = ["watch", "txn"]
 PATIENCE_S = 120.0
 PATIENT = """
 raft: {election_timeout_ms: 10000, heartbeat_timeout_ms: 1000}
-limits: {request_timeout_ms: 100000, leader_wait_ms: 100000}
+limits: {request_timeout_ms: 100000, leader_wait_ms: 100000, databases: 255}
 """
 
 ALLOWED_ANSWERS = {
