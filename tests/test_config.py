@@ -108,6 +108,12 @@ def test_every_variable_has_its_effect() -> None:
     assert config.cluster.protocol_version == 1
 
 
+def test_a_variable_overrides_pop_recovery(write: Write) -> None:
+    path = write("server: {redis_pop_recovery: true}\n")
+    assert load_config(path, {}, {}).server.redis_pop_recovery
+    assert not load_config(path, {"KV_REDIS_POP_RECOVERY": "off"}, {}).server.redis_pop_recovery
+
+
 def test_a_node_may_listen_on_another_port_than_the_one_it_is_reached_by(write: Write) -> None:
     path = write(THREE + "server: {raft_port: 7001}\n")
     config = load_config(path, {}, {"node_id": "node-1"})

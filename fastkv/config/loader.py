@@ -65,6 +65,7 @@ LIBPQ_VARIABLES = {
 }
 """libpq variables that replace a default. libpq reads its other variables itself."""
 PASSWORD = "KV_DB_PASSWORD"
+POP_RECOVERY = "KV_REDIS_POP_RECOVERY"
 
 SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://")
 """Matches variables that Kubernetes (for a Service named kv-http) or Docker (for a link) injects, such as
@@ -139,7 +140,7 @@ def load_with_origins(
         base,
         node_id=node_id,
         cluster=dataclasses.replace(cluster, nodes=nodes, data_dir=data_dir, **own),
-        server=_own_server(base.server, address, overrides, origins),
+        server=_own_server(_with_pop_recovery(base.server, environ, origins), address, overrides, origins),
         logging=_own_logging(base.logging, overrides),
         storage=_own_storage(base.storage, environ, origins),
     )
@@ -370,6 +371,14 @@ def _own_server(
     if "etcd_port" in overrides:
         base = dataclasses.replace(base, etcd_port=overrides["etcd_port"].checked(rules(type(base))["etcd_port"]))
     return dataclasses.replace(base, host=host, raft_port=ports["raft_port"], http_port=ports["http_port"])
+
+
+def _with_pop_recovery(base: ServerSettings, environ: Mapping[str, str], origins: Origins) -> ServerSettings:
+    if not (text := environ.get(POP_RECOVERY)):
+        return base
+    origins.locations["server.redis_pop_recovery"] = POP_RECOVERY
+    enabled = Override(text, POP_RECOVERY).checked(rules(ServerSettings)["redis_pop_recovery"])
+    return dataclasses.replace(base, redis_pop_recovery=enabled)
 
 
 def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Origins) -> StorageSettings:

@@ -133,5 +133,5 @@ def _encode(ticket: int) -> bytes:
     return ticket.to_bytes(8, "big")
 
 
-def _reraise(error: Exception) -> None:
+def _reraise(error: BaseException) -> None:
     raise error

@@ -79,5 +79,5 @@ def test_the_elements_return_after_a_restart_of_the_cluster_without_the_setting(
         for node in cluster:
             node.kill()
         for node in cluster:
-            node.start(environment={"KV_SERVER_REDIS_POP_RECOVERY": "false"})
+            node.start(environment={"KV_REDIS_POP_RECOVERY": "false"})
         assert wait_for_jobs(cluster.leader()) == JOBS
