@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
 import redis
 
 from fastkv.version import PROTOCOL_VERSION
+from tests.e2e.backup_helpers import restored_cluster, save
 from tests.e2e.cluster import START_TIMEOUT_S, Cluster, Node, eventually, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -81,3 +82,13 @@ def test_the_elements_return_after_a_restart_of_the_cluster_without_the_setting(
         for node in cluster:
             node.start(environment={"KV_REDIS_POP_RECOVERY": "false"})
         assert wait_for_jobs(cluster.leader()) == JOBS
+
+
+def test_the_elements_return_in_a_restored_cluster(tmp_path: Path) -> None:
+    with started(tmp_path, recovery=True) as cluster:
+        leader = cluster.leader()
+        lose_replies(cluster, cluster.followers()[0])
+        save(tmp_path / "backup", leader.endpoint)
+    with closing(restored_cluster(tmp_path / "backup", tmp_path / "restored")[0]) as restored:
+        restored.start()
+        assert wait_for_jobs(restored.leader()) == JOBS
