@@ -1,6 +1,6 @@
 """Measure Redis commands with `redis-benchmark -c 50`, on three fastkv nodes and on one Valkey.
 
-    python -m bench.cluster.redis_commands --valkey /opt/valkey/bin/valkey-server --earlier ../before
+    python -m bench.cluster.redis_commands --valkey ../valkey/src/valkey-server --earlier ../before
     python -m bench.cluster.redis_commands --systems fastkv --commands lpush,rpop --seconds 2
 
 Each command runs on one hot key and on many keys, without pipelining and with `-P 16`. The systems take turns, and each

@@ -29,6 +29,8 @@ NOT_MEASURED = {
     "generator": "the load generator: `python -m bench` runs it, and it reports its own CPU time",
     "internal_key": "runs inside every lookup and write, covered by bench_apply",
     "key_counts": "no Python entry point for a write, covered by bench_apply",
+    "command_ingress": "filled by the connection, covered by bench_redis_connection",
+    "effects": "only the engine writes its entries, covered by bench_executor",
     "compaction": "one number, changed every few minutes",
     "keyspace": "covered by bench_apply",
     "lease_access": "only checks commands that name a lease, which are rare",
@@ -51,7 +53,12 @@ NOT_MEASURED = {
         "part of the etcd API, covered by bench.etcd_api",
     ),
 }
-MODULES = {path.stem: ".".join(path.relative_to(ROOT).with_suffix("").parts) for path in sorted(CORE.rglob("*.pyx"))}
+ENGINE = "fastkv._core.redis."
+ENGINE_BENCHMARKS = {"executor", "tree"}
+"""The modules of the Redis engine that have their own benchmark. All others run inside bench_executor."""
+COMPILED = [".".join(path.relative_to(ROOT).with_suffix("").parts) for path in sorted(CORE.rglob("*.pyx"))]
+CHECKED = [name for name in COMPILED if not name.startswith(ENGINE) or name.removeprefix(ENGINE) in ENGINE_BENCHMARKS]
+MODULES = {name.rpartition(".")[2]: name for name in CHECKED}
 
 
 def test_all_benchmarks_pass() -> None:
@@ -99,7 +106,12 @@ def test_every_compiled_module_has_a_benchmark(module: str) -> None:
         assert MODULES[module] in imports_of(path)
 
 
+def test_no_two_modules_share_a_benchmark() -> None:
+    assert len(MODULES) == len(CHECKED)
+
+
 def test_exempt_modules_exist() -> None:
+    assert ENGINE_BENCHMARKS < MODULES.keys()
     assert NOT_MEASURED.keys() < MODULES.keys()
 
 

@@ -1,11 +1,21 @@
-"""What the blocking pops of lists and sorted sets share."""
+"""What the pops of lists and sorted sets share."""
 
 from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.collection cimport Collection, open_collection
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.workspace cimport Value
+
+from fastkv._core.redis.errors import ReplyError
+
+
+cdef int64_t to_positive(bytes text, bytes message) except -1:
+    cdef int64_t number = to_integer(text, message)
+    if number < 1:
+        raise ReplyError(message)
+    return number
 
 
 cdef bytes waking_key(Context c, list keys):

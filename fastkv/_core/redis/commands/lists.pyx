@@ -11,7 +11,7 @@ from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRIT
 from fastkv._core.redis.events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )
-from fastkv._core.redis.pops cimport block_pop, open_first
+from fastkv._core.redis.pops cimport block_pop, open_first, to_positive
 from fastkv._core.redis.tree cimport Tree
 
 from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY, TWO_KEYS
@@ -36,13 +36,6 @@ cdef int to_side(bytes text) except -1:
     if is_option(text, b"right"):
         return RIGHT
     raise ReplyError(SYNTAX)
-
-
-cdef int64_t to_positive(bytes text, bytes message) except -1:
-    cdef int64_t number = to_integer(text, message)
-    if number < 1:
-        raise ReplyError(message)
-    return number
 
 
 cdef inline int64_t magnitude(int64_t number) noexcept:

@@ -12,7 +12,7 @@ from fastkv._core.redis.collection cimport (
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
-from fastkv._core.redis.pops cimport block_pop, open_first
+from fastkv._core.redis.pops cimport block_pop, open_first, to_positive
 from fastkv._core.redis.reply cimport format_double
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
 from fastkv._core.redis.tree cimport Tree
@@ -351,13 +351,6 @@ cdef int bzpopmin(Context c, list arguments) except -1:
 
 cdef int bzpopmax(Context c, list arguments) except -1:
     return blocking_pop(c, arguments, True)
-
-
-cdef int64_t to_positive(bytes text, bytes message) except -1:
-    cdef int64_t number = to_integer(text, message)
-    if number < 1:
-        raise ReplyError(message)
-    return number
 
 
 cdef int multi_pop(Context c, list arguments, bint blocking) except -1:
