@@ -72,6 +72,8 @@ def pipeline() -> Iterator[Callable[[bytes], bytes]]:
         frontend.run_iteration()
         return client.recv(1 << 20)
 
+    for number in range(2 * DEPTH):     # a new connection expects large values, and reads only a few at a time
+        execute(2 * request(b"GET", key(number)))
     yield execute
     connection.connection_lost(None)
     client.close()
@@ -86,8 +88,6 @@ def bench_set(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
 
 def bench_get(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
     """Execute a pipeline of GETs. Time per command."""
-    for number in range(DEPTH):         # a new connection expects large values, and reads only a few at a time
-        pipeline(request(b"GET", key(number)))
     stream = b"".join(request(b"GET", key(number)) for number in range(DEPTH))
     assert measure.repeat(lambda: pipeline(stream), operations=DEPTH).count(b"$") >= DEPTH
 
@@ -102,7 +102,5 @@ def bench_hset(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
 
 def bench_ttl(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
     """Execute a pipeline of TTLs in the engine, in a read round. Time per command."""
-    for number in range(DEPTH):
-        pipeline(request(b"TTL", key(number)))
     stream = b"".join(request(b"TTL", key(number)) for number in range(DEPTH))
     assert measure.repeat(lambda: pipeline(stream), operations=DEPTH) == DEPTH * b":-1\r\n"

@@ -111,7 +111,7 @@ def test_no_two_modules_share_a_benchmark() -> None:
 
 
 def test_exempt_modules_exist() -> None:
-    assert ENGINE_BENCHMARKS < MODULES.keys()
+    assert MODULES.keys() > ENGINE_BENCHMARKS
     assert NOT_MEASURED.keys() < MODULES.keys()
 
 

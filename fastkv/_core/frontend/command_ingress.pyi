@@ -1,9 +1,11 @@
 from collections.abc import Callable
+from typing import final
 
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.requests import CommandBatch
 
+@final
 class CommandIngress:
     ingress: Ingress
     engine: Engine

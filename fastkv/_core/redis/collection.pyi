@@ -1,6 +1,9 @@
+from typing import final
+
 from fastkv._core.redis.tree import Tree
 from fastkv._core.redis.workspace import Pages
 
+@final
 class Collection:
     @property
     def key(self) -> bytes: ...

@@ -1,5 +1,6 @@
 from enum import IntEnum
 from struct import Struct
+from typing import final
 
 DENIAL: Struct
 
@@ -11,6 +12,7 @@ class CommandTrait(IntEnum):
     NO_SCRIPT = 0x10
     NAMES_SCRIPT = 0x20
 
+@final
 class Command:
     name: bytes
     arity: int
@@ -19,4 +21,5 @@ class Command:
     usage: str
     metric: int
 
+@final
 class Context: ...

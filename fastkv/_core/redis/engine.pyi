@@ -1,4 +1,5 @@
 from collections.abc import Callable
+from typing import final
 
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.kept_pops import KeptPops
@@ -6,6 +7,7 @@ from fastkv._core.state.keyspace import Keyspace
 
 MAX_REPLY_BYTES: int
 
+@final
 class Engine:
     scripts: Scripts
     kept_pops: KeptPops

@@ -1,8 +1,10 @@
 from collections.abc import Callable
+from typing import final
 
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.engine import Engine
 
+@final
 class Job:
     origin: int
     batch_id: int
@@ -17,6 +19,7 @@ class Job:
     @property
     def executed(self) -> int: ...
 
+@final
 class Executor:
     queued_bytes: int
     blocked_count: int

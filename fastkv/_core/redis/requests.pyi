@@ -1,11 +1,13 @@
 from collections.abc import Container, Iterable
 from enum import IntEnum
+from typing import final
 
 from fastkv._core.frontend.replies import Sink, Waiters
 
 class ClientFlag(IntEnum):
     MAY_BLOCK = 0x01
 
+@final
 class CommandBatch:
     waiters: Waiters
     scripts: set[bytes]

@@ -1,5 +1,8 @@
+from typing import final
+
 from fastkv._core.redis.tree_node import PageStore
 
+@final
 class Tree:
     @property
     def count(self) -> int: ...

@@ -1,4 +1,5 @@
 from enum import IntEnum
+from typing import final
 
 from fastkv._core.state.keyspace import Keyspace
 
@@ -11,10 +12,12 @@ class OnExpired(IntEnum):
     HIDE_EXPIRED = 2
     SHOW_EXPIRED = 3
 
+@final
 class Value: ...
 
 class Pages:
     def read(self, key: bytes) -> bytes | None: ...
 
+@final
 class Workspace(Pages):
     def __init__(self, table: Keyspace, limit_bytes: int) -> None: ...

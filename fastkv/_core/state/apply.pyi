@@ -16,7 +16,6 @@ class Table(Keyspace):
     expired_count: int
     auth: AuthState
     effects: EffectsReader
-    has_garbage: bool
     def __init__(
         self,
         store_get: Callable[[bytes], bytes | None],

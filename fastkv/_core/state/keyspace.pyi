@@ -11,6 +11,7 @@ class EmptyView:
 class Keyspace:
     revision: int
     key_count: int
+    has_garbage: bool
     history: History
     leases: Leases
     fetch_queue: list[bytes | Span]
