@@ -5,7 +5,7 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_double, to_integer, to_timeout_ms
+from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_double, to_timeout_ms
 from fastkv._core.redis.collection cimport (
     Collection, SCORE_BYTES, decode_score, encode_score, hashed, open_collection, open_or_create,
 )
