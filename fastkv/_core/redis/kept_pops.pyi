@@ -1,3 +1,5 @@
+from typing import final
+
 from fastkv._core.state.keyspace import Keyspace
 
 KEEP: bytes
@@ -7,6 +9,7 @@ RECOVER: bytes
 INTERNAL_COMMANDS: tuple[bytes, ...]
 LIST_POPS: frozenset[bytes]
 
+@final
 class KeptPops:
     holders: set[bytes]
     def __init__(self, table: Keyspace) -> None: ...
