@@ -209,17 +209,6 @@ class StateMachine:
         """Open a view of the current state. The caller must close it."""
         return self.table.view(self._store.view())
 
-    def read_txn(self, steps: bytes, done: Callable[[int, bytes], object], db: int = 0) -> None:
-        """Execute a read-only transaction and call `done(status, payload)`, either now or after a fetch."""
-        try:
-            status, payload = self.table.read_txn(steps, blocking=False, db=db)
-        except WouldBlock as blocked:
-            self.disk_reader.defer(
-                blocked.args[0], lambda: done(*self.table.read_txn(steps, db=db)), lambda status: done(status, b"")
-            )
-        else:
-            done(status, payload)
-
     def scan(
         self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True, db: int = 0
     ) -> Page:

@@ -6,7 +6,7 @@ The binary API passes these bytes through. Every other API uses `KeyValueService
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Protocol
 
 from fastkv.node.watches import WatchCallback, WatchFilter
@@ -76,9 +76,6 @@ class EncodedService(Protocol):
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key at a revision. Deliver as `read` does, or COMPACTED (oldest revision) or FUTURE_REVISION."""
-
-    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver, db: int = 0) -> None:
-        """Read keys from this node's local state. The payload is that of a transaction with these reads."""
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key with the given `Consistency`.

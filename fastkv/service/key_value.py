@@ -11,7 +11,7 @@ have been applied. Any request can be invalid or denied; a database must be belo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
@@ -25,7 +25,6 @@ from fastkv.service.results import (
     Leases,
     LeaseWithKeys,
     Page,
-    Records,
     Staleness,
     TxnResult,
     WriteResult,
@@ -48,7 +47,6 @@ from fastkv.wire.requests import (
     scan_request,
     write_flags,
 )
-from fastkv.wire.transactions import decode_results, encode_reads
 from fastkv.wire.watches import decode_leases
 
 # Plain integers, because each IntEnum member costs a lookup and a slow comparison.
@@ -82,28 +80,6 @@ class KeyValueService:
             self._node.read(caller, request.key, request.consistency, deliver, request.db or 0)
         else:
             self._node.read_as_of(caller, request.key, request.revision, deliver, request.db or 0)
-
-    def get_many(
-        self,
-        caller: Caller,
-        keys: Sequence[bytes],
-        done: Callable[[Records | Failure], None],
-        *,
-        stale: bool = False,
-        db: int = 0,
-    ) -> None:
-        """Read keys at one revision or, with `stale`, from this node's state. The limits of a transaction apply."""
-
-        def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
-            if status == _OK:
-                done(Records(revision, [decode_record(result.answer) for result in decode_results(payload)]))
-            else:
-                done(Failure(status, payload, revision))
-
-        if stale:
-            self._node.read_stale(caller, keys, deliver, db)
-        else:
-            self._node.write(caller, Opcode.TXN, b"", encode_reads(keys), deliver, db=db)
 
     def range(self, caller: Caller, request: Range, done: Callable[[Page | Failure], None]) -> None:
         """Read one page of a range. Fails with CURSOR_EXPIRED if the cursor's view has been released."""

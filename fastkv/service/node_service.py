@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
-from fastkv._core.frontend.denials import action_denied, admin_denied, key_denied, range_denied
+from fastkv._core.frontend.denials import action_denied, admin_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.internal_key import split_key
 from fastkv._core.operations import KeyAccess
@@ -40,7 +40,6 @@ from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
 from fastkv.wire.members import ClusterStatus, NodeInfo
 from fastkv.wire.peer import encode_publish
-from fastkv.wire.transactions import encode_reads
 from fastkv.wire.watches import Lease, encode_lease_list, encode_leases, encode_leases_header
 
 log = logging.getLogger(__name__)
@@ -307,21 +306,6 @@ class NodeService:
         """Read one key at a revision; see `EncodedService.read_as_of`."""
         sink = self._sink_of(caller)
         self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision, db)
-
-    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver, db: int = 0) -> None:
-        """Read keys from this node's local state; see `EncodedService.read_stale`."""
-        if self._reject_invalid_db(db, deliver):
-            return
-        for key in keys:
-            if not _may_read(caller, key, key + b"\0", db):
-                deliver(Status.PERMISSION_DENIED, 0, 0, key_denied(caller, KeyAccess.READS, key, db=db))
-                return
-        status = self._node.ingress.refuse_reads
-        if status == Status.OK:
-            steps = encode_reads(keys)
-            self._node.machine.read_txn(steps, lambda status, response: deliver(status, 0, 0, response), db)
-        else:
-            deliver(status, 0, 0, b"")
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver, db: int = 0) -> None:
         """Read one key; see `EncodedService.read`."""

@@ -82,14 +82,6 @@ class GetResult:
 
 
 @dataclass(slots=True)
-class Records:
-    """The records of several keys at one revision, with None for each missing key. A stale read has revision 0."""
-
-    revision: int
-    records: list[Record | None]
-
-
-@dataclass(slots=True)
 class WriteResult:
     """The result of a write to keys or to a lease."""
 

@@ -30,7 +30,6 @@ READS: dict[str, Callable[[Bench], list[Answer]]] = {
     "key of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [get(b"cold")]).body),
     "range of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [scan(b"cold")]).body),
     "listing": lambda bench: of_service(bench, NodeService.scan, encode_scan_request(ScanRequest(start=b"cold"))),
-    "several stale": lambda bench: of_service(bench, NodeService.read_stale, [b"cold"]),
 }
 
 

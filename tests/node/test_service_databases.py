@@ -19,7 +19,6 @@ from tests.node.conftest import Bench
 STALE = int(Consistency.STALE_READ)
 REQUESTS: dict[str, Callable[[KeyValueService, int, Any], object]] = {
     "range": lambda kv, db, done: kv.range(UNRESTRICTED, Range(consistency=STALE, db=db), done),
-    "stale keys": lambda kv, db, done: kv.get_many(UNRESTRICTED, [b"k"], done, stale=True, db=db),
     "watch": lambda kv, db, done: kv.watch(UNRESTRICTED, Watch(b"", b"", db=db), done, lambda: 0),
     "lease": lambda kv, db, done: kv.lease(UNRESTRICTED, 1, done, db),
 }
