@@ -115,6 +115,12 @@ class CommandPath:
         """Whether any request waits for its reply, other than a blocked one."""
         return bool(self._unsent or self._active) or self.ingress.has_writes or self._leader.busy
 
+    @property
+    def pending(self) -> int:
+        """The number of requests that wait for their replies, other than blocked ones."""
+        batches = [*self._unsent, *self._active.values()]
+        return sum(len(each.batch) - each.answered for each in batches if not each.is_blocked)
+
     def ticks_until_timer(self) -> int:
         """Return the number of ticks until a blocked command needs attention."""
         return self._timers[0][0] - self._now if self._timers else _NEVER

@@ -178,7 +178,7 @@ class Node:
             parameters, raft, machine, log, self.ingress,
             gossip=self._gossip, members=self._members, versions=self.versions, writes=self._writes,
             hash_checker=self._hash_checker, snapshots=self._snapshots, fetch=self._fetch, installer=self._installer,
-            time=self.time, watches=self.watches,
+            time=self.time, watches=self.watches, commands=self.commands,
         )  # fmt: skip
         if raft.restoring:
             self._hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")

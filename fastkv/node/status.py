@@ -14,6 +14,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.command_path import CommandPath
 from fastkv.node.eligibility import reason_name
 from fastkv.node.gossip import Gossip
 from fastkv.node.hash_check import HashChecker
@@ -136,6 +137,7 @@ class StatusBuilder:
         members: Members,
         versions: VersionTracker,
         writes: WritePath,
+        commands: CommandPath,
         snapshots: SnapshotServer,
         fetch: SnapshotFetcher,
         installer: SnapshotInstaller,
@@ -152,6 +154,7 @@ class StatusBuilder:
         self._members = members
         self._versions = versions
         self._writes = writes
+        self._commands = commands
         self._snapshots = snapshots
         self._fetch = fetch
         self._installer = installer
@@ -201,7 +204,7 @@ class StatusBuilder:
             watchers_dropped=self._watches.dropped_count,
             history_bytes=history.nbytes,
             oldest_revision=history.compacted,
-            proposals_pending=self._writes.pending,
+            proposals_pending=self._writes.pending + self._commands.pending,
             proposals_failed=self._writes.failed,
             refuses_writes=self._ingress.refuse_writes != Status.OK,
             snapshots_installed=self._installer.count,

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import EFFECTS_MIN_VERSION, Opcode, Status
+from fastkv._core.frontend.replies import CallbackSink
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT
+from tests.core.redis.local import reraise
 from tests.node.conftest import Bench
 
 
@@ -25,6 +27,18 @@ def test_writes_are_pending_until_they_are_applied(three: Bench) -> None:
     assert counts(three) == (1, 0), "the no-op of the term, a and b are committed"
     three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
     assert counts(three) == (0, 0)
+
+
+def test_redis_commands_are_pending_until_they_are_applied() -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=EFFECTS_MIN_VERSION)
+    bench.lead()
+    bench.sync()
+    bench.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=bench.node.status().last_index))
+    batch, sink = bench.node.commands.ingress.open_writes(), CallbackSink(bench.node.outbox, reraise, None)
+    for key in (b"a", b"b"):
+        batch.add(sink, sink.expect(lambda *reply: None), [[b"incr", key]])
+    bench.node.pump()
+    assert counts(bench) == (2, 0)
 
 
 def test_writes_lost_with_leadership_count_as_failed(three: Bench) -> None:
