@@ -137,7 +137,7 @@ def test_http(node: Node, method: str, path: str, body: bytes | None, problem: s
         ("MGET a/k b/k", READ_KEY),
         ("SET b/k v", WRITE_KEY),
         ("MSET a/k v b/k v", WRITE_KEY),
-        ("INCR b/k", READ_KEY),
+        ("INCR b/k", READ_AND_WRITE_KEY),
         ("EVAL return(redis.call('get','b/k')) 0", READ_KEY),
         ("KEYS b/*", READ_PREFIX),
         ("SCAN 0", READ_ALL),

@@ -263,6 +263,7 @@ cdef int setrange(Context c, list arguments) except -1:
 # -- counters ----------------------------------------------------------------------------------------------------------
 
 cdef int add(Context c, bytes key, int64_t increment) except -1:
+    c.access = <int>KeyAccess.READS | <int>KeyAccess.WRITES     # so that a denial names all that is missing
     cdef Value value = c.get_typed(key, KeyType.TYPE_STRING)
     cdef int64_t number = 0 if value is None else to_integer(value.data)
     if number > INT64_MAX - increment if increment > 0 else number < INT64_MIN - increment:
