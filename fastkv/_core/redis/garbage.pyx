@@ -34,6 +34,8 @@ cdef class GarbageCollector:
         if not table.has_garbage:
             return 0
         self.workspace.begin_request()
+        if self.next_page and self.workspace.read(self.next_page[:len(self.next_page) - 1]) is not None:
+            self.next_page = b""    # another leader has overwritten the entry that deleted this page
         markers = self.scan(self.next_marker, MARKERS_END, MARKERS_PER_ENTRY)
         if not markers:             # markers may have been added before the position, so only a whole pass counts
             table.has_garbage = self.next_marker != FIRST_MARKER

@@ -214,3 +214,12 @@ def test_pages_and_garbage_markers_survive_a_restart(tmp_path):
     assert verified_keys() == (1, needed)
     with OpenStore(tmp_path) as opened:
         assert stored_list(open_engine(opened)) == kept
+
+
+def test_garbage_is_deleted_although_an_entry_of_the_collector_was_lost():
+    engine = LocalEngine()
+    engine("RPUSH", "k", *[bytes(700)] * 4000)
+    apply_native(engine, Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, b"k"))
+    assert engine.executor.run(engine.now_ms) is not None       # another leader overwrites this entry
+    engine.run()
+    assert engine.private_records == 1      # the last collection ID
