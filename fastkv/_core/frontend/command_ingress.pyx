@@ -12,7 +12,7 @@ from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Sink, Waiter
 from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, skip_position, start_position
-from fastkv._core.redis.requests cimport CommandBatch, deliver_reply
+from fastkv._core.redis.requests cimport CommandBatch, RECORD_CLIENT, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.memtable cimport PREFETCH_BATCH
 
@@ -106,7 +106,7 @@ cdef class CommandIngress:
 
 @cython.final
 cdef class ReadJob:
-    """A closed batch of reads, or one read of it that waits for an expired key to be deleted.
+    """A closed batch of reads, or the rest of one client's pipeline in it, which waits for an expired key's deletion.
 
     A job that takes long continues in a later pump, after the others. A later state serves it equally well.
     """
@@ -115,7 +115,8 @@ cdef class ReadJob:
     cdef CommandBatch batch
     cdef Position position
     cdef bint stale
-    cdef uint64_t waits_until_ms        # for a single read; otherwise 0
+    cdef uint64_t waits_until_ms        # for a postponed pipeline; otherwise 0
+    cdef Py_ssize_t stop                # the index after that pipeline
 
     def __init__(self, CommandIngress owner, CommandBatch batch, bint stale):
         self.owner, self.batch, self.stale = owner, batch, stale
@@ -157,18 +158,25 @@ cdef class ReadJob:
             engine.reply.clear()
 
     cdef int postpone_next(self, uint64_t now_ms) except -1:
-        """Leave the next request to a job of its own in the next round, so that it delays no other."""
-        cdef ReadJob single = ReadJob(self.owner, self.batch, False)
-        single.position, single.waits_until_ms = self.position, self.waits_until_ms or now_ms + MAX_EXPIRY_WAIT_MS
+        """Leave the next request to a job of its own in the next round, so that it delays no other client.
+
+        The rest of its pipeline goes with it, or those reads could return an older state than this one.
+        """
+        cdef ReadJob later = ReadJob(self.owner, self.batch, False)
+        later.position, later.waits_until_ms = self.position, self.waits_until_ms or now_ms + MAX_EXPIRY_WAIT_MS
         skip_position(&self.position)
-        single.position.cursor.end = self.position.cursor.at
-        self.owner.ingress.add_read_task(single.serve, single.fail)
+        while cursor_left(&self.position.cursor) and self.position.cursor.at[0] != RECORD_CLIENT:
+            skip_position(&self.position)
+        later.position.cursor.end, later.stop = self.position.cursor.at, self.position.index
+        self.owner.ingress.add_read_task(later.serve, later.fail)
         return 0
 
     def fail(self, uint16_t status):
         """Fail the remaining requests."""
-        cdef Waiter* waiter = &self.batch.waiters.items[self.position.index]
-        if self.waits_until_ms:
-            self.owner.ingress.reject(<Sink>waiter.sink, waiter.request_id, waiter.opcode, status)
-        else:
+        cdef Waiter* waiter
+        cdef Py_ssize_t index
+        if not self.waits_until_ms:
             self.batch.waiters.fail(status, self.position.index)
+        for index in range(self.position.index, self.stop):
+            waiter = &self.batch.waiters.items[index]
+            self.owner.ingress.reject(<Sink>waiter.sink, waiter.request_id, waiter.opcode, status)

@@ -112,6 +112,20 @@ def test_pipelined_commands_are_answered_in_order():
     run(scenario)
 
 
+def test_no_read_overtakes_one_of_its_pipeline_that_waits_for_an_expiry():
+    async def scenario():
+        async with serving() as served:
+            reader, writer = await served.connect(), await served.connect()
+            reader.send("SET a old PX 100", "SET b old", "GET b", "GET b")
+            await reader.answers(4)
+            served.bench.clock_ns += 200_000_000
+            reader.send("GET a", "GET b")
+            writer.send("MSET a new b new")
+            assert await reader.answers(2) in ([None, b"old"], [None, b"new"], [b"new", b"new"])
+
+    run(scenario)
+
+
 def test_a_protocol_error_is_reported_after_earlier_replies():
     async def scenario():
         async with serving() as served:
