@@ -8,6 +8,9 @@ from typing import NamedTuple
 from fastkv._core.frontend.replies import Sink
 from fastkv._core.redis.requests import CommandBatch
 
+ENCODED_REPLY = 0x40
+"""The flag of a payload that comes from the engine; see `_core/redis/requests.pxd`."""
+
 
 class CommandRequest(NamedTuple):
     """One command or, if `watches` is not None, a transaction. A command is its name followed by its arguments."""

@@ -17,6 +17,7 @@ from functools import partial
 from fastkv._core.codes import (
     COMPARE_DELETION_MIN_VERSION,
     EFFECTS_MIN_VERSION,
+    MAX_STEPS,
     CompareTarget,
     Relation,
     Status,
@@ -28,15 +29,16 @@ from fastkv._core.redis.requests import CommandBatch
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.codec.record import TTL_FLAG
 from fastkv.node import Node
-from fastkv.service.command_request import CommandRequest
+from fastkv.service.command_request import ENCODED_REPLY, CommandRequest
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.principal import UNRESTRICTED
-from fastkv.service.results import Failure, TxnResult
+from fastkv.service.results import Failure, TxnResult, WriteResult
 from fastkv.wire.requests import Compare, Delete, Expiry, Put, Txn
 
 RETRY_TIMEOUT_FRACTION = 0.6
 """The fraction of `limits.request_timeout_ms` spent on retries. The client must learn in time that nothing was done."""
 POLL_S = 0.02
+REPLY_STATUS_OFFSET = 4
 MAX_TXN_KEY_BYTES = 16 << 20
 """The limit on the compared and deleted keys of a transaction, so that its entry fits a frame with its writes."""
 TOO_MANY_CONFLICTS = b"too many conflicts with concurrent writes to these keys"
@@ -118,12 +120,15 @@ class OptimisticCommands:
     def _commit(self, group: list[_Pending], batch: CommandBatch, attempt: Attempt) -> None:
         executed, waiting = group[: attempt.count], group[attempt.count :]
         self._in_flight |= dict.fromkeys(attempt.changes, waiting)
+        is_large_delete = _is_large_delete(executed, attempt)
 
         def done(result: TxnResult | Failure) -> None:
             for key in attempt.changes:
                 self._in_flight.pop(key, None)
             if not isinstance(result, Failure):
-                if result.succeeded:
+                if is_large_delete:
+                    self._reply_with_count(executed[0], result)
+                elif result.succeeded:
                     self._finish(batch, attempt)
                 else:
                     waiting[:0] = executed
@@ -135,7 +140,10 @@ class OptimisticCommands:
             if waiting:
                 self._retry(waiting, Status.OVERLOADED, TOO_MANY_CONFLICTS)
 
-        txn = Txn(self._compares(executed, attempt), [_step(*change) for change in attempt.changes.items()])
+        if is_large_delete:
+            txn = Txn([], [_step(name, None) for name in attempt.read_revisions])
+        else:
+            txn = Txn(self._compares(executed, attempt), [_step(*change) for change in attempt.changes.items()])
         keys = [each.key for each in (*txn.compares, *txn.then) if isinstance(each, (Compare, Delete))]
         if sum(map(len, keys)) > MAX_TXN_KEY_BYTES:
             text = b"the keys of the transaction exceed %d MiB; split it" % (MAX_TXN_KEY_BYTES >> 20)
@@ -161,6 +169,23 @@ class OptimisticCommands:
     def _finish(self, batch: CommandBatch, attempt: Attempt) -> None:
         batch.deliver(attempt.replies, 0, attempt.count)
         self._node.ingress.request_wake()
+
+    def _reply_with_count(self, pending: _Pending, result: TxnResult) -> None:
+        count = sum(step.number for step in result if isinstance(step, WriteResult))
+        pending.sink.reply(pending.request_id, 0, Status.OK, ENCODED_REPLY, b":%d\r\n" % count)
+        self._node.ingress.request_wake()
+
+
+def _is_large_delete(executed: list[_Pending], attempt: Attempt) -> bool:
+    """Return whether the attempt is a DEL with too many keys to compare. Its transaction counts them instead."""
+    request = executed[0].request
+    return (
+        len(executed) == 1
+        and request.watches is None
+        and request.commands[0][0].lower() in (b"del", b"unlink")
+        and attempt.replies[REPLY_STATUS_OFFSET] == Status.OK       # a refused DEL still deletes expired keys
+        and len(attempt.read_revisions) + len(attempt.changes) > MAX_STEPS
+    )
 
 
 def _step(name: bytes, change: tuple[bytes, int] | None) -> Put | Delete:

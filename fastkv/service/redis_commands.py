@@ -14,7 +14,7 @@ from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
 from fastkv.config import Limits
 from fastkv.node import Node
-from fastkv.service.command_request import CommandReply, CommandRequest
+from fastkv.service.command_request import ENCODED_REPLY, CommandReply, CommandRequest
 from fastkv.service.encoded import Deliver
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.optimistic_commands import OptimisticCommands
@@ -25,9 +25,6 @@ if TYPE_CHECKING:
     from fastkv._core.redis.commands.scripting import Scripts
 
 Done = Callable[[CommandReply | Failure], None]
-
-ENCODED_REPLY = 0x40
-"""The flag of a payload that comes from the engine; see `_core/redis/requests.pxd`."""
 
 
 class BlockingRequest(Protocol):

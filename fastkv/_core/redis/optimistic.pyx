@@ -55,5 +55,5 @@ cdef class Attempt:
 
 cdef bint is_full(Engine engine) except -1:
     cdef Workspace workspace = engine.workspace
-    return (workspace.work >= SLICE_WORK or len(workspace.read_revisions) >= MAX_SHARED_KEYS
+    return (workspace.work >= SLICE_WORK or len(workspace.read_revisions) + len(workspace.changes) >= MAX_SHARED_KEYS
             or workspace.held_bytes + engine.reply.length >= MAX_SHARED_BYTES)

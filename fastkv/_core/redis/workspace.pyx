@@ -163,6 +163,7 @@ cdef class Workspace(Pages):
                 self.changes[garbage_key(id_of(value))] = value.data[:HEAD_BYTES]
             if key in self.awaited:
                 self.ready.append(key)
+            self.command_bytes += len(key) + OVERHEAD_BYTES     # it stays in the entry if the command is rolled back
             self.hold(len(key) + OVERHEAD_BYTES)
         return 0
 
@@ -201,7 +202,10 @@ cdef class Workspace(Pages):
         return self.change(key, value)
 
     cdef int replace(self, bytes key, Value value) except -1:
+        cdef bint is_blind = self.read_revisions is not None and key not in self.read_revisions
         cdef Value old = self.find(key, False)
+        if is_blind and key not in self.changes:    # the result does not depend on the key, so it needs no comparison
+            del self.read_revisions[key]
         if id_of(old) and id_of(old) != id_of(value):
             self.drop_pages(old.data)
         return 0 if old is None and value is None else self.set(key, value)

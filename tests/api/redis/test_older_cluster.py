@@ -6,7 +6,8 @@ from itertools import count
 
 import pytest
 
-from fastkv._core.codes import Opcode
+from fastkv._core.codes import MAX_STEPS, Opcode
+from fastkv._core.redis import workspace
 from fastkv.api.redis.replies import NULL_ARRAY, OK
 from fastkv.service import optimistic_commands
 from fastkv.service.principal import UNRESTRICTED
@@ -93,3 +94,17 @@ def test_collections_wait_while_a_new_cluster_agrees_on_its_version():
         ingress.protocol_version = 1
         conn._loop.call_later(0.05, setattr, ingress, "protocol_version", PROTOCOL_VERSION)
         assert conn.wait(conn.send("RPUSH q job"), conn.another().send("BLPOP q 0")) == [1, [b"q", b"job"]]
+
+
+def test_mset_and_del_take_as_many_keys_as_a_transaction_has_steps(conn, monkeypatch):
+    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 60)
+    keys = [b"%d" % number for number in range(MAX_STEPS)]
+    conn("MSET 1 v 2 v kept v")
+    assert conn("DEL", *keys) == 2
+    assert conn("EXISTS 1 2 kept") == 1
+    assert conn("MSET", *[each for key in keys for each in (key, b"v")]) == OK
+
+
+def test_a_key_that_is_read_and_then_overwritten_is_still_compared(conn, monkeypatch):
+    before_commit(conn, monkeypatch, (Opcode.PUT, b"k", b"first"))
+    assert conn("GETSET k second") == b"first"

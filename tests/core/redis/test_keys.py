@@ -275,3 +275,15 @@ def test_mget_of_cold_keys_waits_for_the_disk_once_and_looks_each_key_up_twice()
     redis.run()
     assert request.reply == b"*1000\r\n" + b"$-1\r\n" * 1000
     assert len(lookups) <= 2 * len(keys) + 5
+
+
+def test_keys_that_expire_during_failed_commands_count_towards_the_write_limit():
+    engine = LocalEngine(write_limit_bytes=50_000)
+    keys = [b"%04d" % number * 250 for number in range(100)]
+    for key in keys:
+        engine("PSETEX", key, 1, "v")
+    engine.now_ms += 1
+    sizes = []
+    engine.on_entry = lambda entry: sizes.append(entry.nbytes)
+    engine.multi(*[["RENAME", key, "other"] for key in keys])
+    assert max(sizes) < 52_000
