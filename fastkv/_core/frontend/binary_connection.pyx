@@ -30,6 +30,7 @@ from fastkv._core.frontend.replies import status_message
 # A write cannot be rejected once it is applied. If the unread replies exceed the threshold for reads by this much, a
 # result longer than SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
 cdef enum:
+    CLIENT_OPCODES = 64
     UNREAD_RESULTS_BYTES = 128 << 20
     SHORT_RESULT_BYTES = 256
 
@@ -209,7 +210,8 @@ cdef class BinaryConnection(BaseConnection):
             return self.write_reply(
                 request_id, opcode, error_status, 0, received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         if self.role != PEER:
-            record_reply(&self.stats.counts, opcode, status, received_us)
+            # The counters above the client opcodes belong to Redis commands.
+            record_reply(&self.stats.counts, opcode if opcode < CLIENT_OPCODES else 0, status, received_us)
         if self.in_flight and opcode != Opcode.WATCH:       # `admit` has already released a watch
             self.end_request()
         if self.transport is None:
