@@ -108,7 +108,7 @@ def check_watcher(watcher: Watcher, model: State) -> None:
 
 
 def _concerns(watcher: Watcher, event: Event) -> bool:
-    start, end, _, causes = watcher.watch_filter
+    start, end, _, causes = watcher.watch_filter[:4]
     there = event.key == start if end is None else event.key >= start and (not end or event.key < end)
     return event.db == watcher.db and there and bool(causes >> event.cause & 1)
 
