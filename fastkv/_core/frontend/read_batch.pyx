@@ -75,11 +75,13 @@ cdef class ReadBatch:
                         waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)
                 at += 2 + key_bytes
                 table.blocking = False
-        except WouldBlock:
+        except WouldBlock as cold:
             self.served, self.served_bytes, self.stopped = i, at - self.keys.data, True
             for _ in range(self.served, min(self.waiters.count, self.served + READAHEAD_ENTRIES)):
                 table.queue_if_cold(at + 2, load_u16(at))
                 at += 2 + load_u16(at)
+            if not table.fetch_queue:       # it is in memory by now, but only a fetch resumes the batch
+                table.fetch_queue.append(cold.args[0])
             return False
         finally:
             table.blocking = True
