@@ -291,8 +291,8 @@ def _() -> AbstractContextManager[Any]:
     apply = StateMachine.apply
 
     def halve(body: bytes) -> bytes:
-        kind, _, value, _, _, session, db, _ = decode_command(Kind.ENTRY_TXN, body)
-        compares, then, otherwise = decode(value)
+        kind, _, value, _, _, session, db, *_ = decode_command(Kind.ENTRY_TXN, body)
+        compares, then, otherwise, _ = decode(value)
         return encode_command(kind, b"", Transaction(compares, then[:1], otherwise).encode(), session=session, db=db)
 
     def apply_half(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:

@@ -12,8 +12,10 @@ from fastkv._core.codes import Kind, Status
 from tests.reference.effects import EXPIRE, PRIVATE, decode_effects
 from tests.seeds import seeds
 from tests.sim.events import MS
+from tests.sim.final_checks import converged
+from tests.sim.lab import ORDERLY, Lab
 from tests.sim.plan import FIRST_REDIS_SEED, draw
-from tests.sim.redis_clients import RedisRequest
+from tests.sim.redis_clients import RedisClient, RedisRequest
 from tests.sim.world import World
 
 BATCH = 10
@@ -82,3 +84,27 @@ def test_neither_native_writes_nor_redis_commands_starve(number: int) -> None:
     assert len(writes) > 20
     assert max(request.returned - request.called for request in writes) < 500 * MS
     assert max(op.returned - op.called for op in world.history if op.called >= began and op.f == "put") < 500 * MS
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+def test_a_blocking_command_with_an_unknown_outcome_takes_no_later_element(is_local: bool) -> None:
+    lab = Lab(1, max_disk_lag_ticks=10_000, **ORDERLY)
+    leader = lab.ready()
+    lab.pass_time(2)
+    process = (leader if is_local else lab.others(leader)[0]).process
+    assert process is not None
+    client = RedisClient(0, lab)
+    client.stopped = True
+
+    def execute(command: str) -> RedisRequest:
+        count = len(client.requests)
+        client.send(process, [command.encode().split()])
+        lab.wait(lambda: len(client.requests) > count and client.requests[-1].status is not None, command)
+        return client.requests[-1]
+
+    for machine in lab.all:
+        machine.stall_until = lab.events.now + 7 * lab.plan.election_us
+    assert execute("BLPOP jobs 0").status == Status.OUTCOME_UNKNOWN
+    lab.wait(lambda: converged(lab), "the disks")
+    assert execute("RPUSH jobs first").payload == b":1\r\n"
+    assert execute("LPOP jobs").payload == b"$5\r\nfirst\r\n"
