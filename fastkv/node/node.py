@@ -373,6 +373,7 @@ class Node:
             self._applier.apply_pending()
         self.commands.ingress.resume_reads()
         self.commands.advance(self.now)
+        self._reads.serve()         # a fetch may have unblocked them, which yields no Ready
         self._reads.start(self.now)
         turns = 0       # in a cluster of one, a postponed read starts another round immediately
         while raft.has_ready():
