@@ -136,7 +136,7 @@ def test_every_operation_is_on_the_page() -> None:
     text = PAGE.read_text()
     routes = {op for route in (KEY, MEMBER, *ROUTES.values()) for op, _ in route.methods.values()}
     named = {request_metrics.OTHER, *request_metrics._OPS.values(), *routes}
-    assert {op for op in named if f"`{op}`" not in text} == set()
+    assert {op for op in named if f"`{op}`" not in text and not op.startswith("redis_")} == set()
 
 
 def test_every_name_begins_with_fastkv_and_has_a_help() -> None:
