@@ -10,6 +10,7 @@ from fastkv._core.frontend.acl cimport decode_grants
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context
+from fastkv._core.redis.plain_strings cimport index_plain_writes, run_plain
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
     Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, peek_argument, read_arguments, read_count, read_kind,
@@ -142,6 +143,10 @@ cdef class Engine:
         self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
         reply.limit_bytes = MAX_REPLY_BYTES if self.context.read_only else self.workspace.limit_bytes
         try:
+            if kind == RECORD_COMMAND and run_plain(self.context, cursor):
+                return Status.OK
+            if self.workspace.plain_writes_at:
+                index_plain_writes(self.workspace)
             if kind == RECORD_COMMAND:
                 status = Status.OK if self.run_command(read_arguments(cursor), False) else Status.INVALID_REQUEST
             elif self.is_unchanged(read_arguments(cursor)):

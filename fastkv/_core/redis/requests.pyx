@@ -174,11 +174,13 @@ cdef uint32_t read_count(Cursor* cursor) except? 0:
 
 
 cdef list read_arguments(Cursor* cursor):
-    cdef uint32_t _, nbytes
-    cdef list arguments = []
-    for _ in range(read_count(cursor)):
+    cdef uint32_t i, nbytes, count = read_count(cursor)
+    if count > cursor_left(cursor):
+        raise ValueError(f"invalid Redis requests or outcomes: {count} elements do not fit")
+    cdef list arguments = [None] * count
+    for i in range(count):
         nbytes = read_count(cursor)
-        arguments.append((<const char*>read_bytes(cursor, nbytes))[:nbytes])
+        arguments[i] = (<const char*>read_bytes(cursor, nbytes))[:nbytes]
     return arguments
 
 

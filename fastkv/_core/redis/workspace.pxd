@@ -58,6 +58,7 @@ cdef class Workspace(Pages):
     cdef dict awaited               # the keys for which commands are blocked
     cdef list ready                 # those of them that were changed; the owner empties it
     cdef WriteBuffer effects        # the entry so far
+    cdef Py_ssize_t plain_writes_at     # 0, or the offset from which `effects` has writes that `changes` lacks
     cdef bint uses_time
     cdef double deadline_s          # the CPU time at which the request is aborted; 0 until it is first checked
     # Undo information. `undo` has what `changes` held before the current command; `outer_undo` is for the request.

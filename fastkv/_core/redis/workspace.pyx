@@ -255,7 +255,7 @@ cdef class Workspace(Pages):
         self.changes.clear()
         self.effects.clear()
         self.effects.extend(EFFECTS_HEADER_BYTES)
-        self.held_bytes = self.work = self.uses_time = 0
+        self.held_bytes = self.work = self.plain_writes_at = self.uses_time = 0
         return 0
 
     cdef void begin_request(self) noexcept:

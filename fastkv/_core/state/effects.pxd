@@ -3,8 +3,10 @@
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.cursor cimport Cursor
 from fastkv._core.internal_key cimport Key
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.memtable cimport Slot
 
 
 cdef enum:
@@ -43,12 +45,15 @@ cdef class EffectsReader:
     cdef public list outcomes       # the outcomes of each applied entry, as bytes
     cdef public list messages       # (channel, message) of each EFFECT_PUBLISH
     cdef WriteBuffer patched
+    cdef WriteBuffer slots          # for each effect on a record: its slot in the active memtable, or NULL
 
     # Apply the body of an ENTRY_EFFECTS, and return a Status. Raises WouldBlock before it changes anything.
     cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1
-    cdef int apply_effect(self, Keyspace keys, const Effect* effect) except -1
+    cdef int apply_effect(self, Keyspace keys, const Effect* effect, Slot* slot) except -1
 
 
+# Decode the next effect. Return False if it is invalid.
+cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil
 # Append an effect without its data. The caller appends the data, and then calls `end_effect` with the returned offset.
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1
 cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept

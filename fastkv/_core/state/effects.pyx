@@ -21,7 +21,7 @@ from fastkv._core.operations cimport Change
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, Slot, hash_key, record_bytes
 from fastkv._core.state.pages cimport is_private
 from fastkv._core.state.patch cimport apply_patch
 
@@ -46,8 +46,7 @@ cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept:
     store_u32(at + 8, <uint32_t>(out.length - offset - before))
 
 
-cdef inline bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
-    """Decode the next effect. Return False if it is invalid."""
+cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
     cdef const uint8_t* at = NULL
     if read_span(cursor, EFFECT_HEADER_BYTES, &at) < 0:
         return False
@@ -60,13 +59,15 @@ cdef inline bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
     return out.kind == EFFECT_PUBLISH or 0 < out.kind < EFFECT_PUBLISH and 0 < out.key.nbytes < KEY_BUFFER_BYTES
 
 
-cdef bint check_and_load(Keyspace keys, Cursor cursor) except -1:
-    """Return whether the effects are valid. Raises WouldBlock unless all their records are in memory."""
+cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except -1:
+    """Return whether the effects are valid, and fill `slots`. Raises WouldBlock unless their records are in memory."""
     cdef uint32_t[PREFETCH_BATCH] hashes
     cdef Key[PREFETCH_BATCH] some
     cdef Effect effect
     cdef Py_ssize_t queued = len(keys.fetch_queue)
+    cdef Slot** found
     cdef int i, count = 0
+    slots.clear()
     while cursor_left(&cursor):
         if not read_effect(&cursor, &effect):
             return False
@@ -75,8 +76,11 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor) except -1:
             count += 1
         if count == PREFETCH_BATCH or not cursor_left(&cursor):
             keys.prefetch_keys(hashes, count)
+            found = <Slot**>slots.extend(count * sizeof(Slot*))
             for i in range(count):
-                keys.queue_if_cold(some[i].at, some[i].nbytes)
+                found[i] = keys.active.find_slot(some[i].at, some[i].nbytes)
+                if found[i] == NULL:
+                    keys.queue_if_cold(some[i].at, some[i].nbytes)
             count = 0
     if len(keys.fetch_queue) > queued:
         raise WouldBlock(keys.fetch_queue.pop())
@@ -99,26 +103,29 @@ cdef class EffectsReader:
     """Applies ENTRY_EFFECTS, and keeps what the node has to pass on to its clients."""
 
     def __cinit__(self):
-        self.outcomes, self.messages, self.patched = [], [], WriteBuffer()
+        self.outcomes, self.messages, self.patched, self.slots = [], [], WriteBuffer(), WriteBuffer()
 
     cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1:
         cdef Cursor cursor
         cdef Effect effect
         cdef HistoryPosition position
+        cdef Slot** slot
         cdef bint blocking = keys.blocking
         cdef int status = Status.OK
         if nbytes < EFFECTS_HEADER_BYTES or load_u32(body + 16) > nbytes - EFFECTS_HEADER_BYTES:
             return Status.INVALID_REQUEST
         cursor_init(&cursor, body + EFFECTS_HEADER_BYTES, load_u32(body + 16))
-        if load_u64(body) != keys.revision or not check_and_load(keys, cursor):
+        if load_u64(body) != keys.revision or not check_and_load(keys, cursor, self.slots):
             return Status.INVALID_REQUEST
+        slot = <Slot**>self.slots.data
         if load_u64(body + 8):
             keys.leases.set_time(load_u64(body + 8))
         keys.blocking = keys.applying_effects = True        # a part of an entry cannot be rolled back and retried
         while status == Status.OK and cursor_left(&cursor):
             read_effect(&cursor, &effect)
             position = keys.history.end()
-            status = self.apply_effect(keys, &effect)
+            status = self.apply_effect(keys, &effect, slot[0] if effect.kind < EFFECT_EVENT else NULL)
+            slot += effect.kind < EFFECT_EVENT
             if status == Status.OK:
                 record_notification(keys, &effect, position)
             expired_count[0] += effect.kind == EFFECT_EXPIRE
@@ -129,7 +136,7 @@ cdef class EffectsReader:
             self.outcomes.append((<const char*>cursor.end)[:body + nbytes - cursor.end])
         return status
 
-    cdef int apply_effect(self, Keyspace keys, const Effect* effect) except -1:
+    cdef int apply_effect(self, Keyspace keys, const Effect* effect, Slot* slot) except -1:
         cdef KeyState old
         cdef Change change
         cdef bint private = is_private(effect.key.at, effect.key.nbytes)
@@ -144,7 +151,10 @@ cdef class EffectsReader:
                 keys.remove(
                     effect.key.at, effect.key.nbytes, Cause.EXPIRED if effect.kind == EFFECT_EXPIRE else Cause.DELETED)
             return Status.OK
-        keys.load_key_state(effect.key.at, effect.key.nbytes, &old)
+        if slot == NULL or slot.newest.deleted:
+            keys.load_key_state(effect.key.at, effect.key.nbytes, &old)
+        else:
+            old = KeyState(slot, record_bytes(slot.newest), slot.newest.nbytes, slot.newest.digest)
         change.value, change.value_len, change.more_len = effect.data, effect.data_len, 0
         if effect.flags & IS_PATCH:
             self.patched.clear()
