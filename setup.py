@@ -45,7 +45,9 @@ COLD = 'CYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))'      # module i
 RELEASE_FLAGS = ["-g0", "-w", "-Wno-misleading-indentation"]
 CYTHON_FLAGS = [*RELEASE_FLAGS, "-fno-strict-aliasing", f"-D{COLD}"]
 MYPYC_FLAGS = [*RELEASE_FLAGS, "-fvisibility=hidden"]
-INNER_LOOPS = {"apply", "command", "effects", "history", "keyspace", "lmdb_verify", "memtable", "state_hash"}
+INNER_LOOPS = {
+    "apply", "command", "effects", "history", "keyspace", "lmdb_verify", "memtable", "patch", "state_hash", "tree_node",
+}  # fmt: skip
 """The Cython modules that are compiled with -O2. All other code gets -O1, which compiles in about 60 % of the time."""
 SANITIZER = ["-fsanitize=undefined"]
 DEBUG_FLAGS = [

@@ -11,7 +11,8 @@ from libc.string cimport memcmp, memcpy
 from fastkv._core.cursor cimport load_u16
 from fastkv._core.redis.tree_node cimport (
     INNER, IS_LONG, ITEM_HEADER_BYTES, LEAF, LENGTH_MASK, LINK_BYTES, MAX_INLINE_KEY_BYTES, MAX_INLINE_VALUE_BYTES,
-    NUMBER_BYTES, Node, PAGE_BYTES, PREFIX_BYTES, PageStore, corrupt, encode_item, load_number, new_node, store_number,
+    NUMBER_BYTES, Node, PAGE_BYTES, PREFIX_BYTES, PageStore, corrupt, encode_item, load_number, new_node, read_node,
+    store_number, write_node,
 )
 
 from fastkv._core.redis.errors import Abort
@@ -119,7 +120,7 @@ cdef class Tree:
                 self.root_page = 0
             else:
                 self.root_page = self.root_page or self.store.allocate()
-                self.store.write(self.root_page, self.root.data)
+                write_node(self.store, self.root_page, self.root)
             self.root_changed = False
         if not self.root_page:
             return self.root.data if self.count else b""
@@ -159,9 +160,7 @@ cdef inline bytes empty_node(Tree tree, uint8_t kind):
 
 cdef Node load_node(Tree tree, uint64_t number, Py_ssize_t total):
     """Read a node, and check that it has the count that refers to it. Positions are then safe to follow."""
-    cdef Node node = Node.__new__(Node)
-    node.number = number
-    node.parse(tree.store.read(number))
+    cdef Node node = read_node(tree.store, number)
     if node.total != total or not total or node.base[0] & 0x0F != tree.number:
         raise corrupt(number)
     return node
@@ -430,7 +429,7 @@ cdef int write_path(Tree tree, Node node, Edge edge, bint shrunk) except -1:
         elif not fits(tree, node, node.size, len(node.data), 4):
             parent.splice(parent.index, parent.index + 1, split(tree, node, parent.item(parent.index), edge))
         elif not (shrunk and fits(tree, node, node.size, len(node.data), 1) and merge_with_sibling(tree, node)):
-            tree.store.write(node.number, node.data)
+            write_node(tree.store, node.number, node)
             if node.total == parent.weight(parent.index):
                 return 0
             parent.add_to_count(node.total - parent.weight(parent.index))

@@ -87,6 +87,9 @@ cdef class Node:
 
 
 cdef Node new_node(bytes data)
+# Return the node in a page, or write a node to its page. Both go through a cache of parsed nodes.
+cdef Node read_node(PageStore store, uint64_t number)
+cdef int write_node(PageStore store, uint64_t number, Node node) except -1
 # Encode an item from its two length fields and the bytes that they describe.
 cdef bytes encode_item(int key_field, const uint8_t* key, int value_field, const uint8_t* value)
 # Return the exception for an invalid page; 0 means the head.

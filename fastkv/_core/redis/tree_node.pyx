@@ -31,6 +31,22 @@ from fastkv._core.codes import Status
 from fastkv._core.redis.errors import Abort
 
 
+cdef enum:
+    CACHED_NODES = 1024
+
+# The commands of a batch mostly pass through the same inner nodes, so parsed nodes are kept for one `Pages.epoch`.
+cdef struct CachedNode:
+    uint64_t epoch
+    uint64_t collection
+    uint64_t number
+    Py_ssize_t size
+    Py_ssize_t total
+    uint16_t[MAX_ITEMS + 2] offsets
+
+cdef CachedNode[CACHED_NODES] cache
+cdef list cached_pages = [None] * CACHED_NODES
+
+
 class CorruptCollection(Abort):
     """A head or a page is missing or invalid."""
 
@@ -40,6 +56,10 @@ cdef object corrupt(uint64_t number):
     return CorruptCollection(
         b"ERR %b of the collection is missing or corrupt; run `fastkv check`, or delete the key" % part,
         Status.INVALID_REQUEST)
+
+
+cdef inline CachedNode* cached_at(PageStore store, uint64_t number) noexcept:
+    return &cache[(store.collection * 613 + number) % CACHED_NODES]
 
 
 cdef inline uint8_t* address(bytes data) noexcept:
@@ -62,6 +82,7 @@ cdef class PageStore:
         return data
 
     cdef int write(self, uint64_t number, bytes data) except -1:
+        cached_at(self, number).epoch = 0
         return self.pages.write(page_key(self.collection, number), data)
 
     cdef uint64_t allocate(self) except 0:
@@ -97,6 +118,11 @@ cdef inline bint are_valid(bint is_leaf, int key_field, int value_field) noexcep
         and (value_field <= MAX_INLINE_VALUE_BYTES or value_field == IS_LONG + NUMBER_BYTES))
 
 
+cdef inline bint is_one_item(bytes items) noexcept:
+    return len(items) >= ITEM_HEADER_BYTES and len(items) == (
+        ITEM_HEADER_BYTES + (load_u16(address(items)) & LENGTH_MASK) + (load_u16(address(items) + 2) & LENGTH_MASK))
+
+
 @cython.final
 @cython.freelist(16)
 @cython.no_gc
@@ -125,12 +151,17 @@ cdef class Node:
         return 0
 
     cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, bytes items) except -1:
-        cdef Py_ssize_t before = self.offsets[start], after = len(self.data) - self.offsets[stop]
+        cdef Py_ssize_t i, before = self.offsets[start], after = len(self.data) - self.offsets[stop]
         cdef bytes data = PyBytes_FromStringAndSize(NULL, before + len(items) + after)
         memcpy(address(data), self.base, before)
         memcpy(address(data) + before, address(items), len(items))
         memcpy(address(data) + before + len(items), self.item(stop), after)
-        return self.parse(data)
+        if not self.is_leaf or not is_one_item(items) or start != stop or self.size > MAX_ITEMS:
+            return self.parse(data)
+        for i in range(self.size, start - 1, -1):       # an insertion only moves the later offsets
+            self.offsets[i + 1] = <uint16_t>(self.offsets[i] + len(items))
+        self.data, self.base, self.size, self.total = data, address(data), self.size + 1, self.total + 1
+        return 0
 
     cdef int add_to_count(self, Py_ssize_t change) except -1:
         cdef bytes data = PyBytes_FromStringAndSize(<const char*>self.base, len(self.data))
@@ -147,6 +178,36 @@ cdef Node new_node(bytes data):
     cdef Node node = Node.__new__(Node)
     node.parse(data)
     return node
+
+
+cdef int remember(PageStore store, uint64_t number, Node node) except -1:
+    cdef CachedNode* cached = cached_at(store, number)
+    cached.epoch, cached.collection, cached.number = store.pages.epoch, store.collection, number
+    cached.size, cached.total = node.size, node.total
+    memcpy(cached.offsets, node.offsets, (node.size + 1) * sizeof(uint16_t))
+    cached_pages[cached - &cache[0]] = node.data
+    return 0
+
+
+cdef Node read_node(PageStore store, uint64_t number):
+    cdef CachedNode* cached = cached_at(store, number)
+    cdef Node node = Node.__new__(Node)
+    node.number = number
+    if 0 < cached.epoch == store.pages.epoch and cached.number == number and cached.collection == store.collection:
+        node.data, node.size, node.total = cached_pages[cached - &cache[0]], cached.size, cached.total
+        node.base = address(node.data)
+        node.is_leaf = node.base[0] & 0xF0 == LEAF
+        memcpy(node.offsets, cached.offsets, (node.size + 1) * sizeof(uint16_t))
+        store.pages.spend(1)
+    else:
+        node.parse(store.read(number))
+        remember(store, number, node)
+    return node
+
+
+cdef int write_node(PageStore store, uint64_t number, Node node) except -1:
+    store.write(number, node.data)
+    return remember(store, number, node)
 
 
 cdef bytes encode_item(int key_field, const uint8_t* key, int value_field, const uint8_t* value):

@@ -31,6 +31,7 @@ cpdef enum OnExpired:
 # The source of a collection's pages. Outside a node, Python code can subclass it and implement `read`.
 cdef class Pages:
     cdef Py_ssize_t work            # a rough count of elements and pages handled, which needs no clock
+    cdef uint64_t epoch             # unique while pages change only through `write`; 0 if they must not be cached
     cdef Py_ssize_t next_check      # the value of `work` at which to call `check_time`
 
     # Return a private record by internal key, or None.

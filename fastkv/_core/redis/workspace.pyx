@@ -35,6 +35,7 @@ MAX_SLOWDOWN = 2.4
 """On a starved machine or a slow disk, a request ends after this many times its CPU limit, so that BUSY covers it."""
 
 cdef double elapsed_deadline_s = 0  # of the running request
+cdef uint64_t last_epoch = 0
 
 cdef enum:
     CHECK_INTERVAL = 4096           # work between two readings of the clock
@@ -68,6 +69,12 @@ cdef inline Py_ssize_t size_of(object held) noexcept:
     if type(held) is Value:
         return len((<Value>held).data)
     return len(<bytes>held) if type(held) is bytes else 0
+
+
+cdef inline uint64_t new_epoch() noexcept:
+    global last_epoch
+    last_epoch += 1
+    return last_epoch
 
 
 cdef inline double read_clock(int clock) noexcept:
@@ -251,7 +258,7 @@ cdef class Workspace(Pages):
     # -- commands, requests and entries --------------------------------------------------------------------------------
 
     cdef int reset(self, uint64_t now_ms, OnExpired on_expired) except -1:
-        self.now_ms, self.on_expired = now_ms, on_expired
+        self.now_ms, self.on_expired, self.epoch = now_ms, on_expired, new_epoch()
         self.changes.clear()
         self.effects.clear()
         self.effects.extend(EFFECTS_HEADER_BYTES)
@@ -271,6 +278,8 @@ cdef class Workspace(Pages):
         return 0
 
     cdef int restore(self, dict undo) except -1:
+        if undo:
+            self.epoch = new_epoch()
         for key, before in undo.items():
             if before is UNCHANGED:
                 del self.changes[key]
