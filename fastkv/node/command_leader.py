@@ -257,7 +257,7 @@ class CommandLeader:
                     self._send_refusal(origin, origin_id, batch_id, refusal)
 
     def tick(self, now: int) -> None:
-        """Refuse the jobs that cannot run, and those for which nobody waits any more."""
+        """Refuse the jobs that cannot run, and those that their node has abandoned."""
         self._now = now
         if not self._origins:
             return

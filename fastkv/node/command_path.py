@@ -361,7 +361,7 @@ class CommandPath:
         return bool(self._unsent) or (self._leader.busy and not self._leader.is_waiting_for_log)
 
     def _give_up(self, pending: PendingBatch) -> None:
-        """Report an unknown outcome. A blocking command is also cancelled, or it would take an element for nobody."""
+        """Report an unknown outcome. A blocking command is also cancelled, so that it pops no element later."""
         batch_id = pending.batch_id
         self._fail(pending, Status.OUTCOME_UNKNOWN)
         if pending.may_block:
