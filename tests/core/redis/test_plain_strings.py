@@ -7,8 +7,8 @@ import pytest
 from tests.core.redis.local import LocalEngine, words
 
 TEMPLATES = (
-    *["set {key} {value}"] * 8, "get {key}", "get {key}", "append {key} x", "del {key}", "pexpire {key} 2", "pttl {key}",
-    "rpush {key} {value}", "rename {key} k0",
+    *["set {key} {value}"] * 8, "get {key}", "get {key}", "append {key} x", "del {key}", "pexpire {key} 2",
+    "pttl {key}", "rpush {key} {value}", "rename {key} k0",
 )  # fmt: skip
 
 
