@@ -17,12 +17,14 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.executor import Job
+from fastkv._core.redis.kept_pops import RECOVER
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.command_leader import CommandLeader, _Origin
 from fastkv.node.command_path import CommandPath, PendingBatch
 from fastkv.node.peer_clocks import Age, PeerClocks
 from fastkv.node.pending_writes import ProposalQueue
+from fastkv.node.pop_recovery import PopRecovery
 from fastkv.node.reads import ReadPath
 from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
 from fastkv.raft import Message, NotLeader, Overloaded, Raft, conf_change, election, follower, leader
@@ -38,7 +40,7 @@ from tests.reference.txn_codec import Transaction, decode
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryLogStore
 from tests.sim.memory_store import MemorySnapshot, MemoryStore
-from tests.sim.plan import FIRST_REDIS_SEED, LONG_PAUSES, STALE_STATUSES, draw
+from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PAUSES, STALE_STATUSES, draw
 from tests.sim.process import Process
 from tests.sim.world import Violation, World
 
@@ -448,6 +450,29 @@ def _() -> AbstractContextManager[Any]:
             self._executor.submit(again)
 
     return mock.patch.object(CommandLeader, "receive", requeue)
+
+
+@bug("redis-no-recovery", "the leader never returns the popped elements of a dead node", **KEPT_POPS)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(PopRecovery, "_recover_gone_holders", return_value=None)
+
+
+@bug("redis-releases-undelivered", "a node releases the popped elements that it could not deliver", **KEPT_POPS)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(PopRecovery, "give_back", PopRecovery.release)
+
+
+@bug("redis-hasty-recovery", "a new leader returns the popped elements of running nodes too", **KEPT_POPS)
+def _() -> AbstractContextManager[Any]:
+    recover = PopRecovery._recover_gone_holders
+
+    def recover_all(self: PopRecovery) -> None:
+        is_new = self._searched_term != self._raft.term
+        recover(self)
+        if is_new:
+            self._unsent.extend([RECOVER, holder] for holder in sorted(self._kept.holders))
+
+    return mock.patch.object(PopRecovery, "_recover_gone_holders", recover_all)
 
 
 STARTS = 5

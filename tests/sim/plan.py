@@ -63,6 +63,20 @@ LONG_PAUSES: dict[str, Any] = {
 }
 """Turns a drawn plan into one that exposes errors of the cluster's time: good clocks, long pauses, few requests."""
 
+KEPT_POPS: dict[str, Any] = {"pop_recovery": True, "redis_clients": 8, "clients": 2, "workers": 0, "watchers": 0}
+"""Turns the plan of a Redis seed into one with `server.redis_pop_recovery`."""
+
+LONG_PARTITIONS: dict[str, Any] = {
+    "faults": (("split", 2), ("cut off leader", 1), ("pause", 1), ("crash", 1)),
+    "changes": (),
+    "election_ticks": 4,
+    "heartbeat_ticks": 1,
+    "fault_us": (1000 * MS, 3000 * MS),
+    "lasting_us": 3000 * MS,
+    "think_us": 100 * MS,
+}
+"""Faults that last until the leader takes a running node for dead."""
+
 CHANGES = {
     "add": 4,
     "promote": 2,
@@ -132,6 +146,8 @@ class Plan:
     redis_clients: int = 0
     blocking_share: float = 0.4
     """The share of the Redis clients' requests that may block."""
+    pop_recovery: bool = False
+    """Whether the Redis clients are those of `kept_pops`."""
     command_slice_bytes: int = 4 << 20
     patience: int = 1
     """A factor for the time that a request may take, and that it may wait for a leader."""

@@ -229,9 +229,9 @@ def empty_lists(world: World) -> None:
     _wait_until_forgotten(world)
 
 
-def check_nothing_left(world: World, model: State) -> None:
+def check_nothing_left(world: World, model: State, *, allowed: set[bytes]) -> None:
     """Check that no page outlives its list, and that no node holds memory for a request."""
-    if leaked := sorted(set(model.private) - {PRIVATE + b"n"}):
+    if leaked := sorted(set(model.private) - {PRIVATE + b"n"} - allowed):
         raise Violation(f"{len(leaked)} private records are left without any list, such as {leaked[0]!r}")
     for process in members(world):
         path = process.node.commands

@@ -72,7 +72,7 @@ class Batches:
         """Record the batches that a node has sent in its last iteration."""
         path = process.node.commands
         for batch_id, pending in path._active.items():
-            self.attempts[path._origin, batch_id] = self.requests[pending.batch]
+            self.attempts[path._origin, batch_id] = self.requests.get(pending.batch, [])    # or the node's own
 
 
 class RedisClient:
@@ -199,13 +199,17 @@ class RedisClient:
             return
         for request in requests:
             batch.add(
-                process.sink, process.sink.expect(partial(self._on_reply, request)), request.commands,
-                flags=ClientFlag.MAY_BLOCK if request.may_block else 0, client_id=self._number,
+                process.sink, process.sink.expect(partial(self._on_reply, request)),
+                self._commands_for(process, request), client_id=self._number,
+                flags=ClientFlag.MAY_BLOCK if request.may_block else 0,
                 watches=() if request.is_transaction else None,
             )  # fmt: skip
         self._world.batches.requests.setdefault(batch, []).extend(requests)
         if first.may_block:
             self._blocking = path.submit_blocking(batch)
+
+    def _commands_for(self, process: Process, request: RedisRequest) -> list[Command]:
+        return request.commands
 
     def _on_reply(self, request: RedisRequest, status: int, flags: int, revision: int, payload: bytes) -> None:
         if request not in self._open:

@@ -13,7 +13,9 @@ from tests.sim.world import World
 pytestmark = pytest.mark.interpreted
 
 OF_TIME = ("restart-drops-lag", "stale-status-as-current")
-OF_REDIS = ("redis-no-gap", "redis-no-resend")
+OF_REDIS = (
+    "redis-no-gap", "redis-no-resend", "redis-no-recovery", "redis-releases-undelivered", "redis-hasty-recovery",
+)  # fmt: skip
 RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice", *OF_TIME, *OF_REDIS}
 """They need several things to come together: they are hunted in plans that are made for them."""
 

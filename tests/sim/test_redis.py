@@ -14,7 +14,7 @@ from tests.seeds import seeds
 from tests.sim.events import MS
 from tests.sim.final_checks import converged
 from tests.sim.lab import ORDERLY, Lab
-from tests.sim.plan import FIRST_REDIS_SEED, draw
+from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PARTITIONS, draw
 from tests.sim.redis_clients import RedisClient, RedisRequest
 from tests.sim.world import World
 
@@ -58,6 +58,18 @@ def test_many_seeds_reach_every_outcome(first: int) -> None:
     assert any(effect.key.startswith(PRIVATE + b"p") for effect in effects), "no list had pages"
     assert any(effect.key.startswith(PRIVATE + b"g") for effect in effects), "no garbage was collected"
     assert any(effect.kind == EXPIRE for effect in effects), "no command found an expired key"
+
+
+@pytest.mark.parametrize("number", seeds(8, quick=1))
+def test_pop_recovery_loses_no_element(number: int) -> None:
+    run(number, operations=600, **KEPT_POPS)
+
+
+@pytest.mark.long
+def test_pop_recovery_repeats_elements_after_long_partitions() -> None:
+    kept = [run(number, operations=800, **KEPT_POPS, **LONG_PARTITIONS).kept_pops for number in range(8)]
+    assert any(each.repeated for each in kept if each)
+    assert {None, Status.OUTCOME_UNKNOWN} <= {pop.request.status for each in kept if each for pop in each.pops}
 
 
 @pytest.mark.parametrize("number", seeds(8, quick=1))

@@ -6,7 +6,7 @@ A run injects faults under a client workload, then heals everything:
 * once the faults stop, the cluster must converge within a bound to the state that the reference model computes from its
   log;
 * the clients' history must be linearizable, and each stale read must match the state at its applied index;
-* the replies to Redis clients must agree with the log (`redis_checks`).
+* the replies to Redis clients must agree with the log (`redis_checks`), or lose no element (`kept_pops`).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from tests.sim.clients import Client, Observations
 from tests.sim.events import MS, Events
 from tests.sim.faults import Faults
 from tests.sim.final_checks import check_history, check_stale_reads, check_states, converged, members
+from tests.sim.kept_pops import KeptPops
 from tests.sim.machine import Machine
 from tests.sim.network import Network
 from tests.sim.operator import Operator
@@ -91,6 +92,7 @@ class World:
         self.workers: list[Worker] = []
         self.watchers: list[Watcher] = []
         self.redis_clients: list[RedisClient] = []
+        self.kept_pops: KeptPops | None = None
         self.batches = Batches()
         self.endpoints = list(self.machines.values())
         """The machines that clients send requests to."""
@@ -128,7 +130,11 @@ class World:
             self._wait_for_protocol_upgrade()
         self.workers = [Worker(n, self.events, self.plan, self.endpoints) for n in range(self.plan.workers)]
         self.watchers = [Watcher(self, self.endpoints) for _ in range(self.plan.watchers)]
-        self.redis_clients = [RedisClient(n, self) for n in range(self.plan.redis_clients)]
+        if self.plan.pop_recovery:
+            self.kept_pops = KeptPops(self)
+            self.redis_clients = [*self.kept_pops.clients]
+        else:
+            self.redis_clients = [RedisClient(n, self) for n in range(self.plan.redis_clients)]
         for client in (*self.clients, *self.workers, *self.watchers, *self.redis_clients):
             client.start()
         if faults:
@@ -141,14 +147,17 @@ class World:
         for client in (*self.clients, *self.workers, *self.redis_clients):
             client.stopped = True
         self.settle()
-        if self.redis_clients:
+        markers: set[bytes] = set()
+        if self.kept_pops is not None:
+            markers = self.kept_pops.check()
+        elif self.redis_clients:
             check_blocked_clients(self)
             empty_lists(self)
             check_redis(self)
         model = check_replay(self)
         check_states(self, model)
         if self.redis_clients:
-            check_nothing_left(self, model)
+            check_nothing_left(self, model, allowed=markers)
         check_stale_reads(self)
         check_history(self)
         check_time(self)
