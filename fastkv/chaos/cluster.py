@@ -170,7 +170,11 @@ class Node:
 class Cluster:
     """The nodes of a run, with operations to start, stop, add and remove them."""
 
-    def __init__(self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES, etcd: bool = False) -> None:
+    def __init__(
+        self, directory: Path, network: Network, *, log_bytes: int = LOG_BYTES, etcd: bool = False,
+        pop_recovery: bool = False,
+    ) -> None:  # fmt: skip
+        self._pop_recovery = pop_recovery
         self.directory = directory
         self.network = network
         self.serves_etcd = etcd
@@ -197,7 +201,7 @@ class Cluster:
                 "name": "chaos", "bootstrap_id": self.names[0], "data_dir": str(self.directory / "data"),
                 "nodes": {each: {"raft": address.raft, "http": address.http} for each, address in addresses.items()},
             },
-            "server": {"raft_port": addresses[name].raft_port, **etcd},
+            "server": {"raft_port": addresses[name].raft_port, "redis_pop_recovery": self._pop_recovery, **etcd},
             "security": {"insecure": not addresses[name].host.startswith("127.")},
             **self._settings,
         }  # fmt: skip

@@ -58,6 +58,7 @@ class RunPlan:
     nodes: int
     network: str
     directory: Path
+    pop_recovery: bool = False
 
 
 async def run(plan: RunPlan, progress: Progress) -> RunResult:
@@ -71,7 +72,10 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
     if (no_etcd := why_unavailable()) is not None:
         progress.log(f"running without etcd clients: {no_etcd}")
-    cluster = Cluster(plan.directory, network, log_bytes=MODES[plan.mode].log_bytes, etcd=no_etcd is None)
+    cluster = Cluster(
+        plan.directory, network, log_bytes=MODES[plan.mode].log_bytes, etcd=no_etcd is None,
+        pop_recovery=plan.pop_recovery,
+    )  # fmt: skip
     watch_logs = [WatchLog(name_of(db, HOT_PREFIX)) for db in HOT_DATABASES]
     try:
         await network.start()
@@ -83,7 +87,7 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
                 for pair in watchers:
                     pair.start()
                     stack.push_async_callback(pair.stop)
-                queues = QueueWorkload(cluster.endpoints.split(","), jobs, plan.seed)
+                queues = QueueWorkload(cluster.endpoints.split(","), jobs, plan.seed, kept=plan.pop_recovery)
                 await _Run(plan, record, cluster, recorder, queues, progress).execute()
                 if not record.convergence.divergence:
                     for pair in watchers:
@@ -237,9 +241,11 @@ class _Run:
         fault, network = FAULTS[step.kind], self._cluster.network
         before, began = await network.withheld(), self._now()
         self._last_fault = f"after {step.kind} at {began:.1f} s"
+        began_ns = time.monotonic_ns()
         who = await fault.inject(self._context, step)
         withheld = await network.withheld() - before
         await self._cluster.wait_for_leader()
+        self._queues.record_fault(step.kind, began_ns)
         counts = withheld > 0 or not fault.needs_traffic
         injected = InjectedFault(step.kind, who, began, self._now(), withheld, counts)
         self._record.injected.append(injected)

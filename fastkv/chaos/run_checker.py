@@ -59,6 +59,7 @@ class RunStats:
     jobs_pushed: int = 0
     jobs_popped: int = 0
     unknown_pops: int = 0
+    jobs_repeated: int = 0
 
 
 @dataclass(frozen=True)
@@ -152,6 +153,7 @@ def _figures(record: RunRecord) -> RunStats:
         jobs_pushed=queues.acknowledged,
         jobs_popped=queues.delivered,
         unknown_pops=queues.unknown_pops,
+        jobs_repeated=queues.repeated,
     )
 
 

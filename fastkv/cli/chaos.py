@@ -69,11 +69,14 @@ def _mode_command(mode: str, text: str) -> click.Command:
                   help="Fault mechanism: proxies are unprivileged; namespaces drop packets and need root.")  # fmt: skip
     @click.option("--output", type=NonEmptyPath(file_okay=False), metavar="DIR",
                   help="Directory for the history, verdict and chart. [default: data/chaos/MODE-SEED]")  # fmt: skip
+    @click.option("--pop-recovery", is_flag=True,
+                  help="Enable server.redis_pop_recovery, and check that unknown pops lose no job.")  # fmt: skip
     @json_option
     def command(
-        seconds: float, seed: int | None, nodes: str, network: str, output: Path | None, as_json: bool
-    ) -> None:
-        _run_mode(mode, seconds, seed, int(nodes), network, output, as_json)
+        seconds: float, seed: int | None, nodes: str, network: str, output: Path | None, pop_recovery: bool,
+        as_json: bool,
+    ) -> None:  # fmt: skip
+        _run_mode(mode, seconds, seed, int(nodes), network, output, as_json, pop_recovery=pop_recovery)
 
     return command
 
@@ -83,8 +86,9 @@ for _mode, _text in MODES.items():
 
 
 def _run_mode(
-    mode: str, seconds: float, seed: int | None, nodes: int, network: str, output: Path | None, as_json: bool
-) -> None:
+    mode: str, seconds: float, seed: int | None, nodes: int, network: str, output: Path | None, as_json: bool,
+    *, pop_recovery: bool,
+) -> None:  # fmt: skip
     require_server()
     from fastkv.chaos import namespaces
     from fastkv.chaos.network import PrerequisiteError
@@ -97,7 +101,7 @@ def _run_mode(
                 namespaces.check()
                 namespaces.enter()
             directory = _output_directory(output, f"{mode}-{seed}")
-            verdict = _execute(RunPlan(mode, seconds, seed, nodes, network, directory))
+            verdict = _execute(RunPlan(mode, seconds, seed, nodes, network, directory, pop_recovery))
         except PrerequisiteError as missing:
             fail(str(missing), missing.code, Exit.USAGE, as_json=as_json)
         except OSError as error:
@@ -153,7 +157,7 @@ def _print_summary(summary: dict[str, Any], directory: Path) -> None:
         "linearizable": figures["linearizable"],
         "watched": f"{figures['changes_told']:,} changes, {figures['past_reads']:,} historical reads",
         "queued jobs": f"{figures['jobs_pushed']:,} pushed, {figures['jobs_popped']:,} popped, "
-                       f"{figures['unknown_pops']:,} pops with unknown outcome",
+                       f"{figures['jobs_repeated']:,} repeated, {figures['unknown_pops']:,} pops with unknown outcome",
         "availability": f"{figures['availability']:.2%} completed within 1 s, for clients that know all nodes",
         "longest write gap": f"{figures['longest_write_gap_s']:.2f} s",
         "after a leader kill": "none was killed" if gap is None else f"{gap:.0f} ms without a write (median of "

@@ -54,6 +54,40 @@ def test_a_violation_is_named(text: str, says: str) -> None:
     assert says in violation
 
 
+def kept_history(text: str, *, step_s: int = 1) -> list[QueueOperation]:
+    """Return a history with kept pops, in which the word after `fault ok` is the fault's kind."""
+    ops = [op._replace(client=op.jobs[0], jobs=[]) if op.f == "fault" else op for op in history(text)]
+    ns = step_s * 500_000_000
+    return [op._replace(called=op.called * ns, returned=op.returned * ns, kept=op.f == "pop") for op in ops]
+
+
+@pytest.mark.parametrize(("text", "says"), [
+    ("push ok a, push ok b, pop info, pop ok b, pop ok, pop ok a, rest ok", None),
+    ("push ok a, push ok b, pop ok a, pop ok b, fault ok kill-leader, pop ok a, rest ok b", None),
+    ("push ok a, pop info, fault ok kill-leader, rest ok", "'a' was acknowledged, and is lost"),
+    ("push ok a, pop ok a, pop ok a, rest ok", "'a' was delivered twice"),
+    ("push ok a, pop ok a, fault ok kill-leader, pop ok a, pop ok a, rest ok", "'a' was delivered twice"),
+    ("push ok a, push ok b, pop ok b, pop info, pop ok a, rest ok", "'a' was delivered after a job"),
+    ("push ok a, push ok b, pop info, pop ok, rest ok a b", "found no job, although 'b' was waiting"),
+])  # fmt: skip
+def test_kept_pops_lose_no_job_and_repeat_one_only_after_a_fault(text: str, says: str | None) -> None:
+    violations = check_queues(kept_history(text)).violations
+    assert [says in violation for violation in violations] == [True] if says else violations == []
+
+
+def test_a_fault_does_not_repeat_a_job_that_was_delivered_long_before() -> None:
+    text = "push ok a, pop ok a, fault ok kill-leader, rest ok a"
+    assert check_queues(kept_history(text)) == QueueReport(1, 1, 0, [], repeated=1)
+    assert "delivered twice" in check_queues(kept_history(text, step_s=10)).violations[0]
+
+
+@pytest.mark.parametrize(("kind", "violations"), [("half-open", 0), ("kill-leader", 1)])
+def test_only_a_discarded_reply_explains_the_loss_of_a_kept_pop(kind: str, violations: int) -> None:
+    ops = kept_history(f"push ok a, pop info, fault ok {kind}, rest ok")
+    ops[2] = ops[2]._replace(called=ops[1].called)
+    assert len(check_queues(ops).violations) == violations
+
+
 def test_the_queues_decide_the_verdict_of_a_run() -> None:
     record = good()
     record.queues = QueueReport(5, 4, 0, ["a job is lost"])

@@ -105,8 +105,9 @@ def test_network_partition_with_five_nodes(tmp_path: Path) -> None:
     check(chaos("network-partition", tmp_path, "--seed", "1", "--nodes", "5"), "network-partition")
 
 
-def test_load_test_with_failures(tmp_path: Path) -> None:
-    check(chaos("load-test-with-failures", tmp_path, "--seed", "1"), "load-test-with-failures")
+def test_load_test_with_failures_and_pop_recovery(tmp_path: Path) -> None:
+    check(chaos("load-test-with-failures", tmp_path, "--seed", "1", "--pop-recovery"), "load-test-with-failures")
+    assert any(op.kept for op in read_queue_history(tmp_path / QUEUE_HISTORY))
 
 
 @pytest.mark.skipif(bool(WHY_NOT), reason=f"network namespaces are NOT tested: {WHY_NOT}")
