@@ -113,7 +113,7 @@ COMMANDS = {
     "INCR a/k": Needs(KEY, KEY),
     "APPEND a/k 0": Needs(KEY, KEY),
     "GETSET a/k 1": Needs(KEY, KEY),
-    "EXPIRE a/k 1000": Needs(KEY, KEY),
+    "EXPIRE a/k 1000": Needs("", KEY),
     "GETDEL a/k": Needs(KEY, KEY),
     "DEL a/k": Needs("", KEY),
     "EVAL return(redis.call('set','a/k',redis.call('get','a/k'))) 0": Needs(KEY, KEY),

@@ -88,7 +88,11 @@ def test_a_malformed_frame_ends_the_connection(client):
     client.socket.sendall(b"\0\0\1\6\0\0\0\0\0x")       # a PING of one byte
     client.read_until(lambda: client.goaway)
     assert client.goaway[0] == ErrorCodes.FRAME_SIZE_ERROR
-    assert client.socket.recv(1) == b""
+    try:
+        rest = client.socket.recv(1)
+    except ConnectionResetError:        # the client's acknowledgement of the settings arrived after the close
+        rest = b""
+    assert rest == b""
 
 
 def test_too_many_streams_are_refused(client):
