@@ -76,7 +76,8 @@ cdef list split_head(bytes head):
     cdef list parts = []
     while at + 2 <= len(head) and len(parts) <= MAX_TREES:
         end = at + 2 + load_u16(data + at)
-        parts.append(head[at + 2:end])
+        if end <= len(head):
+            parts.append((<const char*>data)[at + 2:end])
         at = end
     if at != len(head) or len(parts) < 2 or data[0] != HEAD_FORMAT:
         raise corrupt(0)

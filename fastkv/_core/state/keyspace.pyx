@@ -33,7 +33,13 @@ from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv._core.state.read_view import TableView
 
 cdef enum:
-    PAGE_GROWTH_BYTES = 512             # a private record gets room to grow in place
+    HEAD_ROOM_BYTES = 768               # a head or a page that outgrows its record gets room to grow in place
+    PAGE_ROOM_BYTES = 2048
+
+
+cdef inline Py_ssize_t room_for(Slot* slot, Py_ssize_t nbytes, Py_ssize_t grown_bytes) noexcept nogil:
+    """Return how much to allocate for a record that is likely to grow again."""
+    return max(nbytes, grown_bytes) if slot.newest != NULL and slot.newest.capacity < nbytes else nbytes
 
 
 class EmptyView:
@@ -301,7 +307,9 @@ cdef class Keyspace:
             Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, old.nbytes, nbytes)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
-        record = self.active.put(old.slot, nbytes, False, self.newest_view)
+        record = self.active.put(
+            old.slot, room_for(old.slot, nbytes, HEAD_ROOM_BYTES) if key_type else nbytes, False, self.newest_view)
+        record.nbytes = <uint32_t>nbytes
         data = record_bytes(record)
         store_u64(data, self.revision + 1)
         store_u64(data + 8, created)
@@ -346,7 +354,7 @@ cdef class Keyspace:
         if value == NULL:
             record = self.active.put(old.slot, RECORD_HEADER_BYTES, True, 0)
         else:
-            record = self.active.put(old.slot, nbytes + PAGE_GROWTH_BYTES - nbytes % PAGE_GROWTH_BYTES, False, 0)
+            record = self.active.put(old.slot, room_for(old.slot, nbytes, PAGE_ROOM_BYTES), False, 0)
             record.nbytes = <uint32_t>nbytes
         data = record_bytes(record)
         memset(data, 0, RECORD_HEADER_BYTES)
