@@ -183,7 +183,7 @@ install_fastkv() {
         installer=$!
     fi
     if [[ $built != "$sources" ]]; then
-        say "compiling fastkv; the first build takes one or two minutes"
+        say "compiling fastkv; the first build takes about three minutes"
         build_extensions "$ROOT" || status=1
     fi
     [[ -z $installer ]] || wait "$installer" || die "installing the dependencies failed; see pip's output above"
