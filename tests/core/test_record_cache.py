@@ -43,6 +43,18 @@ def test_the_oldest_records_are_evicted_first(limit_bytes: int) -> None:
     assert min(int(key) for key in kept if int(key) % 2) > 10_000
 
 
+def test_short_lived_keys_do_not_make_the_cache_grow() -> None:
+    cache, record = RecordCache(1 << 30), bytes(1000)
+    lasting = [b"lasting-%d" % number for number in range(5000)]
+    for key in lasting:
+        cache.set(key, record)
+    for number in range(100_000):
+        cache.set(b"%d" % number, record)
+        cache.set(b"%d" % (number - 100), None)
+    assert cache.nbytes <= 12 << 20
+    assert all(cache.get(key) == record for key in lasting)
+
+
 def test_a_cache_without_capacity_is_empty() -> None:
     cache = RecordCache((1 << 15) - 1)
     cache.set(b"k", b"v")

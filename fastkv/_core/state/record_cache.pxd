@@ -2,7 +2,8 @@
 #
 #   Shard ──► Cell ──► Entry
 #
-# Entries are packed consecutively into slabs. Once the slab limit is reached, the oldest slab is evicted and reused. An
+# Entries are packed consecutively into slabs. A slab whose entries have mostly been removed is evicted and reused, so
+# that short-lived keys do not make the cache grow. Once the slab limit is reached, the others are reused in turn. An
 # entry's address is its offset in 16-byte units. Address 0 means none, because no entry starts at offset 0.
 #
 # The index is split into shards, each a small hash table that grows independently, because rehashing millions of keys
@@ -44,11 +45,13 @@ cdef class RecordCache:
     cdef Block[SIZES] blocks
     cdef Shard* shards
     cdef uint8_t** slabs
+    cdef uint32_t* live_units   # of each slab: the units of the entries that have not been removed
     cdef size_t slab_units      # a power of two
     cdef int slab_shift
     cdef size_t slab_count
     cdef size_t max_slabs       # 0 disables the cache
     cdef size_t open_slab
+    cdef size_t oldest_slab     # the next to be evicted at the limit
     cdef size_t filled          # units used in the open slab
     cdef readonly Py_ssize_t count
 
@@ -66,7 +69,9 @@ cdef class RecordCache:
     cdef Cell* cell_of(self, uint32_t hashed, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     cdef int add_cell(self, uint32_t hashed, uint32_t address) except -1
     cdef void free_cell(self, Cell* cell) noexcept nogil
+    cdef void remove_entry(self, Cell* cell) noexcept nogil
     cdef int grow(self, Shard* shard) except -1
     cdef int reserve(self, size_t units) except -1
+    cdef size_t emptiest_slab(self) noexcept nogil
     cdef void end_slab(self) noexcept nogil
     cdef void evict_slab(self, size_t slab) noexcept nogil

@@ -3,8 +3,8 @@
 The kernel's page cache holds whole pages and may evict them at any time. Finding a record there takes a tree search
 with a dependent cache miss at each step. A lookup here takes two misses, which can overlap with those of other keys.
 
-Eviction is first in, first out. Records larger than `MAX_RECORD_BYTES` are not cached: they have their own pages in the
-store, where they are found just as quickly.
+Eviction is roughly first in, first out. Records larger than `MAX_RECORD_BYTES` are not cached: they have their own
+pages in the store, where they are found just as quickly.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -31,6 +31,7 @@ cdef enum:
     FIRST_CELLS = 8
     MIN_SLABS = 8                   # limits the share of the cache that is evicted at a time
     SMALLEST_SLAB_BYTES = 1 << 12
+    SPARSE_SLAB_RATIO = 4           # a slab is reused once at most a quarter of it is live
 cdef size_t MAX_UNITS = <size_t>1 << 32
 
 
@@ -55,7 +56,8 @@ cdef class RecordCache:
         self.max_slabs = limit_bytes // slab_bytes
         self.shards = <Shard*>calloc(1 << SHARD_BITS, sizeof(Shard))
         self.slabs = <uint8_t**>calloc(self.max_slabs, sizeof(uint8_t*))
-        if self.shards == NULL or self.slabs == NULL:
+        self.live_units = <uint32_t*>calloc(self.max_slabs, sizeof(uint32_t))
+        if self.shards == NULL or self.slabs == NULL or self.live_units == NULL:
             raise MemoryError("out of memory allocating the record cache")
 
     def __dealloc__(self):
@@ -66,6 +68,7 @@ cdef class RecordCache:
             free(self.blocks[i].cells)
         free(self.shards)
         free(self.slabs)
+        free(self.live_units)
 
     # -- the index ---------------------------------------------------------------------------------------------------
 
@@ -114,6 +117,12 @@ cdef class RecordCache:
                 shard.cells[hole] = shard.cells[at]
                 hole = at
         shard.cells[hole].address = 0
+
+    cdef void remove_entry(self, Cell* cell) noexcept nogil:
+        cdef Entry* entry = self.entry_at(cell.address)
+        entry.key_len = 0
+        self.live_units[cell.address >> self.slab_shift] -= entry.units
+        self.free_cell(cell)
 
     cdef int grow(self, Shard* shard) except -1:
         cdef Cell* before = shard.cells
@@ -175,8 +184,7 @@ cdef class RecordCache:
     cdef void remove(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         cdef Cell* cell = self.cell_of(hash_key(key, key_len), key, key_len) if self.count else NULL
         if cell != NULL:
-            self.entry_at(cell.address).key_len = 0
-            self.free_cell(cell)
+            self.remove_entry(cell)
 
     cdef int write(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1:
         cdef uint32_t hashed = hash_key(key, key_len)
@@ -187,8 +195,7 @@ cdef class RecordCache:
             entry = self.entry_at(cell.address)
         else:
             if cell != NULL:
-                self.entry_at(cell.address).key_len = 0
-                self.free_cell(cell)
+                self.remove_entry(cell)
             if nbytes > MAX_RECORD_BYTES or not self.max_slabs:
                 return 0
             self.reserve(units)
@@ -197,6 +204,7 @@ cdef class RecordCache:
             entry.hash, entry.key_len, entry.units = hashed, <uint16_t>key_len, <uint16_t>units
             memcpy(entry + 1, key, key_len)
             self.filled += units
+            self.live_units[self.open_slab] += units
         entry.nbytes = <uint32_t>nbytes
         memcpy(<uint8_t*>(entry + 1) + key_len, record, nbytes)
         return 0
@@ -236,7 +244,10 @@ cdef class RecordCache:
             return 0
         if self.slab_count:
             self.end_slab()
-        if self.slab_count < self.max_slabs:
+            self.open_slab = self.emptiest_slab()
+        if self.slab_count and self.live_units[self.open_slab] * SPARSE_SLAB_RATIO <= self.slab_units:
+            self.evict_slab(self.open_slab)
+        elif self.slab_count < self.max_slabs:
             if posix_memalign(&made, slab_bytes, slab_bytes):
                 raise MemoryError("out of memory allocating a record cache slab")
             advise_huge_pages(made, slab_bytes)
@@ -244,10 +255,17 @@ cdef class RecordCache:
             self.open_slab = self.slab_count
             self.slab_count += 1
         else:
-            self.open_slab = (self.open_slab + 1) % self.slab_count
+            self.open_slab, self.oldest_slab = self.oldest_slab, (self.oldest_slab + 1) % self.slab_count
             self.evict_slab(self.open_slab)
         self.filled = 1
         return 0
+
+    cdef size_t emptiest_slab(self) noexcept nogil:
+        cdef size_t slab, emptiest = 0
+        for slab in range(self.slab_count):
+            if self.live_units[slab] < self.live_units[emptiest]:
+                emptiest = slab
+        return emptiest
 
     cdef void end_slab(self) noexcept nogil:
         """Write the end marker after the last entry of the open slab."""
@@ -263,7 +281,7 @@ cdef class RecordCache:
             if not entry.units:
                 break
             if entry.key_len:
-                self.free_cell(self.cell_of(entry.hash, <const uint8_t*>(entry + 1), entry.key_len))
+                self.remove_entry(self.cell_of(entry.hash, <const uint8_t*>(entry + 1), entry.key_len))
             at += entry.units
 
     # -- Python interface, for tests -----------------------------------------------------------------------------------
