@@ -2,7 +2,6 @@
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdlib cimport free, realloc
-from libc.string cimport memcpy
 
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
 
@@ -32,20 +31,6 @@ cdef class WriteBuffer:
             raise MemoryError(f"out of memory allocating a buffer of {capacity} bytes")
         self.data = grown
         self.capacity = capacity
-        return 0
-
-    cdef uint8_t* extend(self, Py_ssize_t nbytes) except NULL:
-        cdef Py_ssize_t start = self.length
-        assert nbytes >= 0
-        if start + nbytes > self.capacity or self.data == NULL:
-            self._grow(start + nbytes)
-        self.length = start + nbytes
-        return self.data + start
-
-    cdef int put(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
-        cdef uint8_t* at = self.extend(nbytes)
-        if nbytes:
-            memcpy(at, data, nbytes)
         return 0
 
     cdef int put_u8(self, uint8_t value) except -1:

@@ -18,6 +18,7 @@ from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 cdef enum:
     INITIAL_ARGUMENTS = 8
     KEPT_ARGUMENTS = 1024           # a larger argument array is freed after its request
+    SHORT_DIGITS = 6
     MAX_DIGITS = 18
     ZERO = 0x30                     # ASCII "0"
     LETTER_A = 0x61
@@ -97,9 +98,16 @@ cdef class RequestReader(RecvBuffer):
         """
         cdef const uint8_t* at = self.data + self.start + self.parsed_bytes + 1
         cdef Py_ssize_t left = self.end - self.start - self.parsed_bytes - 1
-        cdef const uint8_t* end = <const uint8_t*>memchr(at, b"\r", left)
-        cdef Py_ssize_t size = 0, digits
+        cdef const uint8_t* end
+        cdef Py_ssize_t size = 0, digits = 0
         cdef bint negative
+        while digits < min(left - 2, <Py_ssize_t>SHORT_DIGITS) and ZERO <= at[digits] <= ZERO + 9:
+            size = 10 * size + (at[digits] - ZERO)
+            digits += 1
+        if digits and at[digits] == b"\r" and at[0] != b"0":      # nearly every number, without a call
+            number[0] = size
+            return 3 + digits
+        end, size = <const uint8_t*>memchr(at, b"\r", left), 0
         if end == NULL:
             if left >= MAX_LINE_BYTES:
                 raise RespProtocolError(f"too big {what} count string")

@@ -48,7 +48,11 @@ cdef double to_double(bytes text, bytes message=None) except? -1:
     cdef char* end = NULL
     cdef double number
     cdef int64_t integer = 0
-    if read_strict_decimal(text, len(text), &integer):      # much faster than strtod
+    cdef const uint8_t* at = text
+    cdef Py_ssize_t zeros = 0
+    while at[zeros] == c"0" and c"0" <= at[zeros + 1] <= c"9":
+        zeros += 1
+    if read_strict_decimal(at + zeros, len(text) - zeros, &integer):        # much faster than strtod
         return <double>integer
     errno.errno = 0
     number = strtod(text, &end)

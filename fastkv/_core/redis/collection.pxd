@@ -31,7 +31,10 @@ cdef class Collection:
     cdef uint64_t lease             # the key's lease field, which `save` keeps
     cdef Context context
     cdef PageStore store
-    cdef list trees                 # up to the highest that was used
+    cdef Tree second                # the other trees; None until they are used
+    cdef Tree third
+    cdef Tree fourth
+    cdef int tree_count             # the trees up to the highest that was used
     cdef bytes head                 # as it is stored at the key; None for a new collection
 
     cdef Tree tree(self, int number)
@@ -50,6 +53,11 @@ cdef Collection create_collection(Context c, bytes key, uint8_t key_type)
 # Return a copy of a collection, with its own pages and the same expiry, for a key of the selected database.
 cdef Collection copy_collection(Context c, Collection source, bytes key)
 
+# Return the value of a hashed name in a tree of the collection at a key, or None. It is faster than opening the tree.
+cdef bytes read_hashed(Context c, bytes key, uint8_t key_type, uint8_t number, bytes name)
+
+# Write the key of the page with the root of a head's last tree, to prefetch it. Return False if there is none.
+cdef bint root_page_key(const uint8_t* head, Py_ssize_t nbytes, uint8_t* key) noexcept
 # Return a name prefixed with HASH_BYTES of its hash. `key[HASH_BYTES:]` is the name again.
 cpdef bytes hashed(bytes name)
 # Return the flat items of a tree with hashed keys, about `count` from `cursor`, and advance that. It is 0 at both ends.

@@ -2,28 +2,37 @@
 
     u8 HEAD_FORMAT | u64 ID | u64 last page number | u16 length | meta | for each tree: u16 length | root
 
-A root is empty for an empty tree, a whole leaf (`tree_node.pyx`) for a small one, and otherwise
+A root is empty for an empty tree, a whole node (`tree_node.pyx`) if that is small, and otherwise
 `u8 0 | u48 page number | u48 count`. Empty trees at the end may be left out. Numbers are little-endian.
 """
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport UINT16_MAX, uint8_t, uint16_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u16, load_u64, store_u16, store_u64
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.events cimport EVENT_DEL
-from fastkv._core.redis.tree cimport Tree, copy_pages, open_tree
-from fastkv._core.redis.tree_node cimport PageStore, corrupt, new_store
+from fastkv._core.redis.point_read cimport find_in_place
+from fastkv._core.redis.tree cimport Tree, copy_pages, open_root
+from fastkv._core.redis.tree_node cimport LINK_BYTES, PAGED_ROOT, PageStore, corrupt, load_number, new_store
 from fastkv._core.redis.workspace cimport Pages, Value
 from fastkv._core.state.pages cimport (
-    HEAD_BYTES, HEAD_FORMAT, collection_id, last_page, load_big_endian, store_big_endian,
+    HEAD_BYTES, HEAD_FORMAT, collection_id, last_page, load_big_endian, store_big_endian, store_page_key,
 )
 
 cdef enum:
     INLINE_BYTES = 640              # of all the roots in a head, which each command that changes the collection copies
+    MAX_META_BYTES = 1024
+    MAX_HEAD_BYTES = 2048           # these two, the fixed fields, and the links to paged roots
+
+cdef struct Head:
+    Key meta
+    Key[MAX_TREES] roots
+    int tree_count
 
 cdef uint64_t SIGN_BIT = 1ULL << 63
 cdef uint64_t HASH_END = 1ULL << 8 * HASH_BYTES
@@ -36,9 +45,11 @@ cdef class Collection:
     """An open collection. See collection.pxd."""
 
     cdef Tree tree(self, int number):
-        while len(self.trees) <= number:
-            self.trees.append(open_tree(self.store, <uint8_t>len(self.trees), b""))
-        return <Tree>self.trees[number]
+        while self.tree_count <= number:
+            add_tree(self, Key(NULL, 0))
+        if number < 2:
+            return self.second if number else self.items
+        return self.third if number == 2 else self.fourth
 
     cdef int save(self) except -1:
         cdef bytes head
@@ -54,9 +65,9 @@ cdef class Collection:
 cdef int delete_emptied(Collection collection) except -1:
     cdef Context c = collection.context
     cdef bytes head = encode_head(collection)
-    cdef Tree tree
-    for tree in collection.trees:   # usually all are empty, and have freed their pages
-        if tree.count and collection.store.collection:
+    cdef int number
+    for number in range(collection.tree_count):     # usually all are empty, and have freed their pages
+        if collection.tree(number).count and collection.store.collection:
             c.workspace.drop_pages(head)
             break
     if collection.head is not None:
@@ -69,19 +80,33 @@ cdef int delete_emptied(Collection collection) except -1:
 
 # -- heads -------------------------------------------------------------------------------------------------------------
 
-cdef list split_head(bytes head):
-    """Return the meta and the roots in a head."""
+cdef int split_head(bytes head, Head* parts) except -1:
+    """Find the meta and the roots in a head."""
     cdef const uint8_t* data = head
-    cdef Py_ssize_t at = HEAD_BYTES, end
-    cdef list parts = []
-    while at + 2 <= len(head) and len(parts) <= MAX_TREES:
-        end = at + 2 + load_u16(data + at)
-        if end <= len(head):
-            parts.append((<const char*>data)[at + 2:end])
-        at = end
-    if at != len(head) or len(parts) < 2 or data[0] != HEAD_FORMAT:
+    cdef Py_ssize_t at = HEAD_BYTES
+    cdef Key* part = &parts.meta
+    parts.tree_count = -1
+    while at + 2 <= len(head) and parts.tree_count < MAX_TREES:
+        part[0] = Key(data + at + 2, load_u16(data + at))
+        at += 2 + part.nbytes
+        parts.tree_count += 1
+        part = &parts.roots[0] + parts.tree_count
+    if at != len(head) or parts.tree_count < 1 or data[0] != HEAD_FORMAT:
         raise corrupt(0)
-    return parts
+    return 0
+
+
+cdef inline Key root_of(const Head* parts, uint8_t number) noexcept:
+    return parts.roots[number] if number < parts.tree_count else Key(NULL, 0)
+
+
+cdef bint root_page_key(const uint8_t* head, Py_ssize_t nbytes, uint8_t* key) noexcept:
+    # An inline root may happen to end like a link. A wrong guess is harmless.
+    cdef Py_ssize_t at = nbytes - LINK_BYTES - 1
+    if at < HEAD_BYTES or head[at] != PAGED_ROOT or load_u16(head + at - 2) != 1 + LINK_BYTES:
+        return False
+    store_page_key(key, collection_id(head, nbytes), load_number(head + at + 1))
+    return True
 
 
 cdef inline PageStore store_of(bytes head, Pages pages):
@@ -89,52 +114,62 @@ cdef inline PageStore store_of(bytes head, Pages pages):
     return new_store(pages, collection_id(head, len(head)), last_page(head))
 
 
+cdef int add_tree(Collection collection, Key root) except -1:
+    """Open the collection's next tree."""
+    cdef Tree tree = open_root(collection.store, <uint8_t>collection.tree_count, root)
+    if tree.number == 0:
+        collection.items = tree
+    elif tree.number == 1:
+        collection.second = tree
+    elif tree.number == 2:
+        collection.third = tree
+    else:
+        collection.fourth = tree
+    collection.tree_count += 1
+    return 0
+
+
 cdef int load(Collection collection, bytes head) except -1:
     """Set the contents of a collection from a head, or empty it for None."""
     cdef Pages pages = collection.context.workspace
-    cdef Py_ssize_t i
-    cdef list parts
-    collection.head, collection.trees = head, []
+    cdef Head parts
+    cdef int number
+    collection.head, collection.tree_count = head, 0
     if head is None:
         collection.store, collection.meta = new_store(pages, 0, 0), b""
-    else:
-        parts = split_head(head)
-        collection.store, collection.meta = store_of(head, pages), parts[0]
-        for i in range(1, len(parts)):
-            collection.trees.append(open_tree(collection.store, <uint8_t>(i - 1), parts[i]))
-    collection.items = collection.tree(0)
+        return add_tree(collection, Key(NULL, 0))
+    split_head(head, &parts)
+    collection.store, collection.meta = store_of(head, pages), key_bytes(parts.meta)
+    for number in range(parts.tree_count):
+        add_tree(collection, parts.roots[number])
     return 0
+
+
+cdef inline void append_part(uint8_t* head, Py_ssize_t* nbytes, bytes part) noexcept:
+    store_u16(head + nbytes[0], <uint16_t>len(part))
+    memcpy(head + nbytes[0] + 2, <const char*>part, len(part))
+    nbytes[0] += 2 + len(part)
 
 
 cdef bytes encode_head(Collection collection):
     """Flush the trees, and return the head."""
-    cdef Py_ssize_t room = INLINE_BYTES, nbytes = HEAD_BYTES + 2 + len(collection.meta)
-    cdef list parts = [collection.meta]
-    cdef bytes head, part
-    cdef uint8_t* at
-    cdef Tree tree
-    if len(collection.meta) > UINT16_MAX:
-        raise ValueError(f"a collection's meta is limited to {UINT16_MAX} bytes, got {len(collection.meta)}")
-    for tree in collection.trees:
-        part = tree.flush(room)
-        room -= len(part)
-        if tree.count or tree is collection.items:
-            while len(parts) <= tree.number:
-                parts.append(b"")
-                nbytes += 2
-            parts.append(part)
-            nbytes += 2 + len(part)
-    head = PyBytes_FromStringAndSize(NULL, nbytes)
-    at = <uint8_t*>PyBytes_AS_STRING(head)
-    at[0] = HEAD_FORMAT
-    store_u64(at + 1, collection.store.collection)
-    store_u64(at + 9, collection.store.last_page)
-    at += HEAD_BYTES
-    for part in parts:
-        store_u16(at, <uint16_t>len(part))
-        memcpy(at + 2, <const char*>part, len(part))
-        at += 2 + len(part)
-    return head
+    cdef uint8_t[MAX_HEAD_BYTES] head
+    cdef Py_ssize_t room = INLINE_BYTES, nbytes = HEAD_BYTES, end = 0
+    cdef bytes root
+    cdef int number
+    if len(collection.meta) > MAX_META_BYTES:
+        raise ValueError(f"a collection's meta is limited to {MAX_META_BYTES} bytes, got {len(collection.meta)}")
+    append_part(head, &nbytes, collection.meta)
+    for number in range(collection.tree_count):
+        root = collection.tree(number).flush(room)
+        room -= len(root)
+        append_part(head, &nbytes, root)
+        if len(root) or not number:
+            end = nbytes
+    head[0] = HEAD_FORMAT
+    store_u64(head + 1, collection.store.collection)
+    store_u64(head + 9, collection.store.last_page)
+    return (<const char*>head)[:end]
 
 
 # -- opening -----------------------------------------------------------------------------------------------------------
@@ -162,13 +197,26 @@ cdef Collection create_collection(Context c, bytes key, uint8_t key_type):
 
 cdef Collection copy_collection(Context c, Collection source, bytes key):
     cdef Collection copy = new_collection(c, key, source.key_type, encode_head(source), source.lease)
-    cdef Tree tree
+    cdef int number
     copy.head = None
     if source.store.collection:
         copy.store.collection = c.workspace.new_collection_id()
-        for tree in source.trees:
-            copy_pages(tree, copy.store)
+        for number in range(source.tree_count):
+            copy_pages(source.tree(number), copy.store)
     return copy
+
+
+cdef bytes read_hashed(Context c, bytes key, uint8_t key_type, uint8_t number, bytes name):
+    cdef Value value = c.get_typed(key, key_type)
+    cdef Head parts
+    cdef Key found
+    if value is None:
+        return None
+    name = hashed(name)
+    split_head(value.data, &parts)
+    if find_in_place(c.workspace, collection_id(value.data, len(value.data)), root_of(&parts, number), name, &found):
+        return None if found.at == NULL else key_bytes(found)
+    return tree_in(value.data, c.workspace, number).get(name)
 
 
 # -- keys of items -----------------------------------------------------------------------------------------------------
@@ -263,8 +311,9 @@ cdef class MemoryPages(Pages):
 
 
 cdef Tree tree_in(bytes head, Pages pages, uint8_t number):
-    cdef list parts = split_head(head)
-    return open_tree(store_of(head, pages), number, parts[number + 1] if number + 1 < len(parts) else b"")
+    cdef Head parts
+    split_head(head, &parts)
+    return open_root(store_of(head, pages), number, root_of(&parts, number))
 
 
 def read_tree(bytes head not None, Pages pages not None, uint8_t number=0, Py_ssize_t start=0, stop=None):
@@ -284,7 +333,9 @@ def tree_count(bytes head not None, uint8_t number=0):
 
 def head_meta(bytes head not None):
     """Return the state that a collection's type keeps in the head."""
-    return split_head(head)[0]
+    cdef Head parts
+    split_head(head, &parts)
+    return key_bytes(parts.meta)
 
 
 def score_of(bytes encoded not None):

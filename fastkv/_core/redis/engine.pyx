@@ -4,10 +4,11 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from fastkv._core.codes cimport MAX_KEY_BYTES, Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32
 from fastkv._core.frontend.acl cimport decode_grants
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.collection cimport root_page_key
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context
 from fastkv._core.redis.plain_strings cimport index_plain_writes, run_plain
@@ -20,6 +21,7 @@ from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
+from fastkv._core.state.pages cimport PAGE_KEY_BYTES
 
 import logging
 
@@ -214,6 +216,7 @@ cdef class Engine:
     cdef int read_ahead(self, Position position, int count, bint from_disk) except -1:
         cdef Keyspace table = self.workspace.table
         cdef uint32_t[PREFETCH_BATCH] hashes
+        cdef Key[PREFETCH_BATCH] arguments
         cdef uint32_t nbytes = 0
         cdef const uint8_t* argument
         cdef bint new_client = False
@@ -228,9 +231,27 @@ cdef class Engine:
                 if from_disk:
                     table.queue_if_cold(key.at, key.nbytes)
                 elif found < PREFETCH_BATCH:
-                    hashes[found] = hash_key(key.at, key.nbytes)
+                    arguments[found], hashes[found] = Key(argument, nbytes), hash_key(key.at, key.nbytes)
                     found += 1
             skip_request(&position.cursor, kind)
         if found > 1:
             table.prefetch_keys(hashes, found)
+            if self.workspace.has_found_pages:      # then the next requests probably need pages too
+                self.workspace.has_found_pages = False
+                prefetch_roots(table, position.client.db, arguments, found)
         return 0
+
+
+cdef void prefetch_roots(Keyspace table, uint8_t db, const Key* keys, int count) noexcept:
+    """Prefetch the root pages of the collections at some keys."""
+    cdef uint32_t[PREFETCH_BATCH] hashes
+    cdef uint8_t[PAGE_KEY_BYTES] page
+    cdef const uint8_t* record
+    cdef Py_ssize_t nbytes = 0
+    cdef int i, found = 0
+    for i in range(count):
+        record = table.peek(table.internal(db, keys[i].at, keys[i].nbytes), &nbytes)
+        if record != NULL and root_page_key(record + RECORD_HEADER_BYTES, nbytes - RECORD_HEADER_BYTES, page):
+            hashes[found] = hash_key(page, PAGE_KEY_BYTES)
+            found += 1
+    table.prefetch_keys(hashes, found)

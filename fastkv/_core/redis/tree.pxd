@@ -7,6 +7,7 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.tree_node cimport Node, PageStore
 
 
@@ -42,11 +43,11 @@ cdef class Tree:
     cpdef int replace_at(self, Py_ssize_t position, bytes value) except -1
     cpdef int delete_range(self, Py_ssize_t start, Py_ssize_t stop) except -1
 
-    # Store the root, and return what the head holds for this tree. A leaf of up to `room` bytes stays in the head.
+    # Store the root, and return what the head holds for this tree. A root of up to `room` bytes may stay in the head.
     cpdef bytes flush(self, Py_ssize_t room)
 
 
 # Open a tree from the result of `flush`.
-cpdef Tree open_tree(PageStore store, uint8_t number, bytes root)
+cdef Tree open_root(PageStore store, uint8_t number, Key root)
 # Copy the pages of a flushed tree to another collection, with the same numbers.
 cdef int copy_pages(Tree tree, PageStore target) except -1

@@ -8,18 +8,19 @@ cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from fastkv._core.cursor cimport load_u16
+from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.tree_node cimport (
-    INNER, IS_LONG, ITEM_HEADER_BYTES, LEAF, LENGTH_MASK, LINK_BYTES, MAX_INLINE_KEY_BYTES, MAX_INLINE_VALUE_BYTES,
-    NUMBER_BYTES, Node, PAGE_BYTES, PREFIX_BYTES, PageStore, corrupt, encode_item, load_number, new_node, read_node,
-    store_number, write_node,
+    INNER, IS_LONG, ITEM_HEADER_BYTES, LEAF, LENGTH_MASK, LINK_BYTES, MAX_DEPTH, MAX_INLINE_KEY_BYTES,
+    MAX_INLINE_VALUE_BYTES, NUMBER_BYTES, Node, PAGED_ROOT, PAGE_BYTES, PREFIX_BYTES, PageStore, corrupt, encode_item,
+    load_number, new_node, read_node, store_number, write_node,
 )
+from fastkv._core.state.pages cimport load_big_endian
 
 from fastkv._core.redis.errors import Abort
 
 cdef enum:
-    PAGED_ROOT = 0                  # in the head: this byte, the root's page number and the tree's count
-    MAX_DEPTH = 40                  # ends a cycle of corrupt pages
+    MAX_INLINE_INNER_BYTES = 256    # a head is copied to the history with each change, and a page is not
     MAX_RESULT_BYTES = 256 << 20
     OBJECT_BYTES = 40               # counted for each key and value of a result
     KEYS = 1
@@ -114,7 +115,8 @@ cdef class Tree:
         cdef uint8_t[1 + LINK_BYTES] link
         if self.root_changed or (self.count and not self.root_page):
             # A root returns to the head only with room to spare, so that it does not move with every command.
-            if not self.count or (self.root.is_leaf and len(self.root.data) <= (room // 2 if self.root_page else room)):
+            room = room if self.root.is_leaf else min(room, <Py_ssize_t>MAX_INLINE_INNER_BYTES)
+            if not self.count or len(self.root.data) <= (room // 2 if self.root_page else room):
                 if self.root_page:
                     self.store.write(self.root_page, None)
                 self.root_page = 0
@@ -130,19 +132,26 @@ cdef class Tree:
         return (<const char*>link)[:1 + LINK_BYTES]
 
 
-cpdef Tree open_tree(PageStore store, uint8_t number, bytes root):
-    """Open a tree from the result of `Tree.flush`, which is empty for an empty tree."""
+cdef Tree open_root(PageStore store, uint8_t number, Key root):
     cdef Tree tree = Tree.__new__(Tree)
-    cdef const uint8_t* at = root
     tree.store, tree.number = store, number
-    if at[0] == LEAF + number:
-        tree.root = new_node(root)
+    if not root.nbytes:
+        return tree
+    if root.at[0] == LEAF + number or root.at[0] == INNER + number:
+        tree.root = new_node(key_bytes(root))
         tree.count = tree.root.total
-    elif at[0] == PAGED_ROOT and len(root) == 1 + LINK_BYTES and load_number(at + 1):
-        tree.root_page, tree.count = load_number(at + 1), load_number(at + 1 + NUMBER_BYTES)
-    elif root:
+        if not tree.count and not tree.root.is_leaf:
+            raise corrupt(0)
+    elif root.at[0] == PAGED_ROOT and root.nbytes == 1 + LINK_BYTES and load_number(root.at + 1):
+        tree.root_page, tree.count = load_number(root.at + 1), load_number(root.at + 1 + NUMBER_BYTES)
+    else:
         raise corrupt(0)
     return tree
+
+
+def open_tree(PageStore store not None, uint8_t number, bytes root not None):
+    """Open a tree from the result of `Tree.flush`, which is empty for an empty tree."""
+    return open_root(store, number, Key(root, len(root)))
 
 
 cdef int check_range(Tree tree, Py_ssize_t start, Py_ssize_t stop) except -1:
@@ -209,7 +218,10 @@ cdef bytes value_of(Tree tree, const uint8_t* item):
 # -- searching ---------------------------------------------------------------------------------------------------------
 
 cdef inline int compare_bytes(const uint8_t* left, Py_ssize_t left_len, bytes right) noexcept:
-    cdef int order = memcmp(left, <const char*>right, min(left_len, len(right)))
+    cdef int order
+    if left_len >= 8 and len(right) >= 8 and load_u64(left) != load_u64(right):     # decides for hashes and scores
+        return 1 if load_big_endian(left) > load_big_endian(right) else -1
+    order = memcmp(left, <const char*>right, min(left_len, len(right)))
     if order:
         return 1 if order > 0 else -1
     return (left_len > len(right)) - (left_len < len(right))

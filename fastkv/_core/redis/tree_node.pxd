@@ -11,6 +11,8 @@ cdef enum:
     LEAF = 0x10                     # the first byte of a page; a node adds the number of its tree
     INNER = 0x20
     LONG_RECORD = 0x30
+    PAGED_ROOT = 0                  # in the head: this byte, the root's page number and the tree's count
+    MAX_DEPTH = 40                  # ends a cycle of corrupt pages
     PAGE_BYTES = 1900               # with its record header and key, a page stays off LMDB's overflow pages
     MAX_ITEMS = 128                 # of a leaf; an inner node has half as many
     ITEM_HEADER_BYTES = 4

@@ -32,7 +32,7 @@ from fastkv._core.redis.errors import Abort
 
 
 cdef enum:
-    CACHED_NODES = 1024
+    CACHED_NODES = 512
 
 # The commands of a batch mostly pass through the same inner nodes, so parsed nodes are kept for one `Pages.epoch`.
 cdef struct CachedNode:
@@ -45,6 +45,7 @@ cdef struct CachedNode:
 
 cdef CachedNode[CACHED_NODES] cache
 cdef list cached_pages = [None] * CACHED_NODES
+cdef list cached_keys = [None] * CACHED_NODES      # reusing a key saves hashing and comparing it in each dict
 
 
 class CorruptCollection(Abort):
@@ -60,6 +61,11 @@ cdef object corrupt(uint64_t number):
 
 cdef inline CachedNode* cached_at(PageStore store, uint64_t number) noexcept:
     return &cache[(store.collection * 613 + number) % CACHED_NODES]
+
+
+cdef inline bint is_cached(PageStore store, uint64_t number) noexcept:
+    cdef CachedNode* cached = cached_at(store, number)
+    return 0 < cached.epoch == store.pages.epoch and cached.number == number and cached.collection == store.collection
 
 
 cdef inline uint8_t* address(bytes data) noexcept:
@@ -180,34 +186,42 @@ cdef Node new_node(bytes data):
     return node
 
 
-cdef int remember(PageStore store, uint64_t number, Node node) except -1:
+cdef int remember(PageStore store, uint64_t number, bytes key, Node node) except -1:
     cdef CachedNode* cached = cached_at(store, number)
     cached.epoch, cached.collection, cached.number = store.pages.epoch, store.collection, number
     cached.size, cached.total = node.size, node.total
     memcpy(cached.offsets, node.offsets, (node.size + 1) * sizeof(uint16_t))
-    cached_pages[cached - &cache[0]] = node.data
+    cached_pages[cached - &cache[0]], cached_keys[cached - &cache[0]] = node.data, key
     return 0
 
 
 cdef Node read_node(PageStore store, uint64_t number):
     cdef CachedNode* cached = cached_at(store, number)
     cdef Node node = Node.__new__(Node)
+    cdef bytes key, data
     node.number = number
-    if 0 < cached.epoch == store.pages.epoch and cached.number == number and cached.collection == store.collection:
+    if is_cached(store, number):
         node.data, node.size, node.total = cached_pages[cached - &cache[0]], cached.size, cached.total
         node.base = address(node.data)
         node.is_leaf = node.base[0] & 0xF0 == LEAF
         memcpy(node.offsets, cached.offsets, (node.size + 1) * sizeof(uint16_t))
         store.pages.spend(1)
     else:
-        node.parse(store.read(number))
-        remember(store, number, node)
+        key = page_key(store.collection, number)
+        data = store.pages.read(key)
+        if not data:
+            raise corrupt(number)
+        node.parse(data)
+        remember(store, number, key, node)
     return node
 
 
 cdef int write_node(PageStore store, uint64_t number, Node node) except -1:
-    store.write(number, node.data)
-    return remember(store, number, node)
+    cdef CachedNode* cached = cached_at(store, number)
+    cdef bytes key = cached_keys[cached - &cache[0]] if is_cached(store, number) else page_key(store.collection, number)
+    cached.epoch = 0
+    store.pages.write(key, node.data)
+    return remember(store, number, key, node)
 
 
 cdef bytes encode_item(int key_field, const uint8_t* key, int value_field, const uint8_t* value):

@@ -61,6 +61,7 @@ cdef class Workspace(Pages):
     cdef WriteBuffer effects        # the entry so far
     cdef Py_ssize_t plain_writes_at     # 0, or the offset from which `effects` has writes that `changes` lacks
     cdef bint uses_time
+    cdef bint has_found_pages       # `find` has returned a collection with pages; the engine resets it
     cdef double deadline_s          # the CPU time at which the request is aborted; 0 until it is first checked
     # Undo information. `undo` has what `changes` held before the current command; `outer_undo` is for the request.
     cdef dict undo

@@ -25,6 +25,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.leases cimport TTL_FLAG, Lease
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
 from fastkv._core.state.patch cimport write_patch
+from fastkv._core.state.prefetch cimport prefetch_span
 
 from fastkv._core.redis.errors import Abort, KeyExpired
 from fastkv._core.state.store_lookup import WouldBlock
@@ -143,6 +144,7 @@ cdef class Workspace(Pages):
         if with_data or value.key_type:
             value.data = (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
             self.work += nbytes // BYTES_PER_WORK
+            self.has_found_pages |= id_of(value) != 0
         if value.lease and self.is_expired(value.lease):
             self.on_expired_key(key, value)
             return None
@@ -185,6 +187,7 @@ cdef class Workspace(Pages):
         if not self.table.lookup(key, len(key), &record, &nbytes):
             return None
         self.spend(2 + nbytes // BYTES_PER_WORK)
+        prefetch_span(record, nbytes)       # it loads while the copy is allocated
         return (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
 
     # -- writing -------------------------------------------------------------------------------------------------------

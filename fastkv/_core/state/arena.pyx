@@ -1,7 +1,7 @@
 """The memtable's allocator, which fills one chunk after another.
 
-A memtable with many keys uses large chunks backed by huge pages. They are reused by the next memtable, because the
-kernel would have to zero new ones on the event loop.
+A memtable with many keys or pages uses large chunks backed by huge pages. They are reused by the next memtable, because
+the kernel would have to zero new ones on the event loop.
 """
 
 cimport cython

@@ -24,6 +24,7 @@ from fastkv._core.state.keyspace cimport KeyState, Keyspace
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Slot, hash_key, record_bytes
 from fastkv._core.state.pages cimport is_private
 from fastkv._core.state.patch cimport apply_patch
+from fastkv._core.state.prefetch cimport prefetch_span
 
 from fastkv._core.state.store_lookup import WouldBlock
 
@@ -110,6 +111,7 @@ cdef class EffectsReader:
         cdef Effect effect
         cdef HistoryPosition position
         cdef Slot** slot
+        cdef Slot** slots_end
         cdef bint blocking = keys.blocking
         cdef int status = Status.OK
         if nbytes < EFFECTS_HEADER_BYTES or load_u32(body + 16) > nbytes - EFFECTS_HEADER_BYTES:
@@ -117,16 +119,18 @@ cdef class EffectsReader:
         cursor_init(&cursor, body + EFFECTS_HEADER_BYTES, load_u32(body + 16))
         if load_u64(body) != keys.revision or not check_and_load(keys, cursor, self.slots):
             return Status.INVALID_REQUEST
-        slot = <Slot**>self.slots.data
+        slot, slots_end = <Slot**>self.slots.data, <Slot**>(self.slots.data + self.slots.length)
         if load_u64(body + 8):
             keys.leases.set_time(load_u64(body + 8))
         keys.blocking = keys.applying_effects = True        # a part of an entry cannot be rolled back and retried
         while status == Status.OK and cursor_left(&cursor):
             read_effect(&cursor, &effect)
             position = keys.history.end()
+            if slots_end - slot > 1 and slot[1] != NULL:
+                prefetch_span(slot[1].newest, slot[1].newest.nbytes)
             status = self.apply_effect(keys, &effect, slot[0] if effect.kind < EFFECT_EVENT else NULL)
             slot += effect.kind < EFFECT_EVENT
-            if status == Status.OK:
+            if status == Status.OK and not is_private(effect.key.at, effect.key.nbytes):
                 record_notification(keys, &effect, position)
             expired_count[0] += effect.kind == EFFECT_EXPIRE
             if effect.flags & ENDS_REVISION:
@@ -144,17 +148,18 @@ cdef class EffectsReader:
             self.messages.append((key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len]))
         if effect.kind >= EFFECT_EVENT:
             return Status.OK
-        if effect.kind != EFFECT_WRITE:
-            if private:
-                keys.store_private(effect.key, NULL, 0)
-            else:
-                keys.remove(
-                    effect.key.at, effect.key.nbytes, Cause.EXPIRED if effect.kind == EFFECT_EXPIRE else Cause.DELETED)
-            return Status.OK
         if slot == NULL or slot.newest.deleted:
             keys.load_key_state(effect.key.at, effect.key.nbytes, &old)
         else:
             old = KeyState(slot, record_bytes(slot.newest), slot.newest.nbytes, slot.newest.digest)
+        if effect.kind != EFFECT_WRITE:
+            if private:
+                keys.store_private(effect.key, &old, NULL, 0)
+            elif old.record != NULL:
+                keys.erase(
+                    effect.key.at, effect.key.nbytes, &old,
+                    Cause.EXPIRED if effect.kind == EFFECT_EXPIRE else Cause.DELETED)
+            return Status.OK
         change.value, change.value_len, change.more_len = effect.data, effect.data_len, 0
         if effect.flags & IS_PATCH:
             self.patched.clear()
@@ -164,7 +169,7 @@ cdef class EffectsReader:
                 return Status.INVALID_REQUEST
             change.value, change.value_len = self.patched.data, self.patched.length
         if private:
-            keys.store_private(effect.key, change.value, change.value_len)
+            keys.store_private(effect.key, &old, change.value, change.value_len)
             keys.has_garbage = keys.has_garbage or effect.key.at[2] == b"g"
         else:
             keys.store(effect.key, effect.key_type, &change, &old, effect.lease)

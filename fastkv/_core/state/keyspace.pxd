@@ -72,6 +72,8 @@ cdef class Keyspace:
     # Raise WouldBlock unless all these keys are in memory. Call this before an operation that cannot be rolled back.
     cdef int require_in_memory(self, list keys) except -1
     # Prefetch keys by hash in both memtables and the cache. See memtable.pxd.
+    # Like `lookup`, but never read the store. Return NULL unless the record is in a memtable or the cache.
+    cdef const uint8_t* peek(self, Key key, Py_ssize_t* nbytes) noexcept nogil
     cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 
     # Apply a single-key command at `revision + 1`. Return whether anything changed.
@@ -102,4 +104,4 @@ cdef class Keyspace:
     cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1
     cdef int note_dropped(self, const KeyState* old) except -1
     # Write a record of the private key space, or delete it if `value` is NULL. No revision or history is involved.
-    cdef int store_private(self, Key key, const uint8_t* value, Py_ssize_t value_len) except -1
+    cdef int store_private(self, Key key, KeyState* old, const uint8_t* value, Py_ssize_t value_len) except -1

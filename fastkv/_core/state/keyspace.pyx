@@ -149,6 +149,15 @@ cdef class Keyspace:
         nbytes[0] = found.nbytes
         return not found.deleted
 
+    cdef const uint8_t* peek(self, Key key, Py_ssize_t* nbytes) noexcept nogil:
+        cdef Record* found = self.active.find(key.at, key.nbytes)
+        if found == NULL:
+            found = self.find_frozen(key.at, key.nbytes)
+        if found == NULL:
+            return self.cache.find(key.at, key.nbytes, nbytes)
+        nbytes[0] = found.nbytes
+        return NULL if found.deleted else record_bytes(found)
+
     def get(self, const uint8_t[::1] key not None):
         """Return a key's record, or None."""
         cdef const uint8_t* record = NULL
@@ -338,12 +347,10 @@ cdef class Keyspace:
             self.dropped.put(head, HEAD_BYTES)
         return 0
 
-    cdef int store_private(self, Key key, const uint8_t* value, Py_ssize_t value_len) except -1:
-        cdef KeyState old
+    cdef int store_private(self, Key key, KeyState* old, const uint8_t* value, Py_ssize_t value_len) except -1:
         cdef Record* record
         cdef uint8_t* data
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + value_len
-        self.load_key_state(key.at, key.nbytes, &old)
         if old.record == NULL and value == NULL:
             return 0
         self.count_key(key.at, key.nbytes, (value != NULL) - (old.record != NULL))
@@ -445,12 +452,14 @@ cdef int mark_garbage(Keyspace keys) except -1:
     cdef const uint8_t* head
     cdef Py_ssize_t at
     cdef bytes key
+    cdef KeyState old
     cdef bint blocking = keys.blocking
     keys.blocking = True            # the entry cannot be rolled back any more
     for at in range(0, keys.dropped.length, HEAD_BYTES):
         head = keys.dropped.data + at
         key = garbage_key(collection_id(head, HEAD_BYTES))
-        keys.store_private(Key(<const uint8_t*><char*>key, len(key)), head, HEAD_BYTES)
+        keys.load_key_state(key, len(key), &old)
+        keys.store_private(Key(key, len(key)), &old, head, HEAD_BYTES)
     keys.blocking, keys.has_garbage = blocking, True
     keys.dropped.clear()
     return 0

@@ -13,6 +13,8 @@ from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 from fastkv._core.state.btree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
 
 cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than fit in the CPU caches
+cdef Py_ssize_t MANY_BYTES = 2 << 20    # likewise, for the larger records of collections
+cdef Py_ssize_t FEW_KEYS = 1 << 10
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
 cdef uint64_t NO_REVISION_LIMIT = <uint64_t>-1
 cdef size_t FIRST_CELLS = 8
@@ -176,7 +178,7 @@ cdef class Memtable(Arena):
         self.unordered_count += 1
         self.index_slot(slot)
         self.count += 1
-        self.is_large = self.count >= MANY_KEYS
+        self.is_large = self.count >= MANY_KEYS or self.count > FEW_KEYS and self.nbytes >= MANY_BYTES
         return slot
 
     cdef int insert_pending(self) except -1:

@@ -13,13 +13,17 @@
 
 from libc.stdint cimport uint8_t, uint64_t
 
-from fastkv._core.cursor cimport load_u64
+from fastkv._core.cursor cimport load_u64, store_u64
+
+cdef extern from *:
+    uint64_t swap_bytes "__builtin_bswap64"(uint64_t number) noexcept nogil
 
 
 cdef enum:
     HEAD_FORMAT = 0xC1
     HEAD_BYTES = 17
     PRIVATE_PREFIX_BYTES = 3        # of the internal key: the escape, the database and the letter
+    PAGE_KEY_BYTES = 19
 
 
 cdef inline uint64_t collection_id(const uint8_t* head, Py_ssize_t nbytes) noexcept nogil:
@@ -32,31 +36,29 @@ cdef inline uint64_t last_page(const uint8_t* head) noexcept nogil:
 
 
 cdef inline void store_big_endian(uint8_t* at, uint64_t number) noexcept nogil:
-    cdef int i
-    for i in range(8):
-        at[i] = <uint8_t>(number >> 56 - 8 * i)
+    store_u64(at, swap_bytes(number))
 
 
 cdef inline uint64_t load_big_endian(const uint8_t* at) noexcept nogil:
-    cdef uint64_t number = 0
-    cdef int i
-    for i in range(8):
-        number = number << 8 | at[i]
-    return number
+    return swap_bytes(load_u64(at))
 
 
 cdef inline bint is_private(const uint8_t* key, Py_ssize_t nbytes) noexcept nogil:
     return nbytes > 2 and key[0] == 0xFF and key[1] == 0xFF
 
 
-cdef inline bytes page_key(uint64_t collection, uint64_t number):
-    """Return the internal key of a page."""
-    cdef uint8_t[PRIVATE_PREFIX_BYTES + 16] key
+cdef inline void store_page_key(uint8_t* key, uint64_t collection, uint64_t number) noexcept nogil:
     key[0] = key[1] = 0xFF
     key[2] = b"p"
     store_big_endian(key + PRIVATE_PREFIX_BYTES, collection)
     store_big_endian(key + PRIVATE_PREFIX_BYTES + 8, number)
-    return (<const char*>key)[:PRIVATE_PREFIX_BYTES + 16]
+
+
+cdef inline bytes page_key(uint64_t collection, uint64_t number):
+    """Return the internal key of a page."""
+    cdef uint8_t[PAGE_KEY_BYTES] key
+    store_page_key(key, collection, number)
+    return (<const char*>key)[:PAGE_KEY_BYTES]
 
 
 cdef inline bytes garbage_key(uint64_t collection):

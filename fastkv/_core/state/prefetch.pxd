@@ -11,6 +11,7 @@ cdef extern from *:
 
 cdef enum:
     CACHE_LINE_BYTES = 64
+    MAX_SPAN_BYTES = 2048           # a page of a collection
 
 
 cdef inline void prefetch_all(const void* pointers, int count, int lines) noexcept nogil:
@@ -23,3 +24,11 @@ cdef inline void prefetch_all(const void* pointers, int count, int lines) noexce
     for line in range(lines):
         for i in range(count):
             prefetch((<const char* const*>pointers)[i] + line * CACHE_LINE_BYTES)
+
+
+cdef inline void prefetch_span(const void* start, Py_ssize_t nbytes) noexcept nogil:
+    """Prefetch the start of a record."""
+    cdef Py_ssize_t offset = 0
+    while offset < nbytes and offset < MAX_SPAN_BYTES:
+        prefetch(<const char*>start + offset)
+        offset += CACHE_LINE_BYTES

@@ -84,6 +84,39 @@ def test_a_small_collection_is_entirely_in_its_head():
             tree_count(head[:length])
 
 
+def test_a_small_inner_root_stays_in_the_head():
+    engine, pushed = LocalEngine(), elements(28)
+    engine("RPUSH", "k", *pushed)
+    assert engine.private_records == ONLY_THE_LAST_ID + 2
+    assert (tree_count(head_of(engine)), stored_list(engine)) == (28, pushed)
+
+
+@pytest.mark.parametrize("count", [3, 10, 100, 5000])
+@pytest.mark.parametrize("lengths", [(0, 1, 8, 60), (1, 8, 60, 300, 700)], ids=["inline", "long"])
+def test_reads_in_place_find_exactly_the_stored_items(count, lengths):
+    engine, rng = LocalEngine(), random.Random(count)
+    names = list({rng.randbytes(rng.choice(lengths)): None for _ in range(2 * count)})
+    stored = {name: rng.randbytes(rng.choice(lengths)) for name in names[::2]}
+    engine("HSET", "h", *(part for item in stored.items() for part in item))
+    engine("ZADD", "z", *(part for name, value in stored.items() for part in (len(value), name)))
+    engine("SADD", "s", *stored)
+
+    def bulk(value):
+        return b"$-1\r\n" if value is None else b"$%d\r\n%b\r\n" % (len(value), value)
+
+    for name in names[:1000]:
+        value = stored.get(name)
+        assert engine("HGET", "h", name) == bulk(value)
+        assert engine("ZSCORE", "z", name) == bulk(None if value is None else b"%d" % len(value))
+        assert engine("SISMEMBER", "s", name) == b":%d\r\n" % (value is not None)
+
+
+def test_a_read_sees_the_pages_that_its_transaction_has_changed():
+    engine = LocalEngine()
+    engine("HSET", "h", *(part for number in range(500) for part in (number, "old")))
+    assert engine.multi("HSET h 7 new", "HGET h 7")[1] == b"$3\r\nnew\r\n"
+
+
 def test_a_missing_page_is_an_error():
     engine = LocalEngine()
     engine("RPUSH", "k", *elements(100))

@@ -7,7 +7,7 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.redis.arguments cimport (
     format_integer, format_long_double, is_option, to_cursor, to_integer, to_long_double, wrong_arity,
 )
-from fastkv._core.redis.collection cimport Collection, hashed, open_collection, open_or_create
+from fastkv._core.redis.collection cimport Collection, hashed, open_collection, open_or_create, read_hashed
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_HDEL, EVENT_HINCRBY, EVENT_HINCRBYFLOAT, EVENT_HSET
@@ -105,7 +105,7 @@ cdef int hdel(Context c, list arguments) except -1:
 # -- reading -----------------------------------------------------------------------------------------------------------
 
 cdef int hget(Context c, list arguments) except -1:
-    return c.reply.bulk(value_of(read_hash(c, arguments[1]), arguments[2]))
+    return c.reply.bulk(read_hashed(c, arguments[1], KeyType.TYPE_HASH, 0, arguments[2]))
 
 
 cdef int hmget(Context c, list arguments) except -1:
@@ -123,7 +123,7 @@ cdef int hexists(Context c, list arguments) except -1:
 
 
 cdef int hstrlen(Context c, list arguments) except -1:
-    cdef bytes value = value_of(read_hash(c, arguments[1]), arguments[2])
+    cdef bytes value = read_hashed(c, arguments[1], KeyType.TYPE_HASH, 0, arguments[2])
     return c.reply.integer(0 if value is None else len(value))
 
 

@@ -6,7 +6,9 @@ from libc.stdint cimport int64_t, uint64_t
 from fastkv._core.codes cimport KeyType
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_integer
-from fastkv._core.redis.collection cimport Collection, create_collection, hashed, open_collection, open_or_create
+from fastkv._core.redis.collection cimport (
+    Collection, create_collection, hashed, open_collection, open_or_create, read_hashed,
+)
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
@@ -103,7 +105,7 @@ cdef int scard(Context c, list arguments) except -1:
 
 
 cdef int sismember(Context c, list arguments) except -1:
-    return c.reply.integer(contains(read_set(c, arguments[1]), hashed(arguments[2])))
+    return c.reply.integer(read_hashed(c, arguments[1], KeyType.TYPE_SET, 0, arguments[2]) is not None)
 
 
 cdef int smismember(Context c, list arguments) except -1:

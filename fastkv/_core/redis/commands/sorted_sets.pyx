@@ -7,7 +7,7 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_double, to_timeout_ms
 from fastkv._core.redis.collection cimport (
-    Collection, SCORE_BYTES, decode_score, encode_score, hashed, open_collection, open_or_create,
+    Collection, SCORE_BYTES, decode_score, encode_score, hashed, open_collection, open_or_create, read_hashed,
 )
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRITE_ONLY
@@ -126,8 +126,10 @@ cdef int check_add_options(int options, Py_ssize_t remaining) except -1:
 cdef int set_score(Context c, Collection zset, bytes member, double* score, int options) except -1:
     """Add or update a member, and return the Outcome. With INCR, `score` becomes the sum."""
     cdef Tree scores = zset.tree(SCORES)
-    cdef bytes name = hashed(member), old = scores.get(name), new
+    cdef bytes name = hashed(member), old
+    cdef bint is_unconditional = not options & ~CH
     cdef double current
+    old = scores.put(name, encode_score(score[0])) if is_unconditional else scores.get(name)
     if options & (XX if old is None else NX):
         return SKIPPED
     if old is None:
@@ -143,9 +145,9 @@ cdef int set_score(Context c, Collection zset, bytes member, double* score, int 
         if score[0] == current:
             return UNCHANGED
         zset.items.pop(old + member)
-    new = encode_score(score[0])
-    scores.put(name, new)
-    zset.items.put(new + member, b"")
+    if not is_unconditional:
+        scores.put(name, encode_score(score[0]))
+    zset.items.put(encode_score(score[0]) + member, b"")
     return ADDED if old is None else UPDATED
 
 
@@ -221,7 +223,7 @@ cdef int zcard(Context c, list arguments) except -1:
 
 
 cdef int zscore(Context c, list arguments) except -1:
-    return write_score(c, find_score(open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET), arguments[2]))
+    return write_score(c, read_hashed(c, arguments[1], KeyType.TYPE_SORTED_SET, SCORES, arguments[2]))
 
 
 cdef int zmscore(Context c, list arguments) except -1:
