@@ -92,12 +92,14 @@ class Admin:
         self._waiting: list[_PendingChange] = []
         self._forwarded: dict[int, _ForwardedRequest] = {}
         self._last_id = raft.rng.getrandbits(62)      # random, so replies from before a restart match no new ID
+        self.busy = False
+        """Whether a request may be pending. Otherwise, `poll` and `expire` need not be called."""
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def submit(self, request: Request, deliver: AdminCallback, now: int) -> None:
         """Execute a request if this node is the leader; otherwise forward it to the leader."""
-        raft = self._raft
+        raft, self.busy = self._raft, True
         if raft.role == LEADER:
             self._execute(request, deliver, now, self._guard.stamp)
             return
@@ -120,6 +122,7 @@ class Admin:
         if not isinstance(request, dict):
             raise ValueError("invalid ADMIN body: expected a JSON object")
         if self._raft.role == LEADER:
+            self.busy = True
             self._execute(request, deliver, now, stamp)
         else:
             deliver(Status.NO_LEADER, {"error": "the request was forwarded to a former leader; nothing was done"})
@@ -262,6 +265,7 @@ class Admin:
             self._waiting.remove(waiting)
             waiting.deliver(Status.OUTCOME_UNKNOWN, {"error": "timed out waiting for the change to commit"})
         self.poll()
+        self.busy = bool(self._scheduled or self._waiting or self._forwarded) or self._auth_changes.busy
 
     def stop(self) -> None:
         """Fail all pending requests at shutdown."""

@@ -51,6 +51,11 @@ class AuthChanges:
         self._waiting: list[_PendingChange] = []
         self._deferred: list[_DeferredChange] = []
 
+    @property
+    def busy(self) -> bool:
+        """Whether any change is pending."""
+        return bool(self._waiting or self._deferred)
+
     def submit(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
         """Execute a change on the leader, or defer it until every node supports it."""
         if self._raft.membership.version < AUTH_MIN_VERSION:

@@ -14,8 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
-from fastkv._core.frontend.ingress import Ingress
-from fastkv._core.redis.engine import Engine
+from fastkv._core.frontend.command_ingress import CommandIngress
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import split_outcomes
 from fastkv.kv.state_machine import StateMachine
@@ -75,8 +74,7 @@ class CommandLeader:
         raft: Raft,
         machine: StateMachine,
         transport: Transport,
-        ingress: Ingress,
-        engine: Engine,
+        commands: CommandIngress,
         *,
         time: ClusterTime,
         guard: AuthGuard,
@@ -84,10 +82,10 @@ class CommandLeader:
         gossip: Gossip,
     ) -> None:
         self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
-        self._ingress, self._engine, self._time, self._guard = ingress, engine, time, guard
-        self._writes, self._gossip = writes, gossip
+        self._commands, self._ingress, self._engine = commands, commands.ingress, commands.engine
+        self._time, self._guard, self._writes, self._gossip = time, guard, writes, gossip
         self._table = machine.table
-        self._executor = Executor(engine, parameters.command_slice_bytes)
+        self._executor = Executor(self._engine, parameters.command_slice_bytes)
         self._origins: dict[int, _Origin] = {}
         self._term = 0
         """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
@@ -206,17 +204,18 @@ class CommandLeader:
                 self._writes.release()
             return
         raft, machine, executor = self._raft, self._machine, self._executor
-        if (
-            raft.transferee or not self._time.can_propose or machine.over_limit or self._ingress.refuse_writes
-            or self._ticket > machine.disk_reader.done
-        ):  # fmt: skip
+        is_fetching = self._ticket > machine.disk_reader.done
+        if raft.transferee or not self._time.can_propose or self._ingress.refuse_writes or is_fetching:
             self._writes.release()
         elif machine.applied_index < raft.log.last_index:
             # Garbage waits for a pause in the other writes, but not for ever.
             has_commands = has_open_batch or executor.has_jobs
             self._writes.held = has_commands or now - self._ran_at > self._parameters.status_ticks
         else:
-            self._execute(now)
+            if self._commands.has_served_long_read:     # BUSY covers one long request, but not two in a row
+                self._ingress.request_wake()
+            elif not machine.over_limit:
+                self._execute(now)
             self._writes.release()
 
     def _execute(self, now: int) -> None:
@@ -225,6 +224,8 @@ class CommandLeader:
         self._has_foreign_entries |= self._machine.applied_index != self._entry_index
         self._ran_at = now
         entry = executor.run(self._time.now_ms)
+        if executor.ran_long:
+            self._commands.pause_reads()
         if entry is not None:
             self._entry_index, _ = self._raft.propose(entry)
             self._time.proposed_deadlines()

@@ -148,13 +148,25 @@ class CommandPath:
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
-    def advance(self, now: int) -> None:
-        """Deliver the applied outcomes, send the new batches and, on the leader, execute them."""
+    def committed(self, now: int) -> None:
+        """Continue after entries were applied, or the leader has changed."""
+        if not self.ingress.has_writes:
+            self.advance(now)
+            return
+        # The open batch waits for the next pump. It is then larger, which saves more than the wait costs.
+        self._follow_log(now)
+        self.ingress.ingress.request_wake()
+
+    def _follow_log(self, now: int) -> None:
         self._now = now
-        leader = self._leader
-        leader.follow_raft()
+        self._leader.follow_raft()
         if self._effects.outcomes or self._effects.messages or self._machine.applied_term != self._applied_term:
             self._handle_applied()
+
+    def advance(self, now: int) -> None:
+        """Deliver the applied outcomes, send the new batches and, on the leader, execute them."""
+        leader = self._leader
+        self._follow_log(now)
         # On the leader, the batch stays open until it can be executed.
         if self.ingress.has_writes and not leader.is_waiting_for_log:
             self._accept(self.ingress.take_writes())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.command_path import CommandPath
@@ -12,6 +14,9 @@ from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.node.snapshots import SnapshotFetcher
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Raft
+
+LOADED_PUMPS: Final = 2
+"""A node is under load if it runs this many pumps within one tick."""
 
 
 class IdleTracker:
@@ -42,6 +47,18 @@ class IdleTracker:
         self._commands = commands
         self._state = (0, 0)
         self._settled = False
+        self.pumps = 0
+        """The number of pumps since the last tick."""
+
+    def is_maintenance_due(self, passed: int) -> bool:
+        """Return whether to run maintenance in this tick, `passed` ticks after the previous run.
+
+        Under load it runs less often: it costs as much as a batch, and the pumps do its urgent part anyway.
+        """
+        is_loaded, self.pumps = self.pumps >= LOADED_PUMPS, 0
+        if is_loaded and passed < self._parameters.loaded_ticks and not self._machine.table.is_flushing:
+            return False
+        return passed >= self.maintenance_ticks()
 
     def maintenance_done(self) -> None:
         """Record a maintenance run. If nothing changed since the previous run, the next one can wait."""
@@ -61,9 +78,9 @@ class IdleTracker:
 
     def maintenance_ticks(self) -> int:
         """Return how many ticks may pass between maintenance runs."""
-        if self.busy or self._fetch.active or self._installer.busy or self._eligibility.draining:
-            return 1
         if not self._settled or self._machine.table.is_flushing:
             return 1        # checkpoints, log compaction and the cache need every tick
+        if self.busy or self._fetch.active or self._installer.busy or self._eligibility.draining:
+            return 1
         until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms
         return max(1, int(min(self._parameters.idle_ticks, until_expiry, self._commands.ticks_until_timer())))

@@ -87,6 +87,8 @@ class NodeParameters:
     """How long a snapshot fetch waits for a reply before it retries, and then tries another member."""
     member_update_ticks: int = 1
     """The interval at which a busy node checks for membership updates to propose."""
+    loaded_ticks: int = 1
+    """The interval of maintenance under load."""
     idle_ticks: int = 1
     """The maintenance interval of an idle node."""
     clock_drift: float = 0.001

@@ -133,13 +133,14 @@ class Node:
             client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
             seed=(parameters.disk ^ clock()) % (1 << 64),
         )  # fmt: skip
+        command_ingress = CommandIngress(self.ingress, engine, self._reads.read_time)
         self._command_leader = CommandLeader(
-            parameters, raft, machine, transport, self.ingress, engine,
+            parameters, raft, machine, transport, command_ingress,
             time=self.time, guard=guard, writes=self._writes, gossip=self._gossip,
         )  # fmt: skip
         self.commands = CommandPath(
-            parameters, raft, machine, transport, CommandIngress(self.ingress, engine, self._reads.read_time),
-            self._command_leader, guard=guard, writes=self._writes, clock=clock,
+            parameters, raft, machine, transport, command_ingress, self._command_leader,
+            guard=guard, writes=self._writes, clock=clock,
         )  # fmt: skip
         self.pop_recovery = PopRecovery(
             parameters, raft, machine, self.commands.ingress, self.outbox,
@@ -187,14 +188,14 @@ class Node:
     # -- events --------------------------------------------------------------------------------------------------------
 
     def tick(self, passed: int = 1) -> None:
-        """Advance the logical clock by `passed` ticks. An idle node runs maintenance only occasionally."""
+        """Advance the logical clock by `passed` ticks. Maintenance runs less often when idle or under load."""
         self.now += passed
         raft = self.raft
         self._staleness.read_clock()
         if not self._installer.restarting:
             for _ in range(passed):
                 raft.tick()
-        if self.now - self._maintained_at >= self.idle.maintenance_ticks():
+        if self.idle.is_maintenance_due(self.now - self._maintained_at):
             self._run_maintenance(self.now - self._maintained_at)
             self._maintained_at = self.now
             return
@@ -216,7 +217,8 @@ class Node:
         self._reads.expire(self.now)
         has_commands = self.commands.tick(self.now)
         self.pop_recovery.tick(self.now)
-        self._admin.expire(self.now)
+        if self._admin.busy:
+            self._admin.expire(self.now)
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
@@ -363,6 +365,7 @@ class Node:
     def pump(self) -> None:
         """Process the requests and Raft work accumulated since the last pump. A large backlog takes several pumps."""
         self.ingress.reset_wake()
+        self.idle.pumps += 1
         raft = self.raft
         self._staleness.read_clock()
         self._persistence.release()
@@ -381,7 +384,7 @@ class Node:
             ready = raft.take_ready()
             self._process_ready(ready)
             if ready.committed or ready.leadership is not None:
-                self.commands.advance(self.now)
+                self.commands.committed(self.now)
             self._reads.serve()
             self._reads.start(self.now)
             if ready.has_more or turns == _MAX_READIES:     # let heartbeats and expiry be handled in between
@@ -398,7 +401,8 @@ class Node:
             # The store must never be ahead of this node's durable log.
             self._checkpoint_due = False
             self.machine.start_checkpoint()
-        self._admin.poll()
+        if self._admin.busy:
+            self._admin.poll()
         self.watches.advance()
         self._broadcast_status()
         more_work = self.time.expire_due() or self.watches.has_backlog or more_work

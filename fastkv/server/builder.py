@@ -276,6 +276,7 @@ class NodeBuilder:
             snapshot_window_bytes=raft.snapshot_window_bytes,
             snapshot_timeout_ticks=self._ticks(raft.snapshot_timeout_ms),
             member_update_ticks=TICKS_PER_HEARTBEAT,
+            loaded_ticks=TICKS_PER_HEARTBEAT - 1,
             idle_ticks=self._ticks(IDLE_MS),
             max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,

@@ -62,7 +62,7 @@ class RedisCommands:
     ) -> None:
         """Pass the messages that scripts publish to `on_message`. PUBLISH in a script returns `count_subscribers`.
 
-        While `has_subscribers`, a follower asks for the commit index instead of waiting for the next heartbeat.
+        A follower that polls the commit index for its watches also does so while `has_subscribers`.
         """
         self._node.commands.has_subscribers = has_subscribers
         self._node.commands.on_message = on_message

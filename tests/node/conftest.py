@@ -83,6 +83,7 @@ class Bench:
         member_update_ticks: int = 1,
         memtable_bytes: int = 1 << 20,
         prompt_watches: bool = False,
+        loaded_ticks: int = 1,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -128,6 +129,7 @@ class Bench:
             snapshot_timeout_ticks=30,
             lease_reads=lease_reads,
             prompt_watches=prompt_watches,
+            loaded_ticks=loaded_ticks,
             protocol_version=protocol_version,
         )
         self.clock_ns = 0

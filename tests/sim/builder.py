@@ -132,6 +132,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
             snapshot_window_bytes=2 * plan.snapshot_chunk_bytes,
             snapshot_timeout_ticks=plan.ticks(1),
             member_update_ticks=5,
+            loaded_ticks=2,
             idle_ticks=8,
             max_disk_lag_ticks=plan.max_disk_lag_ticks,
             lease_reads=plan.lease_reads,

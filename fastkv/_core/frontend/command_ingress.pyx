@@ -88,6 +88,15 @@ cdef class CommandIngress:
         if self.paused:
             self.ingress.wake()
 
+    @property
+    def has_served_long_read(self):
+        """Whether a long read has just run, so that heartbeats are due before the leader executes anything."""
+        return self.read_work >= 2 * SLICE_WORK
+
+    def pause_reads(self):
+        """Use up the slice of this pump, after a long write."""
+        self.read_work = max(self.read_work, SLICE_WORK)
+
     def fail_paused_reads(self, uint16_t status):
         """Fail the jobs that wait for a later slice."""
         while self.paused:

@@ -71,6 +71,7 @@ cdef class Executor:
     cdef Py_ssize_t slice_bytes
     cdef readonly Py_ssize_t queued_bytes
     cdef readonly Py_ssize_t blocked_count
+    cdef readonly bint ran_long     # whether the last `run` took much more than a slice
     cdef readonly list dropped      # cancelled jobs that would have blocked; the owner empties it
 
     def __init__(self, Engine engine not None, Py_ssize_t slice_bytes=SLICE_BYTES):
@@ -139,6 +140,7 @@ cdef class Executor:
             self.collector.collect()
         except WouldBlock as cold:
             self.workspace.table.fetch_queue.append(cold.args[0])
+        self.ran_long = self.workspace.work >= 2 * SLICE_WORK
         effects = self.workspace.finish_entry()
         if effects.length == EFFECTS_HEADER_BYTES and not outcomes.length:
             return None
