@@ -23,6 +23,8 @@ from fastkv.wire.transactions import LONGEST_TTL_MS
 
 BATCH_ENTRIES = 1000
 BATCH_BYTES = 4 << 20
+BATCH_FILES = 32
+"""Each collection of several chunks keeps a temporary file open."""
 MAX_REPORTED_REFUSALS = 10
 """The number of refused entries that are reported individually. The rest are only counted."""
 MAX_WARNINGS = 100
@@ -111,7 +113,7 @@ async def store(
 def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iterator[dict[tuple[int, bytes], Entry]]:
     """Yield batches of distinct keys that can be written concurrently. A repeated key starts a new batch."""
     batch: dict[tuple[int, bytes], Entry] = {}
-    size = 0
+    size = files = 0
     for entry in entries:
         if isinstance(entry, Refused):
             outcome.refuse(entry)
@@ -119,11 +121,12 @@ def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iter
         if entry.db >= PRIVATE_DB:
             outcome.refuse(refused_key(entry.line, entry.key, DB_TOO_HIGH, entry.db))
             continue
-        if (entry.db, entry.key) in batch or len(batch) == BATCH_ENTRIES or size > BATCH_BYTES:
+        if (entry.db, entry.key) in batch or len(batch) == BATCH_ENTRIES or size > BATCH_BYTES or files == BATCH_FILES:
             yield batch
-            batch, size = {}, 0
+            batch, size, files = {}, 0, 0
         batch[entry.db, entry.key] = entry
         size += len(entry.key) + len(entry.value) + (entry.elements.nbytes if entry.elements else 0)
+        files += entry.elements is not None and entry.elements.chunk_count > 1
     if batch:
         yield batch
 

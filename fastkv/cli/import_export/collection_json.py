@@ -91,7 +91,11 @@ def _is_valid(kind: str, row: Row) -> bool:
 
 
 def _is_score(text: bytes) -> bool:
-    return SCORE.fullmatch(text) is not None and math.isinf(float(text)) == text.lower().endswith(b"inf")
+    """Return whether ZADD accepts a score: a number that neither overflows nor underflows."""
+    if SCORE.fullmatch(text) is None:
+        return False
+    score, mantissa = float(text), text.lower().partition(b"e")[0]
+    return math.isinf(score) == mantissa.endswith(b"inf") and (score == 0) == (float(mantissa) == 0)
 
 
 def join_parts(items: Iterable[Entry | Refused | Part]) -> Iterator[Entry | Refused]:

@@ -19,6 +19,10 @@ class ReplyError(Exception):
     """The server's error reply."""
 
 
+class _GroupChanged(Exception):
+    """A consumer group changed between two pages."""
+
+
 class CollectionReader:
     """Reads one key. `call` executes a command and returns its RESP2 reply, or raises ReplyError."""
 
@@ -34,10 +38,12 @@ class CollectionReader:
         return self._pages == 1
 
     def read(self, kind: str) -> Elements | None:
-        """Return the elements, or None if the key is missing or has another type."""
+        """Return the elements, or None if the key is missing, has another type, or is known to have changed."""
         readers = {"list": self._list, "zset": self._zset, "hash": self._hash, "set": self._set, "stream": self._stream}
         try:
             elements = Elements(readers[kind]())
+        except _GroupChanged:
+            return None
         except ReplyError as error:
             if _is_gone(error):
                 return None
@@ -105,6 +111,14 @@ class CollectionReader:
         if 0 < len(pending) < group[b"pel-count"]:
             for entry_id, consumer, idle_ms, count in self._after(pending[-1][0], ("XPENDING", self._key, name)):
                 yield b"pending", name, consumer, entry_id, b"%d" % (time.time() * 1000 - idle_ms), b"%d" % count
+            self._check_group(group)
+
+    def _check_group(self, before: dict[bytes, Any]) -> None:
+        """Raise _GroupChanged if entries were delivered or acknowledged meanwhile, which Redis' WATCH ignores."""
+        groups = map(_fields, self._call("XINFO", "GROUPS", self._key))
+        states = [(group[b"name"], group[b"last-delivered-id"], group[b"pending"]) for group in groups]
+        if (before[b"name"], before[b"last-delivered-id"], before[b"pel-count"]) not in states:
+            raise _GroupChanged
 
     def _after(self, last_id: bytes, command: tuple[Argument, ...], *option: str) -> Iterator[list[Any]]:
         """Yield the items of XRANGE or XPENDING after an ID. Exclusive ranges would require Redis 6.2."""

@@ -16,7 +16,7 @@ from itertools import groupby
 from xxhash import xxh3_128_intdigest
 
 from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
-from fastkv.cli.import_export.elements import Elements, Row, parse_id
+from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements, Row, parse_id
 from fastkv.cli.import_export.records import Entry
 from fastkv.cli.import_export.resp_client import Command, Connection, Interrupted, RespClient
 from fastkv.codec import MAX_KEY_BYTES
@@ -25,6 +25,7 @@ from fastkv.errors import PreconditionFailed
 TEMPORARY_TTL_MS = 600_000
 """Renewed by every request, so only the temporary key of a killed import expires."""
 MAX_COMMIT_ATTEMPTS = 100
+MAX_REJECTIONS = 20
 ADD_COMMANDS = {"list": "RPUSH", "set": "SADD", "hash": "HSET", "zset": "ZADD"}
 TOO_OLD = "collections require cluster protocol version 8: upgrade all nodes, and import again"
 
@@ -88,11 +89,21 @@ class CollectionWriter:
         requests: Iterable[list[Command]] = ([_add(kind, key, rows)] for rows in elements.chunks())
         if kind == "stream":
             requests = (list(chunk) for chunk in Elements(_stream_commands(key, elements)).chunks())
-        for number, commands in enumerate(requests):
-            self._client.check_open()
-            replies = connection.transaction([("EXISTS", key), *commands, ("PEXPIRE", key, TEMPORARY_TTL_MS)])
-            if number and replies and not replies[0]:
-                raise Interrupted("the temporary key expired or was deleted")
+        size, exists, rejections = CHUNK_ROWS, False, 0
+        for commands in requests:
+            while commands:
+                self._client.check_open()
+                part = commands[:size]
+                replies = connection.transaction([("EXISTS", key), *part, ("PEXPIRE", key, TEMPORARY_TTL_MS)])
+                if replies is None:     # a rate limit; after the wait, only a transaction that is too long meets it
+                    rejections += 1
+                    size = max(1, size // 2) if rejections > 1 else size
+                    if rejections == MAX_REJECTIONS:
+                        raise Interrupted("the rate limit is too low")
+                    continue
+                if exists and not replies[0]:
+                    raise Interrupted("the temporary key expired or was deleted")
+                commands, exists, rejections = commands[len(part) :], True, 0       # noqa: PLW2901
 
     def _commit(self, connection: Connection, entry: Entry, commands: Callable[[], list[Command]]) -> None:
         for _ in range(MAX_COMMIT_ATTEMPTS):
@@ -166,5 +177,7 @@ def _digest(kind: str, rows: Iterable[Row]) -> int:
             cells = row[0], float(row[1]) + 0.0
         elif kind == "stream" and row[0] == b"pending":
             cells = row[:4], row[5]
+        elif kind == "stream" and row[0] == b"state":
+            cells = row[:3]         # Redis 6 has no highest deleted ID, but deleting a placeholder sets one
         total += xxh3_128_intdigest(repr(cells).encode())
     return total

@@ -16,6 +16,7 @@ from fastkv.cli.import_export.rdb_encoding import Cursor
 
 END = 0xFF
 ZIPLIST_INTEGERS = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
+LENGTH_BOUNDARIES = (127, 16_383, 2_097_151, 268_435_455)
 LISTPACK_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 """Map the first byte of an integer to its size."""
 PLAIN_NODE = 1
@@ -70,7 +71,12 @@ def _listpack(data: bytes) -> Iterator[bytes]:
                 header, nbytes = 5, struct.unpack_from("<I", data, at + 1)[0]
             size = header + nbytes
             yield data[at + header : at + size]
-        at += size + 1 + (size > 127) + (size >= 16_383) + (size >= 2_097_151) + (size >= 268_435_455)    # its length
+        at += size
+        # Skip the entry's length. At a boundary, older releases of Redis write one more byte, which is 0.
+        if size > LENGTH_BOUNDARIES[0]:
+            is_padded = size in LENGTH_BOUNDARIES and data[at] == 0
+            at += sum(size > boundary for boundary in LENGTH_BOUNDARIES) + is_padded
+        at += 1
 
 
 def _intset(data: bytes) -> Iterator[bytes]:

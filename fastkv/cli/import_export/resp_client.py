@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import socket
 import threading
+import time
 from base64 import b64decode
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -23,10 +24,17 @@ Command = Sequence[Argument]
 THREADS = 16
 MAX_ATTEMPTS = 8
 TEMPORARY = re.compile(r"(EXECABORT [^:]*: )?(LOADING|NOTDONE|UNCERTAIN) ")
+RATE_LIMITED = re.compile(r"(EXECABORT [^:]*: )?NOTDONE .*rate limit")
+RATE_LIMIT_WAIT_S = 1
+"""A rate limit allows a burst of one second's requests."""
 
 
 class Interrupted(Exception):
     """A request failed for a temporary reason, and may have been executed."""
+
+
+class RateLimited(Interrupted):
+    """A request exceeded a rate limit, and was not executed."""
 
 
 class Connection:
@@ -44,11 +52,23 @@ class Connection:
 
     def call(self, *command: Argument) -> Any:
         """Execute a command. Raises ReplyError or Interrupted."""
+        for _ in range(MAX_ATTEMPTS):
+            try:
+                return self._pipeline([command])[0]
+            except RateLimited:
+                time.sleep(RATE_LIMIT_WAIT_S)
         return self._pipeline([command])[0]
 
     def transaction(self, commands: Sequence[Command]) -> list[Any] | None:
-        """Execute commands atomically. Return their replies, or None if a watched key has changed."""
-        replies: list[Any] | None = self._pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+        """Execute commands atomically, and return their replies.
+
+        Return None, with nothing executed, if a watched key has changed or after waiting for a rate limit.
+        """
+        try:
+            replies: list[Any] | None = self._pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+        except RateLimited:
+            time.sleep(RATE_LIMIT_WAIT_S)
+            return None
         _raise_errors(replies or [])
         return replies
 
@@ -88,6 +108,8 @@ class Connection:
 def _raise_errors(replies: list[Any]) -> None:
     for reply in replies:
         if isinstance(reply, ReplyError):
+            if RATE_LIMITED.match(str(reply)):
+                raise RateLimited(str(reply))
             raise Interrupted(str(reply)) if TEMPORARY.match(str(reply)) else reply
 
 
@@ -195,4 +217,5 @@ class RespClient:
                 connection.call("AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
             except ReplyError:
                 connection.call("PING")     # succeeds if the cluster needs no credentials
+        connection.call("READWRITE")        # `server.redis_reads` may make stale reads the default
         return connection

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import ssl
 from base64 import b64encode
 from collections.abc import Iterator
@@ -15,8 +16,11 @@ from click.testing import CliRunner, Result
 
 import fastkv
 from fastkv.cli import cli
-from fastkv.cli.import_export import collection_export
-from fastkv.cli.import_export.resp_client import Connection, Interrupted
+from fastkv.cli.import_export import bulk_load, collection_export
+from fastkv.cli.import_export.collection_reader import CollectionReader
+from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements
+from fastkv.cli.import_export.records import Entry
+from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.config import Limits
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
@@ -146,6 +150,7 @@ def test_an_invalid_or_incomplete_collection_writes_nothing(node: Node, call: An
         parts[0] + parts[2]: "part 2 of the list is missing",
         parts[1] + parts[2]: "part 1 of the list is missing",
         line("z", "zset", [["a", "nan"]]): "element 1 is invalid for a zset",
+        line("z", "zset", [["a", "0e5"], ["b", "1e-400"]]): "element 2 is invalid for a zset",
         line("h", "hash", ["a"]): "element 1 is invalid for a hash",
         line("s", "stream", [["entry", "2-0", "f", "v"], ["entry", "1-0", "f", "v"]]): "equal or smaller",
         line("big", "list", ["a"] * 600 + ["x" * (Limits().value_bytes + 1)]): "exceeds",
@@ -155,6 +160,52 @@ def test_an_invalid_or_incomplete_collection_writes_nothing(node: Node, call: An
         assert result.stdout == "0 new, 0 replaced, 0 unchanged, 1 refused\n"
         assert cause in result.stderr
     assert call("KEYS", "*") == []
+
+
+def test_many_large_collections_keep_few_files_open() -> None:
+    rows = [(number,) for number in NUMBERS[: CHUNK_ROWS + 1]]
+    entries = (Entry(0, key, b"", None, None, False, (), 0, "set", Elements(rows)) for key in NUMBERS[:200])
+    before = len(os.listdir("/proc/self/fd"))
+    counts = [len(os.listdir("/proc/self/fd")) for _ in bulk_load._batches(entries, bulk_load.ImportSummary())]
+    assert max(counts) - before < 100
+
+
+def test_a_stream_without_a_highest_deleted_id_is_imported_once(node: Node, call: Any) -> None:
+    group = [["group", "g", "2-0", "-1"], ["consumer", "g", "c"], ["pending", "g", "c", "2-0", "1", "1"]]
+    text = line("s", "stream", [["entry", "1-0", "f", "v"], ["state", "2-0", "2", "0-0"], *group])
+    assert run(node, "import", "-", stdin=text).stdout.startswith("1 new")
+    assert run(node, "import", "-", stdin=text).stdout == "0 new, 0 replaced, 1 unchanged, 0 refused\n"
+
+
+def test_a_consumer_group_that_changes_between_pages_is_not_returned(call: Any) -> None:
+    for _ in range(5):
+        call("XADD", "s", "*", "f", "v")
+    call("XGROUP", "CREATE", "s", "g", 0)
+    call("XREADGROUP", "GROUP", "g", "c", "COUNT", 3, "STREAMS", "s", ">")
+
+    def consume_first(*command: Any) -> Any:
+        if command[0] == "XPENDING":
+            call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+        return call(*command)
+
+    assert CollectionReader(consume_first, b"s", 2).read("stream") is None
+    assert sum(row[0] == b"pending" for row in CollectionReader(call, b"s", 2).read("stream")) == 5
+
+
+@pytest.mark.long
+def test_transfers_adapt_to_a_rate_limit_and_ignore_stale_reads(tmp_path: Path) -> None:
+    entries = [["entry", f"{number}-0", "f", "v"] for number in range(1, 701)]
+    settings = "limits: {address_requests_per_s: 300}\nserver: {redis_reads: stale}\n"
+    with closing(Cluster(tmp_path, 1, extra=settings)) as cluster:
+        cluster.start()
+        node = cluster.leader()
+        wait_for_version(node, PROTOCOL_VERSION)
+        result = run(node, "import", "-", stdin=line("s", "stream", entries))
+        assert result.stdout == "1 new, 0 replaced, 0 unchanged, 0 refused\n", result.stderr
+        exported = [row for text in run(node, "export").stdout.splitlines() for row in json.loads(text)["elements"]]
+        assert exported[:-1] == entries
+        with RespClient(node.endpoint, 60) as client:
+            assert b" flags=N " in client.run(0, lambda connection: connection.call("CLIENT", "INFO"))
 
 
 def test_a_leased_key_is_not_replaced(node: Node, call: Any) -> None:
