@@ -211,10 +211,11 @@ class CommandLeader:
             # Garbage waits for a pause in the other writes, but not for ever.
             has_commands = has_open_batch or executor.has_jobs
             self._writes.held = has_commands or now - self._ran_at > self._parameters.status_ticks
+        elif self._commands.has_served_long_read:       # BUSY covers one long request, but not two in a row
+            self._writes.held = True
+            self._ingress.request_wake()
         else:
-            if self._commands.has_served_long_read:     # BUSY covers one long request, but not two in a row
-                self._ingress.request_wake()
-            elif not machine.over_limit:
+            if not machine.over_limit:
                 self._execute(now)
             self._writes.release()
 

@@ -45,14 +45,18 @@ def test_the_oldest_records_are_evicted_first(limit_bytes: int) -> None:
 
 def test_short_lived_keys_do_not_make_the_cache_grow() -> None:
     cache, record = RecordCache(1 << 30), bytes(1000)
-    lasting = [b"lasting-%d" % number for number in range(5000)]
-    for key in lasting:
-        cache.set(key, record)
     for number in range(100_000):
         cache.set(b"%d" % number, record)
-        cache.set(b"%d" % (number - 100), None)
-    assert cache.nbytes <= 12 << 20
-    assert all(cache.get(key) == record for key in lasting)
+        if (number - 100) % 20:
+            cache.set(b"%d" % (number - 100), None)
+    assert cache.nbytes <= 30 << 20
+    assert all(cache.get(b"%d" % number) == record for number in range(0, 100_000, 20))
+
+
+def test_an_entry_larger_than_a_slab_is_not_cached() -> None:
+    cache = RecordCache(1 << 15)
+    cache.set(b"k" * 3000, bytes(LONGEST))
+    assert (cache.count, cache.nbytes) == (0, 0)
 
 
 def test_a_cache_without_capacity_is_empty() -> None:

@@ -86,6 +86,9 @@ def test_a_long_read_and_a_long_write_never_share_an_iteration(first: str) -> No
         add(commands.open_reads(), b"eval_ro")
     bench.node.pump()
     assert progress() == ((1, 0) if first == "read" else (0, 1))
+    bench.put(b"native")
+    bench.node.pump()
+    assert log.last_index - before == (0 if first == "read" else 2), "other writes do not overtake the waiting one"
     for _ in range(10):
         bench.sync()
     assert statuses == [Status.OK, Status.OK]

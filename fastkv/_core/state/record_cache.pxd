@@ -2,8 +2,8 @@
 #
 #   Shard ──► Cell ──► Entry
 #
-# Entries are packed consecutively into slabs. A slab whose entries have mostly been removed is evicted and reused, so
-# that short-lived keys do not make the cache grow. Once the slab limit is reached, the others are reused in turn. An
+# Entries are packed consecutively into slabs. A slab whose entries have mostly been removed is compacted and refilled,
+# so that short-lived keys do not make the cache grow. Once the slab limit is reached, slabs are evicted in turn. An
 # entry's address is its offset in 16-byte units. Address 0 means none, because no entry starts at offset 0.
 #
 # The index is split into shards, each a small hash table that grows independently, because rehashing millions of keys
@@ -74,4 +74,5 @@ cdef class RecordCache:
     cdef int reserve(self, size_t units) except -1
     cdef size_t emptiest_slab(self) noexcept nogil
     cdef void end_slab(self) noexcept nogil
+    cdef void compact_open_slab(self) noexcept nogil
     cdef void evict_slab(self, size_t slab) noexcept nogil

@@ -10,7 +10,7 @@ pages in the store, where they are found just as quickly.
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memmove
 
 from fastkv._core.state.huge_pages cimport HUGE_PAGE_BYTES, advise_huge_pages
 from fastkv._core.state.memtable cimport (
@@ -31,7 +31,7 @@ cdef enum:
     FIRST_CELLS = 8
     MIN_SLABS = 8                   # limits the share of the cache that is evicted at a time
     SMALLEST_SLAB_BYTES = 1 << 12
-    SPARSE_SLAB_RATIO = 4           # a slab is reused once at most a quarter of it is live
+    SPARSE_SLAB_RATIO = 4           # a slab is compacted once at most a quarter of it is live
 cdef size_t MAX_UNITS = <size_t>1 << 32
 
 
@@ -196,7 +196,7 @@ cdef class RecordCache:
         else:
             if cell != NULL:
                 self.remove_entry(cell)
-            if nbytes > MAX_RECORD_BYTES or not self.max_slabs:
+            if nbytes > MAX_RECORD_BYTES or units >= self.slab_units:       # always so if the cache is disabled
                 return 0
             self.reserve(units)
             self.add_cell(hashed, <uint32_t>(self.open_slab << self.slab_shift | self.filled))
@@ -246,8 +246,11 @@ cdef class RecordCache:
             self.end_slab()
             self.open_slab = self.emptiest_slab()
         if self.slab_count and self.live_units[self.open_slab] * SPARSE_SLAB_RATIO <= self.slab_units:
-            self.evict_slab(self.open_slab)
-        elif self.slab_count < self.max_slabs:
+            self.compact_open_slab()
+            if self.filled + units <= self.slab_units:
+                return 0
+            self.end_slab()
+        if self.slab_count < self.max_slabs:
             if posix_memalign(&made, slab_bytes, slab_bytes):
                 raise MemoryError("out of memory allocating a record cache slab")
             advise_huge_pages(made, slab_bytes)
@@ -271,6 +274,23 @@ cdef class RecordCache:
         """Write the end marker after the last entry of the open slab."""
         if self.filled < self.slab_units:
             self.entry_at(<uint32_t>(self.open_slab << self.slab_shift | self.filled)).units = 0
+
+    cdef void compact_open_slab(self) noexcept nogil:
+        """Move the live entries to the start of the open slab, and set `filled`."""
+        cdef uint32_t first = <uint32_t>(self.open_slab << self.slab_shift)
+        cdef size_t units, at = 1
+        cdef Entry* entry
+        self.filled = 1
+        while at < self.slab_units:
+            entry = self.entry_at(first + <uint32_t>at)
+            units = entry.units
+            if not units:
+                break
+            if entry.key_len:
+                self.cell_of(entry.hash, <const uint8_t*>(entry + 1), entry.key_len).address = first + self.filled
+                memmove(self.entry_at(first + <uint32_t>self.filled), entry, units * UNIT_BYTES)
+                self.filled += units
+            at += units
 
     cdef void evict_slab(self, size_t slab) noexcept nogil:
         """Evict all entries of a slab."""

@@ -103,7 +103,7 @@ class CollectionWriter:
                     continue
                 if exists and not replies[0]:
                     raise Interrupted("the temporary key expired or was deleted")
-                commands, exists, rejections = commands[len(part) :], True, 0       # noqa: PLW2901
+                commands, exists, rejections = commands[len(part) :], True, 0
 
     def _commit(self, connection: Connection, entry: Entry, commands: Callable[[], list[Command]]) -> None:
         for _ in range(MAX_COMMIT_ATTEMPTS):

@@ -193,19 +193,28 @@ def test_a_consumer_group_that_changes_between_pages_is_not_returned(call: Any) 
 
 
 @pytest.mark.long
-def test_transfers_adapt_to_a_rate_limit_and_ignore_stale_reads(tmp_path: Path) -> None:
+def test_transfers_adapt_to_a_rate_limit(tmp_path: Path) -> None:
     entries = [["entry", f"{number}-0", "f", "v"] for number in range(1, 701)]
-    settings = "limits: {address_requests_per_s: 300}\nserver: {redis_reads: stale}\n"
-    with closing(Cluster(tmp_path, 1, extra=settings)) as cluster:
-        cluster.start()
+    with running_cluster(tmp_path, 1, extra="limits: {address_requests_per_s: 300}\n") as cluster:
         node = cluster.leader()
         wait_for_version(node, PROTOCOL_VERSION)
         result = run(node, "import", "-", stdin=line("s", "stream", entries))
         assert result.stdout == "1 new, 0 replaced, 0 unchanged, 0 refused\n", result.stderr
         exported = [row for text in run(node, "export").stdout.splitlines() for row in json.loads(text)["elements"]]
         assert exported[:-1] == entries
-        with RespClient(node.endpoint, 60) as client:
-            assert b" flags=N " in client.run(0, lambda connection: connection.call("CLIENT", "INFO"))
+
+
+@pytest.mark.long
+def test_transfers_never_use_stale_reads(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, extra="server: {redis_reads: stale}\n") as cluster:
+        follower = cluster.followers()[0]
+        with RespClient(follower.endpoint, 60) as client:
+            connection = client.run(0, lambda opened: opened)
+            for other in cluster:
+                if other is not follower:
+                    other.kill()
+            with pytest.raises(Interrupted):
+                connection.call("LLEN", "jobs")
 
 
 def test_a_leased_key_is_not_replaced(node: Node, call: Any) -> None:
