@@ -507,7 +507,14 @@ class Node:
 
     def entries(self, first: int, limit_bytes: int, limit: int) -> list[Segment]:
         """Return log entries from index `first` on, for inspection."""
-        return self.raft.log.slice(first, limit_bytes, limit)
+        found: list[Segment] = []
+        # A slice is either on disk or in memory, so a page may need several.
+        while limit > 0 and limit_bytes > 0 and (segments := self.raft.log.slice(first, limit_bytes, limit)):
+            found += segments
+            limit -= segments[-1].last_index + 1 - first
+            limit_bytes -= sum([segment.nbytes for segment in segments])
+            first = segments[-1].last_index + 1
+        return found
 
     def _broadcast_status(self) -> None:
         if self._gossip.is_due(self.now):

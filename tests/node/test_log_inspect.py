@@ -7,6 +7,7 @@ from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.node.log_inspect import describe_entries, page_start_index
 from fastkv.raft_log_types import Segment
+from tests.node.conftest import Bench
 
 
 def test_page_start() -> None:
@@ -36,3 +37,18 @@ def test_description_of_each_entry_kind() -> None:
     assert (lines[1]["key"], lines[1]["value_bytes"], "if_revision" in lines[1]) == ("color", 4, False)
     assert (lines[2]["key_base64"], lines[2]["value_bytes"], lines[2]["if_revision"]) == ("/w==", 0, 6)
     assert (lines[3]["key"], lines[3]["db"], "db" in lines[1]) == ("größe", 3, False)
+
+
+def test_a_page_continues_from_the_disk_into_memory(single: Bench) -> None:
+    single.lead()
+    for key in b"a", b"b", b"c":
+        single.put(key)
+        single.sync()
+        single.sync()
+    single.put(b"newest")
+    single.node.pump()
+    log = single.node.raft.log
+    log.evict(log.last_index - 1)
+    indexes = [line["index"] for line in describe_entries(single.node.entries(1, 1 << 20, 100))]
+    assert indexes == list(range(1, log.last_index + 1))
+    assert len(describe_entries(single.node.entries(1, 1 << 20, 2))) == 2
