@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Status
-from tests.reference.effects import PRIVATE, decode_effects
+from tests.reference.effects import DELETE, PRIVATE, decode_effects
 from tests.sim.clients import NOT_DONE
 from tests.sim.final_checks import members
 from tests.sim.oracle import Violation
@@ -140,7 +140,7 @@ class KeptPops:
         for pop in self.pops:
             for element in ELEMENT.findall(pop.request.payload) if pop.is_delivered else ():
                 receipts[element].append(pop)
-        deleted_at = self._last_changes()
+        deleted_at = self._first_deletions()
         for element, push in pushes.items():
             pops = receipts[element]
             count = len(pops) + rest.count(element)
@@ -152,13 +152,14 @@ class KeptPops:
                 raise Violation(f"{element!r} was delivered again after {[pop.request for pop in pops]}")
             self.repeated += count > 1
 
-    def _last_changes(self) -> defaultdict[bytes, int]:
-        """Return the time at which each key was last changed."""
-        oracle, changes = self._world.oracle, defaultdict[bytes, int](int)
+    def _first_deletions(self) -> defaultdict[bytes, int]:
+        """Return the time at which each key was first deleted. A late release deletes a recovered copy again."""
+        oracle, times = self._world.oracle, defaultdict[bytes, int](int)
         for (_, entry), applied_at in zip(oracle.applied, oracle.applied_at, strict=True):
-            if entry.kind == Kind.ENTRY_EFFECTS:
-                changes.update((effect.key, applied_at) for effect in decode_effects(bytes(entry.body)).effects)
-        return changes
+            for effect in decode_effects(bytes(entry.body)).effects if entry.kind == Kind.ENTRY_EFFECTS else ():
+                if effect.kind == DELETE:
+                    times.setdefault(effect.key, applied_at)
+        return times
 
     def _seemed_gone(self, process: Process, at: int) -> bool:
         """Return whether a process was dead at a time, or missed so shortly before that a recovery was in flight."""
