@@ -69,6 +69,7 @@ def test_pop_recovery_loses_no_element(number: int) -> None:
 def test_pop_recovery_repeats_elements_after_long_partitions() -> None:
     kept = [run(number, operations=800, **KEPT_POPS, **LONG_PARTITIONS).kept_pops for number in range(8)]
     assert any(each.repeated for each in kept if each)
+    kept += [run(number, operations=600, **KEPT_POPS).kept_pops for number in range(8)]     # these crash more often
     assert {None, Status.OUTCOME_UNKNOWN} <= {pop.request.status for each in kept if each for pop in each.pops}
 
 
