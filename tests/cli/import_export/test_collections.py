@@ -111,7 +111,8 @@ def test_a_changing_collection_is_never_a_mix_of_states(
     original = Connection.call
 
     def pop_first(self: Connection, *command: Any) -> Any:
-        call("LPOP", "jobs")
+        if command[0] == "LRANGE":
+            call("LPOP", "jobs")
         return original(self, *command)
 
     monkeypatch.setattr(Connection, "call", pop_first)
