@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ import redis
 from django.core.cache.backends.redis import RedisCache
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY
+from tests.archives import extract
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
@@ -164,8 +164,7 @@ def test_clients_of_node(cluster: Cluster, nodes: list[redis.Redis], modules: Pa
 def test_django_s_own_tests_of_its_cache(cluster: Cluster, tmp_path: Path) -> None:
     download = ["pip", "download", "--no-deps", "--no-binary=:all:", "--no-build-isolation", f"django=={DJANGO}"]
     subprocess.run([sys.executable, "-m", *download], cwd=tmp_path, check=True, capture_output=True, timeout=280)
-    with tarfile.open(tmp_path / f"django-{DJANGO}.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract(tmp_path / f"django-{DJANGO}.tar.gz", tmp_path)
     (tmp_path / "redis_settings.py").write_text(SETTINGS)
     django = tmp_path / f"django-{DJANGO}"
     environment = {
