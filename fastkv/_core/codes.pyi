@@ -45,6 +45,8 @@ TYPED_MIN_VERSION: int
 LARGE_RESULTS_MIN_VERSION: int
 ETCD_MIN_VERSION: int
 EFFECTS_MIN_VERSION: int
+STRICT_APPLY_MIN_VERSION: int
+CLIENTS_MIN_VERSION: int
 
 class Opcode(IntEnum):
     HELLO = 0x01
@@ -83,6 +85,8 @@ class Opcode(IntEnum):
     PUBLISH = 0x49
     EXECUTE = 0x4A
     EXECUTE_REPLY = 0x4B
+    CLIENTS = 0x4C
+    CLIENTS_REPLY = 0x4D
 
 class Status(IntEnum):
     OK = 0
