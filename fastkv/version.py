@@ -9,4 +9,4 @@ __version__ = "0.4.0.dev0"
 PROTOCOL_VERSION = 9
 """The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
-"""The oldest supported protocol version, which is that of the previous release."""
+"""The oldest supported protocol version, which is that of release 0.1.0."""

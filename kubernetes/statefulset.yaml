@@ -39,7 +39,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: kvstore}
       containers:
         - name: fastkv
-          image: fastkv:0.2.0
+          image: fastkv:0.4.0.dev0
           imagePullPolicy: IfNotPresent
           # kvstore-0 is node-1: ordinals count from 0, nodes from 1.
           command: ["/bin/bash", "-ec"]

@@ -31,6 +31,19 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: ./scripts/test.sh
 
+  # The README's test command as a new user runs it: without root, on Debian's own Python, which is 3.11.2.
+  system-python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: debian:12
+      options: --init
+    steps:
+      - run: apt-get update && apt-get install --yes git python3 python3-venv python3-dev gcc libc6-dev
+      - uses: actions/checkout@v5
+      - run: useradd --create-home tester && chown --recursive tester .
+      - run: runuser --user tester -- env PYTHON=/usr/bin/python3 ./scripts/test.sh
+
   # Runs on Debian, whose packages the script installs. Privileged for strace, FUSE, network namespaces and Docker.
   integration:
     name: ${{ github.event_name == 'pull_request' && 'integration' || 'all' }}
@@ -41,6 +54,9 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the tests build earlier releases from the history
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # the runner's user owns the checkout
       - uses: mamba-org/setup-micromamba@v2 # the script installs Kubernetes with it
         with:
           init-shell: none

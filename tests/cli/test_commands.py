@@ -27,6 +27,7 @@ from fastkv.cli.local_cluster.plan import DEFAULT_CLUSTER
 from fastkv.client import Item
 from fastkv.client.marshalling import item_of
 from fastkv.errors import FastKVError, InvalidKey, OutcomeUnknown, PreconditionFailed, Timeout, Unavailable
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import Record
 from fastkv.wire.transactions import TTL_FLAG
 from fastkv.wire.watches import Lease, Leases
@@ -334,7 +335,7 @@ def test_version() -> None:
     text = run("version").stdout
     answer = json.loads(run("version", "--json").stdout)
     assert text.startswith(f"fastkv {answer['version']} ")
-    assert answer["protocol"] == 8
+    assert answer["protocol"] == PROTOCOL_VERSION
 
 
 def test_serve_refuses_a_bad_configuration_with_status_2(tmp_path: Path) -> None:

@@ -54,7 +54,7 @@ def test_one_container(engine: Engine, image: str, network: str, kv: str, tmp_pa
     http_port, raft_port = free_ports(2)
     (_, *begun), outside, *_ = blocks("deployment.md", "Docker image")
     script = "\n".join(begun).replace("docker run -d --name kv", f"docker run -d --network {network} --name {kv}")
-    script = script.replace("-v kv:", f"-v {kv}:").replace("fastkv:0.2.0", image)
+    script = re.sub(r"fastkv:\d\S*", image, script.replace("-v kv:", f"-v {kv}:"))
     script = script.replace("1:8081:", f"1:{http_port}:").replace("1:9001:", f"1:{raft_port}:")
     run, _, command = script.partition("docker exec kv ")
     typed(engine, tmp_path, run)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -14,31 +15,44 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.leadership import transfer_leadership
 from tests.e2e.load import Writers
+from tests.e2e.redis_collections import fill, raw_redis
 from tests.e2e.test_rolling_upgrade import cluster_versions, until_agreed
 from tests.fixtures import checkouts, features
 from tests.fixtures.release import SMALL, digest, unpack
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
 
-PREVIOUS, PREVIOUS_VERSION = "d3a7bfe", 5
-PINNED = {"KV_PROTOCOL_VERSION": str(PREVIOUS_VERSION)}
 WITHIN_S = 120.0
 
 
-@pytest.fixture
-def previous() -> Path:
-    return checkouts.build(PREVIOUS)
+class Release(NamedTuple):
+    commit: str
+    version: int
+    """Its newest protocol version."""
+
+
+RELEASES = {"0.2.0": Release("d3a7bfe", 5), "0.3.0": Release("2ca8a69c", 8)}
+
+
+@pytest.fixture(params=RELEASES)
+def release(request: pytest.FixtureRequest) -> Release:
+    return RELEASES[request.param]
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, previous: Path) -> Iterator[Cluster]:
+def previous(release: Release) -> Path:
+    return checkouts.build(release.commit)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, previous: Path, release: Release) -> Iterator[Cluster]:
     """Three nodes of the previous release."""
     cluster = Cluster(tmp_path, 3, extra=SMALL)
     try:
         for node in cluster:
             checkouts.start(node, previous)
         for node in cluster:
-            features.wait_for_version(node, PREVIOUS_VERSION)
+            features.wait_for_version(node, release.version)
         yield cluster
     finally:
         cluster.close()
@@ -54,14 +68,14 @@ def wait_until_caught_up(cluster: Cluster, node: Node) -> None:
     eventually(lambda: node.request("GET", "/health")[1]["applied_index"] >= applied, within_s=WITHIN_S, what="the log")
 
 
-def replace(cluster: Cluster, node: Node, writers: Writers, checkout: Path | None, *, pinned: bool = False) -> None:
-    """Restart a node with another checkout, or with this one."""
+def replace(cluster: Cluster, node: Node, writers: Writers, checkout: Path | None, *, pin: int = 0) -> None:
+    """Restart a node with another checkout, or with this one. `pin` limits this one's protocol version."""
     assert node.stop() == 0
     writers.until(20)
     if checkout:
         checkouts.start(node, checkout)
     else:
-        node.start(environment=PINNED if pinned else None)
+        node.start(environment={"KV_PROTOCOL_VERSION": str(pin)} if pin else None)
     wait_until_caught_up(cluster, node)
     writers.until(20)
 
@@ -80,25 +94,59 @@ def drop_log(cluster: Cluster, node: Node) -> None:
         eventually(dropped, within_s=WITHIN_S, what="the log to be compacted")
 
 
-def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(cluster: Cluster, previous: Path) -> None:
+def write_state(node: Node, version: int) -> dict[str, int]:
+    """Write everything that a protocol version can store. Return the deletion revisions."""
+    if version >= 8:
+        assert features.write_extended_keys(node) == {Status.OK}
+        with raw_redis(node, db=features.COLLECTIONS_DB) as call:
+            fill(call, 300)
+    return features.write_short_keys(node, version)
+
+
+def use_what_version_9_changes(cluster: Cluster) -> None:
+    """Send each node the requests whose newer forms an earlier release would not understand."""
+    for node in cluster:
+        with fastkv.connect(node.endpoint, follow_leader=False, timeout=60) as kv:
+            lease = kv.grant(3600)
+            with kv.txn() as transaction:
+                transaction.require("writer-leased", revision=0)
+                transaction.put("writer-leased", "", lease=lease)
+            assert kv.keep_alive(lease) > 0
+            kv.revoke(lease)
+        with raw_redis(node) as call:
+            assert call("PUBSUB", "NUMSUB", "channel") == [b"channel", 0]
+            assert call("PUBLISH", "channel", "message") == 0
+            assert b"id=" in call("CLIENT", "LIST")
+
+
+def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(
+    cluster: Cluster, previous: Path, release: Release
+) -> None:
     first, second, third = cluster
-    deletions = features.write_short_keys(first, PREVIOUS_VERSION)
-    state = features.describe(first, PREVIOUS_VERSION)
+    deletions = write_state(first, release.version)
+    state = features.describe(first, release.version)
 
     def check_state() -> None:
         until_agreed(cluster)
         for node in cluster:
-            assert features.describe(node, PREVIOUS_VERSION) == state
+            assert features.describe(node, release.version) == state
             features.check_deletions(node, deletions)
 
     with Writers(cluster.endpoints, count=2) as writers:
-        replace(cluster, first, writers, None, pinned=True)
+        replace(cluster, first, writers, None, pin=release.version)
         replace(cluster, second, writers, None)
+        for leader in (second, third):
+            transfer_leadership(cluster, leader)
+            use_what_version_9_changes(cluster)
         replace(cluster, third, writers, None)
-        assert cluster_versions(cluster) == {PREVIOUS_VERSION}
-        assert features.write_extended_keys(first) == {Status.UNSUPPORTED}
-        with fastkv.connect(second.endpoint, follow_leader=False, timeout=60) as kv, pytest.raises(fastkv.Unsupported):
-            kv.put(features.LONG_KEYS[0], b"")
+        assert cluster_versions(cluster) == {release.version}
+        if release.version < 7:
+            assert features.write_extended_keys(first) == {Status.UNSUPPORTED}
+            with (
+                fastkv.connect(second.endpoint, follow_leader=False, timeout=60) as kv,
+                pytest.raises(fastkv.Unsupported),
+            ):
+                kv.put(features.LONG_KEYS[0], b"")
         backup = str(cluster.directory / features.BACKUP)
         save = ("snapshot", "save", backup, "--endpoints", first.endpoint)
         checkouts.run_python(checkouts.REPOSITORY, "-m", "fastkv", *save)
@@ -116,16 +164,19 @@ def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(cluster: Cluster,
         writers.until(20)
     assert (writers.failures, writers.lost()) == ([], [])
     check_state()
-    assert {status for status, _ in features.read_records(first, features.EXTENDED_KEYS)} == {Status.KEY_NOT_FOUND}
+    if release.version < 7:
+        assert {status for status, _ in features.read_records(first, features.EXTENDED_KEYS)} == {Status.KEY_NOT_FOUND}
     assert features.write_extended_keys(first) == {Status.OK}
     until_agreed(cluster)
     for node in cluster:
         assert {status for status, _ in features.read_records(node, features.EXTENDED_KEYS)} == {Status.OK}
 
 
-def test_snapshots_and_large_values_pass_between_the_releases(cluster: Cluster, previous: Path) -> None:
+def test_snapshots_and_large_values_pass_between_the_releases(
+    cluster: Cluster, previous: Path, release: Release
+) -> None:
     first, second, old = cluster
-    deletions = features.write_short_keys(old, PREVIOUS_VERSION)
+    deletions = write_state(old, release.version)
 
     drop_log(cluster, first)
     first.start()                   # both possible sources run the previous release
@@ -144,7 +195,7 @@ def test_snapshots_and_large_values_pass_between_the_releases(cluster: Cluster, 
         assert kv.get_and_set("large", value[::-1]).value == value
         writers.until(20)
     assert (writers.failures, writers.lost()) == ([], [])
-    state = features.describe(old, PREVIOUS_VERSION)
+    state = features.describe(old, release.version)
 
     drop_log(cluster, old)
     checkouts.start(old, previous)  # both possible sources run this release
@@ -152,11 +203,12 @@ def test_snapshots_and_large_values_pass_between_the_releases(cluster: Cluster, 
     assert metric(old, "snapshots_installed_total") >= 1
     until_agreed(cluster)
     for node in cluster:
-        assert features.describe(node, PREVIOUS_VERSION) == state
+        assert features.describe(node, release.version) == state
         features.check_deletions(node, deletions)
 
 
-def test_the_previous_release_reports_format_4_as_newer(tmp_path: Path, previous: Path) -> None:
+def test_release_0_2_reports_format_4_as_newer(tmp_path: Path) -> None:
+    previous = checkouts.build(RELEASES["0.2.0"].commit)
     (directory := tmp_path / "single").mkdir()
     config = ("--config", str(Cluster(directory, 1, extra=SMALL).config))
     unpack("features", directory / "data", "protocol-7")
@@ -207,9 +259,9 @@ with fastkv.connect(sys.argv[1], timeout=60) as kv:
 """
 
 
-@pytest.mark.parametrize("release", ["9a73eff", PREVIOUS])
-def test_earlier_clients_work_with_long_keys_and_databases(tmp_path: Path, release: str) -> None:
-    checkout = checkouts.build(release)
+@pytest.mark.parametrize("commit", ["9a73eff", *(release.commit for release in RELEASES.values())])
+def test_earlier_clients_work_with_long_keys_and_databases(tmp_path: Path, commit: str) -> None:
+    checkout = checkouts.build(commit)
     with running_cluster(tmp_path, 1) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
         (node,) = cluster
         features.wait_for_version(node, PROTOCOL_VERSION)

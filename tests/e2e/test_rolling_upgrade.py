@@ -28,11 +28,11 @@ from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 from tests.fixtures.raw_client import Answer, RawClient
-from tests.fixtures.release import PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
+from tests.fixtures.release import FIRST, PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
-SPOKEN = {PREVIOUS: 1, "9a73eff": 2}
+SPOKEN = {FIRST: 1, "9a73eff": 2, PREVIOUS: 8}
 """The newest version of the protocol that each of them speaks."""
 WITHIN_S = 120.0
 PAGE = (Path(__file__).parents[2] / "docs" / "upgrades.md").read_text()
@@ -136,7 +136,9 @@ async def ask_for_what_is_new(node: Node) -> list[object]:
         )
 
 
-@pytest.mark.parametrize(("release", "order"), [(PREVIOUS, "the leader last"), ("9a73eff", "the leader first")])
+@pytest.mark.parametrize(
+    ("release", "order"), [(FIRST, "the leader last"), ("9a73eff", "the leader first"), (PREVIOUS, "the leader last")]
+)
 def test_node_by_node_under_writes(former: Cluster, release: str, order: str) -> None:
     said = content("cluster", release)
     eventually(
@@ -155,7 +157,8 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
         until_known(former, dict(zip(names, (new, new, old), strict=True)))
         assert cluster_versions(former) == {old}, "one node of the former release holds all back"
         for node in former:
-            assert [type(error) for error in asyncio.run(ask_for_what_is_new(node))] == [Unsupported] * 5
+            errors = [type(error) for error in asyncio.run(ask_for_what_is_new(node)) if isinstance(error, Exception)]
+            assert errors == ([Unsupported] * 5 if old < 3 else [])
         if order == "the leader last":      # and so the upgraded ones can go back
             replace(former, second, writers, held(release))
             until_known(former, dict(zip(names, (new, old, old), strict=True)))
@@ -165,7 +168,8 @@ def test_node_by_node_under_writes(former: Cluster, release: str, order: str) ->
         writers.until(50)
     assert writers.failures == []
     assert writers.lost() == []
-    kept = {key: value for key, value in keys_of(first).items() if not bytes.fromhex(key).startswith(b"writer-")}
+    added = (b"writer-",) if old < 3 else (b"writer-", b"later/")
+    kept = {key: value for key, value in keys_of(first).items() if not bytes.fromhex(key).startswith(added)}
     assert kept == said["keys"]
     for node in former:
         assert not [error for error in asyncio.run(ask_for_what_is_new(node)) if isinstance(error, Exception)]
@@ -233,7 +237,7 @@ def test_the_page_s_commands(former: Cluster) -> None:
                         within_s=WITHIN_S, what=shlex.join(command),
                     )  # fmt: skip
             if command == ["fastkv", "cluster", "status"] and "node-1" not in released:
-                assert f"cluster protocol version: {OLDEST_PROTOCOL_VERSION}" in said
+                assert f"cluster protocol version: {SPOKEN[PREVIOUS]}" in said
             writers.until(20)
         eventually(lambda: cluster_versions(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the new version")
         said = typed("fastkv", "cluster", "status", *endpoints).stdout
