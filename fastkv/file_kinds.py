@@ -21,13 +21,13 @@ class FileKind(NamedTuple):
 STORE = FileKind("a fastkv backup or another LMDB file", "restore a backup with `fastkv snapshot restore`")
 BBOLT = FileKind("an etcd snapshot or another bbolt file", "restore an etcd snapshot with `fastkv snapshot restore`")
 _AS_CSV = "save it as CSV"
+_FROM_REDIS = "start Redis on the data, and import a redis:// URL or an RDB file from `redis-cli --rdb`"
 _SIGNATURES = {
     rb".{16}\xde\xc0\xef\xbe": STORE,
     rb"(REDIS\d{4}|VALKEY\d{3})[\xf5-\xff]": FileKind("a Redis RDB file", "load it with `fastkv import FILE`"),
     rb".{16}\xed\xda\x0c\xed": BBOLT,
-    rb"(#TS:\d+\r\n)?\*\d+\r\n\$\d+\r\n": FileKind(
-        "a Redis append-only file", "import an RDB file from `redis-cli --rdb`, or a redis:// URL"
-    ),
+    rb"(#TS:\d+\r\n)?\*\d+\r\n\$\d+\r\n": FileKind("a Redis append-only file", _FROM_REDIS),
+    rb"file \S+ seq \d+ type [bhi]\s": FileKind("the manifest of Redis' append-only files", _FROM_REDIS),
     rb"SQLite format 3\0": FileKind("an SQLite database", "export a table with `sqlite3 -csv -header`"),
     rb"PGDMP\x01": FileKind("a PostgreSQL dump", "restore it, and export a table as CSV"),
     rb"PAR1\x15": FileKind("a Parquet file", _AS_CSV),

@@ -7,7 +7,8 @@
 * `json_reader`: JSON Lines, plain objects and Consul exports; `etcd`: the output of `etcdctl`
 * `csv_format`: CSV; `cells`: escapes CSV cells for spreadsheets
 * `redis_source`: reads a running Redis; `rdb`, `rdb_encoding`, `rdb_collections`: read an RDB file
-* `bulk_load`: writes the entries that differ from the store
+* `append_only`: recognizes Redis' append-only files
+* `bulk_load`: writes the entries that differ from the store; `extra_keys`: handles the keys that only the store has
 * `conditional_puts`: groups those writes into transactions
 * `elements`: the contents of a collection; `collection_json`: its lines in an export
 * `collection_reader`, `collection_export`, `collection_writer`: read and write collections through `resp_client`

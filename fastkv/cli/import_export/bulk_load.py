@@ -67,6 +67,11 @@ class ImportSummary:
     """The first refused entries."""
     warnings: Counter[str] = field(default_factory=Counter)
     """Each warning, with the number of entries that it applies to."""
+    notes: list[str] = field(default_factory=list)
+    """Warnings about the source or the store as a whole."""
+    deleted: int = 0
+    extra: int = 0
+    """The number of stored keys without a lease that are not in the source, and were kept."""
 
     @property
     def total(self) -> int:

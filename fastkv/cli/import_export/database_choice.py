@@ -16,6 +16,13 @@ class DatabaseChoice:
     """The only database to read, or None for all."""
     target: int | None = None
     """The database to write to, or None for each key's own."""
+    may_be_empty: bool = False
+    """Whether to accept a `source` that has no keys, which is otherwise taken for a mistake."""
+
+    @property
+    def only(self) -> int | None:
+        """The only database that is written, or None if there may be several."""
+        return self.source if self.target is None else self.target
 
     def check(self, databases: Collection[int]) -> None:
         """Raise BadImportError if the keys of these source databases would be merged, or none is selected."""
@@ -25,7 +32,7 @@ class DatabaseChoice:
                 f"the source has keys in databases {listed}, which would be merged in database {self.target}: "
                 "select one with --source-db, or omit --db and unset FASTKV_DB to keep each key in its database"
             )
-        if self.source is not None and databases and self.source not in databases:
+        if self.source is not None and databases and self.source not in databases and not self.may_be_empty:
             raise BadImportError(f"the source has no keys in database {self.source}: pass a --source-db of {listed}")
 
     def count(self, entries: Iterable[Entry | Refused]) -> int:

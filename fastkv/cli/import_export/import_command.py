@@ -13,23 +13,26 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import click
 
 from fastkv.cli.client_factory import async_client, selected_db
+from fastkv.cli.import_export import append_only
 from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.cli.import_export.charset import open_text
 from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
+from fastkv.cli.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
-from fastkv.cli.output import Exit, exit_on_error, print_json, progress_bar
+from fastkv.cli.output import Exit, argument_bytes, exit_on_error, print_json, progress_bar
 from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
@@ -41,7 +44,21 @@ class Source(NonEmptyPath):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Convert an argument to a path, unless it is a Redis URL."""
-        return value if isinstance(value, str) and value.startswith(REDIS) else super().convert(value, param, ctx)
+        if isinstance(value, str) and value.startswith(REDIS):
+            return value
+        if value and append_only.is_append_only_directory(Path(value)):
+            return Path(value)      # refused later, with a remedy
+        return super().convert(value, param, ctx)
+
+
+class _Selection(NamedTuple):
+    """The selected entries of a source."""
+
+    total: int
+    entries: Iterable[Entry | Refused]
+    databases: Iterable[int] | None
+    """The cluster's databases for which the source has every key. None for those that occur in the entries."""
+    is_redis: bool
 
 
 @click.command(name="import")
@@ -56,6 +73,8 @@ class Source(NonEmptyPath):
               help="The TTL of leased keys whose remaining time is not in FILE, as in etcd's output.")  # fmt: skip
 @click.option("--allow-partial", "partial", is_flag=True,
               help="Accept an incomplete source: one shard of a Redis Cluster, or one page from etcd.")  # fmt: skip
+@click.option("--delete", is_flag=True, help="Also delete the stored keys that are not in the source, as rsync does.")
+@click.option("--delete-prefix", metavar="PREFIX", help="Like --delete, but delete only keys with this prefix.")
 @click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
 @click.option("--source-db", type=click.IntRange(min=0), metavar="N", help="Read only this database of the source.")
 @db_option("Write the keys to this database. [default: the database that each key has in the source]")
@@ -68,6 +87,8 @@ def import_(
     leased: Leased,
     lease_ttl_s: float | None,
     partial: bool,
+    delete: bool,
+    delete_prefix: str | None,
     dry_run: bool,
     source_db: int | None,
     endpoints: str,
@@ -95,21 +116,27 @@ def import_(
     Keys are written individually, so an import is not a transaction. Keys that already have the same value and expiry
     are not rewritten, so rerunning the command resumes an interrupted import.
 
-    Exit status: 0 nothing was refused, 1 the source or some entries were refused.
+    Stored keys that are not in the source are kept, such as a list that Redis has emptied since the last import.
+    --delete deletes them after the import, unless they have a lease. It covers the selected database. If none is
+    selected, it covers all databases for a Redis source, and for any other the databases that occur in FILE.
+
+    Exit status: 0 nothing was refused, 1 the source, some entries or some deletions were refused.
 
     \b
     Example:
       fastkv import settings.csv --dry-run
       fastkv import consul.json
       fastkv import redis://localhost:6379
+      fastkv import redis://localhost:6379 --delete --dry-run
       fastkv import dump.rdb --source-db 1 --db 5
     """
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
-    outcome, choice = ImportSummary(), DatabaseChoice(source_db, selected_db())
+    prefix = _prefix_to_delete(delete_prefix, delete=delete, partial=partial)
+    outcome, choice = ImportSummary(), DatabaseChoice(source_db, selected_db(), may_be_empty=prefix is not None)
     with (
         exit_on_error(as_json=as_json),
-        _read(file, kind, encoding, timeout_s, choice, header=header, partial=partial) as (total, entries),
+        _read(file, kind, encoding, timeout_s, choice, outcome.notes, header=header, partial=partial) as source,
         progress_bar("import", quiet=as_json) as report,
         RespClient(endpoints, timeout_s) as resp,
     ):
@@ -117,6 +144,7 @@ def import_(
         async def run() -> None:
             async with async_client(endpoints, timeout=timeout_s) as kv, AsyncExitStack() as others:
 
+                @cache
                 def client_of(db: int) -> AsyncClient:
                     if db == (choice.target or 0):
                         return kv
@@ -124,18 +152,36 @@ def import_(
                     others.push_async_callback(other.close)
                     return other
 
-                policy = Policy(dry_run, leased, lease_ttl_s)
-                await store(client_of, CollectionWriter(resp), entries, outcome, report, total, policy)
+                policy, keys = Policy(dry_run, leased, lease_ttl_s), SourceKeys()
+                entries = keys.record(source.entries)
+                await store(client_of, CollectionWriter(resp), entries, outcome, report, source.total, policy)
+                extra = ExtraKeys(kv, client_of, keys, outcome)
+                databases = sorted(keys.databases) if source.databases is None else source.databases
+                if prefix is not None:
+                    await extra.delete(databases, prefix, dry_run=dry_run)
+                elif (source.is_redis or keys.has_collections) and not partial:     # other files usually add keys
+                    await extra.report(databases)
 
         try:
             asyncio.run(run())
         except (FastKVError, KeyboardInterrupt):
             if outcome.total:
-                left = f"stopped after {outcome.total:,} of {total:,} entries"
+                left = f"stopped after {outcome.total:,} of {source.total:,} entries"
                 click.echo(f"{left}; rerun the command to resume", err=True)
             raise
-    _print_summary(outcome, dry_run=dry_run, as_json=as_json)
+    _print_summary(outcome, deletes=prefix is not None, dry_run=dry_run, as_json=as_json)
     sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)
+
+
+def _prefix_to_delete(prefix: str | None, *, delete: bool, partial: bool) -> bytes | None:
+    """Return the prefix of the keys that may be deleted, or None if none may."""
+    if prefix is None and not delete:
+        return None
+    if prefix == "":
+        raise click.UsageError("--delete-prefix must not be empty; --delete covers all keys")
+    if partial:
+        raise click.UsageError("--allow-partial cannot be combined with deletion, which would delete the other parts")
+    return argument_bytes(prefix or "")
 
 
 @contextmanager
@@ -145,39 +191,55 @@ def _read(
     encoding: str | None,
     timeout_s: float,
     choice: DatabaseChoice,
+    notes: list[str],
     *,
     header: bool | None,
     partial: bool,
-) -> Iterator[tuple[int, Iterable[Entry | Refused]]]:
-    """Yield the number of selected entries in the source and an iterable of them."""
+) -> Iterator[_Selection]:
+    """Yield the selected entries of the source. `notes` receives warnings about whatever else it has."""
     if isinstance(file, str):
         redis = RedisSource(file, timeout_s)
         if not partial:
             redis.check_complete()
         databases = _redis_databases(redis, choice)
+        if databases is None:
+            notes.append("only database 0 is read, because Redis does not let this user list the others")
+            databases, choice = [0], replace(choice, source=0)
         if redis.url_db is not None:
             choice = replace(choice, target=choice.target or 0)
-        yield redis.count(databases), choice.apply(redis.entries(databases))
+        notes += redis.library_warnings()
+        yield _from_redis(redis.count(databases), redis.entries(databases), choice)
         return
+    append_only.check_name(file, partial=partial)
     with _open_seekable(file) as source:
         if kind == "auto" and is_rdb(source):
-            total = choice.count(read_rdb(source, verify=True, partial=partial))
-            yield total, choice.apply(read_rdb(source, verify=False, partial=partial))
+            total = choice.count(read_rdb(source, verify=True, partial=partial, notes=notes))
+            if str(file) != "-" and (log := append_only.newer_log(file)):
+                notes.append(f"{file} may lack the latest writes, because {log} is newer. {append_only.REMEDY}")
+            yield _from_redis(total, read_rdb(source, verify=False, partial=partial), choice)
             return
+        strict = replace(choice, may_be_empty=False)        # only Redis' files are known to have every database
         with open_text(source, encoding) as text:
             try:
-                total = choice.count(read_entries(text, kind, header=header, partial=partial))
+                total = strict.count(read_entries(text, kind, header=header, partial=partial))
             except BadImportError as error:
                 if name := UNSUPPORTED_SUFFIXES.get(file.suffix.lower()):
                     message = f"import does not read {name}: convert {file} to JSON or CSV ({error})"
                     raise BadImportError(message) from None
                 raise
         with open_text(source, encoding) as text:
-            yield total, choice.apply(read_entries(text, kind, header=header, partial=partial))
+            entries = choice.apply(read_entries(text, kind, header=header, partial=partial))
+            yield _Selection(total, entries, None if choice.only is None else [choice.only], is_redis=False)
 
 
-def _redis_databases(redis: RedisSource, choice: DatabaseChoice) -> list[int]:
-    """Return the databases to read from a Redis server."""
+def _from_redis(total: int, entries: Iterable[Entry | Refused], choice: DatabaseChoice) -> _Selection:
+    """Select the entries of a Redis. A database that it does not list is empty, not left out."""
+    databases = ALL_DATABASES if choice.only is None else [choice.only]
+    return _Selection(total, choice.apply(entries), databases, is_redis=True)
+
+
+def _redis_databases(redis: RedisSource, choice: DatabaseChoice) -> list[int] | None:
+    """Return the databases to read from a Redis server, or None if they cannot be listed."""
     if (named := redis.url_db) is not None:
         if choice.source not in (None, named):
             raise click.UsageError(f"--source-db {choice.source} conflicts with database {named} in the URL")
@@ -187,10 +249,7 @@ def _redis_databases(redis: RedisSource, choice: DatabaseChoice) -> list[int]:
     if choice.source is not None:
         return [choice.source]
     databases = redis.databases()
-    if databases is None:
-        click.echo("warning: only database 0 is read, because Redis does not let this user list the others", err=True)
-        return [0]
-    choice.check(databases)
+    choice.check(databases or ())
     return databases
 
 
@@ -203,18 +262,23 @@ def _open_seekable(file: Path) -> BinaryIO:
     return copy
 
 
-def _print_summary(outcome: ImportSummary, *, dry_run: bool, as_json: bool) -> None:
+def _print_summary(outcome: ImportSummary, *, deletes: bool, dry_run: bool, as_json: bool) -> None:
     counts = {name: outcome.counts[name] for name in ("new", "replaced", "unchanged", "refused", "skipped")}
     if as_json:
         errors = [{"line": refused.line, "error": refused.cause} for refused in outcome.refused]
         warnings = [{"entries": count, "warning": text} for text, count in outcome.warnings.items()]
+        warnings += [{"entries": 0, "warning": note} for note in outcome.notes]
+        counts |= {"deleted": outcome.deleted, "extra": outcome.extra}
         print_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run})
         return
     for text, count in outcome.warnings.items():
         click.echo(f"warning: {count:,} {'entry' if count == 1 else 'entries'}: {text}", err=True)
+    for note in outcome.notes:
+        click.echo(f"warning: {note}", err=True)
     for refused in outcome.refused:
-        click.echo(f"line {refused.line}: {refused.cause}", err=True)
+        click.echo(f"line {refused.line}: {refused.cause}" if refused.line else refused.cause, err=True)
     if counts["refused"] > len(outcome.refused):
         click.echo(f"and {counts['refused'] - len(outcome.refused):,} more", err=True)
     summary = ", ".join(f"{number:,} {name}" for name, number in counts.items() if number or name != "skipped")
+    summary += f", {outcome.deleted:,} deleted" if deletes else ""
     click.echo(f"{summary}{'; nothing was written' if dry_run else ''}")

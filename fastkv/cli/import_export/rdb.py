@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import string
 import struct
 import time
 from collections.abc import Callable, Iterator
@@ -15,10 +16,19 @@ from dataclasses import replace
 from functools import partial
 from typing import BinaryIO
 
+from fastkv.cli.import_export import append_only
 from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.import_export.rdb_collections import DECODERS, PRODUCERS, UNOWNED
 from fastkv.cli.import_export.rdb_encoding import Cursor
-from fastkv.cli.import_export.records import FIELD_TTLS, BadImportError, Entry, Refused, incomplete, refused_key
+from fastkv.cli.import_export.records import (
+    FIELD_TTLS,
+    BadImportError,
+    Entry,
+    Refused,
+    incomplete,
+    lost_library,
+    refused_key,
+)
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
 HEADER_BYTES = 9
@@ -26,7 +36,10 @@ FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
 STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
-SLOT_INFO, AUX = 244, 250
+SLOT_INFO, LIBRARY, MODULE_AUX, AUX = 244, 245, 247, 250
+LIBRARY_NAME = re.compile(rb"[^\n]*?\bname=[\"']?(\w+)", re.IGNORECASE)
+"""Matches the first line of a function library, such as `#!lua name=jobs`."""
+MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
 IMPORT_VIA_REDIS = "load it into a Redis server and import from that server's URL"
 
 Skipper = Callable[[Cursor], object]
@@ -55,14 +68,15 @@ def _counted(*skippers: Skipper) -> Skipper:
     return skip
 
 
-def _module(cursor: Cursor) -> None:
-    """Skip a module ID and the module's fields, each of which starts with its type."""
+def _module(cursor: Cursor) -> str:
+    """Skip a module ID and the module's fields, each of which starts with its type. Return the name in the ID."""
     fields = (_length, _length, _fixed(4), _fixed(8), _string)
-    cursor.length()
+    module_id = cursor.length()     # nine characters of 6 bits, and a version of 10 bits
     while kind := cursor.length():
         if kind > len(fields):
             raise cursor.corruption_error("unknown module field type")
         fields[kind - 1](cursor)
+    return "".join(MODULE_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
 
 
 UNSUPPORTED: dict[int, tuple[str, Skipper]] = {
@@ -73,14 +87,11 @@ UNSUPPORTED: dict[int, tuple[str, Skipper]] = {
 }
 """Why a kind of record is refused, and its skipper."""
 METADATA_RECORDS: dict[int, Skipper] = {
-    SLOT_INFO: _row(_length, _length, _length),
-    245: _string,                               # a function library
-    247: _module,
     248: _length,                               # the next key's idle time (LRU)
     249: _fixed(1),                             # the next key's access frequency (LFU)
     251: _row(_length, _length),                # the size of a database
 }
-"""Records that have no key."""
+"""Records that have no key, and can be ignored."""
 
 
 def is_rdb(file: BinaryIO) -> bool:
@@ -95,29 +106,39 @@ def is_rdb(file: BinaryIO) -> bool:
     return HEADER.fullmatch(header) is not None
 
 
-def read_rdb(file: BinaryIO, *, verify: bool, partial: bool = False) -> Iterator[Entry | Refused]:
+def read_rdb(
+    file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None
+) -> Iterator[Entry | Refused]:
     """Yield every unexpired key. Raises BadImportError if the file is truncated or corrupt.
 
-    `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster.
+    `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster, and the base of an
+    append-only directory. `notes` receives a warning for each record that has no key and is not imported.
     """
     cursor = Cursor(file)
     header = cursor.read(HEADER_BYTES)
-    yield from _entries(cursor, partial)
+    yield from _entries(cursor, partial, [] if notes is None else notes)
     if header >= FIRST_WITH_CHECKSUM:
         computed = cursor.checksum() if verify else 0
         if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
             raise cursor.corruption_error("checksum mismatch")
     if cursor.left_bytes and not (cursor.left_bytes == END_MARK_BYTES and cursor.read(END_MARK_BYTES).isalnum()):
-        raise BadImportError(f"unexpected data after the last key, as in an append-only file: {IMPORT_VIA_REDIS}")
+        raise BadImportError(f"unexpected data after the last key, as in an append-only file. {append_only.REMEDY}")
 
 
-def _entries(cursor: Cursor, shard_allowed: bool) -> Iterator[Entry | Refused]:
+def _entries(cursor: Cursor, partial: bool, notes: list[str]) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
     while (kind := cursor.number(1)) != END:
-        if kind in METADATA_RECORDS or kind == AUX:
-            if _skip_metadata(cursor, kind) and not shard_allowed:
-                raise incomplete("the file was saved by one shard of a Redis Cluster; import the file of every shard")
+        if kind in METADATA_RECORDS:
+            METADATA_RECORDS[kind](cursor)
+        elif kind in (SLOT_INFO, AUX):
+            if (error := _incompleteness(cursor, kind)) and not partial:
+                raise error
+        elif kind == LIBRARY:
+            named = LIBRARY_NAME.match(cursor.string())
+            notes.append(lost_library(named[1] if named else b""))
+        elif kind == MODULE_AUX:
+            notes.append(f"the data of the Redis module {_module(cursor)!r}, such as its indexes, is not imported")
         elif kind == DATABASE:
             database = cursor.length()
         elif kind in (DEADLINE_MS, DEADLINE_S):
@@ -131,14 +152,17 @@ def _entries(cursor: Cursor, shard_allowed: bool) -> Iterator[Entry | Refused]:
             deadline_s = None
 
 
-def _skip_metadata(cursor: Cursor, kind: int) -> bool:
-    """Skip a record that has no key. Return True if only a cluster node writes such a record."""
-    if kind != AUX:
-        METADATA_RECORDS[kind](cursor)
-        return kind == SLOT_INFO
-    name = cursor.string()
-    _string(cursor)
-    return name == b"slot-info"     # Valkey's form
+def _incompleteness(cursor: Cursor, kind: int) -> BadImportError | None:
+    """Read a record that describes the file. Return an error if it shows that the file has only part of the data."""
+    if kind == SLOT_INFO:
+        _row(_length, _length, _length)(cursor)
+    else:
+        name, value = cursor.string(), cursor.string()
+        if (name, value) == (b"aof-base", b"1"):
+            return append_only.stale_base()
+        if name != b"slot-info":    # Valkey's form of SLOT_INFO
+            return None
+    return incomplete("the file was saved by one shard of a Redis Cluster; import the file of every shard")
 
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:

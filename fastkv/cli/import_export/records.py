@@ -48,18 +48,32 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """An entry that cannot be stored, and the reason."""
+    """An entry that cannot be stored, and the reason. `line` is 0 for a stored key that cannot be deleted."""
 
     line: int
     cause: str
     db: int | None = field(default=None, compare=False)
     """The entry's database in the source, if known."""
+    key: bytes | None = field(default=None, compare=False)
+    """The entry's key, if known."""
+
+
+def name_key(key: bytes, db: int) -> str:
+    """Quote the first 60 bytes of a key, and name its database unless that is 0."""
+    return repr(escape_bytes(key[:60])) + (f" in database {db}" if db else "")
 
 
 def refused_key(line: int, key: bytes, why: object, db: int = 0) -> Refused:
-    """Return a `Refused` that names the first 60 bytes of the key, and its database unless that is 0."""
-    where = f" in database {db}" if db else ""
-    return Refused(line, f"{escape_bytes(key[:60])!r}{where}: {why}", db)
+    """Return a `Refused` that names the key."""
+    return Refused(line, f"{name_key(key, db)}: {why}", db, key)
+
+
+def lost_library(name: bytes) -> str:
+    """Return the warning about a Redis function library."""
+    return (
+        f"the function library {escape_bytes(name[:60])!r} is not imported, because fastkv has no FCALL: "
+        "send its functions as scripts, with EVAL"
+    )
 
 
 class UnreadableError(ValueError):

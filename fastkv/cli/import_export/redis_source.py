@@ -14,7 +14,15 @@ from urllib.parse import urlsplit
 
 from fastkv.cli.import_export.collection_reader import PAGE_SIZES, Argument, CollectionReader, ReplyError
 from fastkv.cli.import_export.elements import TYPES, Elements
-from fastkv.cli.import_export.records import FIELD_TTLS, BadImportError, Entry, Refused, incomplete, refused_key
+from fastkv.cli.import_export.records import (
+    FIELD_TTLS,
+    BadImportError,
+    Entry,
+    Refused,
+    incomplete,
+    lost_library,
+    refused_key,
+)
 
 SCAN_COUNT = 1000
 MAX_PROBED_DATABASES = 1024
@@ -73,6 +81,19 @@ class RedisSource:
                     return found if "out of range" in str(error) or "cluster mode" in str(error) else None
         return None
 
+    def library_warnings(self) -> list[str]:
+        """Return a warning for each function library."""
+        from redis import ResponseError
+
+        with _redis_errors(self._url), self._open(protocol=2) as redis:
+            try:
+                libraries = redis.execute_command("FUNCTION", "LIST")
+            except ResponseError as error:
+                if "unknown command" in str(error):     # before Redis 7
+                    return []
+                return ["function libraries are not imported, and Redis does not let this user check for any"]
+        return sorted(lost_library(fields[fields.index(b"library_name") + 1]) for fields in libraries)
+
     def _info(self) -> dict[str, Any]:
         from redis import ResponseError
 
@@ -101,11 +122,18 @@ class RedisSource:
         return total
 
     def entries(self, databases: Iterable[int]) -> Iterator[Entry | Refused]:
-        """Yield every key of the databases with its deadline."""
-        numbers = count(1)
+        """Yield every key of the databases with its deadline. Raises BadImportError if Redis restarts meanwhile."""
+        numbers, run_id = count(1), self._run_id()
         for db in databases:
             with self._open(db=db) as redis, closing(_Collections(self._open(db=db, protocol=2), db)) as collections:
                 yield from self._entries(redis, collections, db, numbers)
+        # The client reconnects silently, and another process skips keys when it continues a SCAN.
+        if self._run_id() != run_id:
+            raise BadImportError(f"{_redacted(self._url)} restarted or failed over, so keys may be missing")
+
+    def _run_id(self) -> object:
+        with _redis_errors(self._url):
+            return self._info().get("run_id")
 
     def _entries(
         self, redis: Any, collections: _Collections, db: int, numbers: Iterator[int]

@@ -69,6 +69,16 @@ def test_functions_are_skipped_and_keys_keep_their_database(redis: RealRedis) ->
     assert ({key: entry.db for key, entry in entries.items()}, refused) == ({b"k": 0, b"other": 1}, [])
 
 
+def test_a_module_s_own_data_is_named() -> None:
+    module_id = 0
+    for letter in (18, 30, 26, 43, 28, 33, 62, 52, 63):
+        module_id = module_id << 6 | letter
+    record = b"\xf7\x81" + (module_id << 10 | 3).to_bytes(8, "big") + b"\2\2\5\1x\0"
+    notes: list[str] = []
+    assert not list(read_rdb(io.BytesIO(b"REDIS0009" + record + b"\xff" + bytes(8)), verify=True, notes=notes))
+    assert notes == ["the data of the Redis module 'Search-0_', such as its indexes, is not imported"]
+
+
 def string(data: bytes) -> bytes:
     return b"\x80" + len(data).to_bytes(4, "big") + data
 
