@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from fastkv.client.addresses import parse_endpoints
 from fastkv.config import NodeConfig, load_config
 from fastkv.config.parsers import Rule, read_host, read_path
 from fastkv.errors import ConfigError
@@ -146,7 +147,7 @@ def test_a_file_in_unicode_is_read(tmp_path: Path, encoding: str, end: str) -> N
         (NAMED.encode("cp1252"), ":2: the byte 0xfc is not valid UTF-8: save the file as UTF-8"),
         ("raft:\n".encode("utf-16-le"), ":1: contains the control character 0x00"),
         (b"raft:\n\theartbeat_timeout_ms: 20", ":2: not valid YAML: a tab indents the line: use spaces"),
-        ("cluster:\n  name:\u00a0shop\n  join: true".encode(), ":2: contains a no-break space: use a normal space"),
+        ("cluster:\n  name:\u00a0shop\n  join: true".encode(), ":2: contains a no-break space (U+00A0): use a"),
         (b"cluster:\n  data_dir: \xe2\x80\x9c/srv\xe2\x80\x9d", ":2: cluster.data_dir: '“/srv”' begins or ends"),
         (b'cluster: {name: "a\\0b"}', ":1: cluster.name: 'a\\x00b' contains a NUL byte"),
         (b'{"cluster": {"name": "\\ud83d"}}', ":1: cluster.name: contains an unpaired surrogate"),
@@ -167,6 +168,77 @@ def test_what_cannot_be_read_is_named_with_its_line(tmp_path: Path, content: byt
 )
 def test_a_tab_is_a_space_where_it_does_not_indent(tmp_path: Path, content: str) -> None:
     assert load(tmp_path, content).cluster.name == "shop"
+
+
+PASTED = """\
+cluster:
+  data_dir: /srv/fastkv  # the parent
+  nodes: {node-1: "localhost:9001"}
+server:
+  host: 127.0.0.1
+raft:
+  election_timeout_ms: 500
+"""
+
+
+@pytest.mark.parametrize("character", ["\u00a0", "\u202f", "\u3000", "\u200b", "\u2060", "\u00ad", "\u202a", "\ufeff"])
+def test_an_invisible_character_anywhere_is_harmless_or_named(tmp_path: Path, character: str) -> None:
+    expected, named = load(tmp_path, PASTED), 0
+    for position, replaced in enumerate(PASTED):
+        rests = [PASTED[position:]]
+        rests += [PASTED[position + 1 :]] if replaced == " " else []
+        for text in (PASTED[:position] + character + rest for rest in rests):
+            try:
+                outcome: NodeConfig | str = load(tmp_path, text)
+            except ConfigError as error:
+                outcome, named = str(error), named + 1
+            assert outcome == expected or f"(U+{ord(character):04X})" in str(outcome), (text, outcome)
+    assert named > len(PASTED) // 2
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        ("cluster:\n\u00a0\u00a0name: shop", ":2: contains a no-break space (U+00A0): use a normal space"),
+        ("cluster:\n  name:\u00a0shop", ":2: contains a no-break space (U+00A0): use a normal space"),
+        ("cluster:\n  name\uff1a shop", ":2: contains a fullwidth colon (U+FF1A): use the ASCII character :"),
+        ("cluster:\n  n\u0430me: shop", "a cyrillic small letter a (U+0430): use ASCII; did you mean 'name'?"),
+        ("raft:\n  reads: read\u2013index", "an en dash (U+2013): use the ASCII character -"),
+        ("cluster:\n  nodes:\n    node\u20111: a:9001", "a non-breaking hyphen (U+2011)"),
+        ("cluster:\n  nodes:\n    a: kv\u20131:9001", "an en dash (U+2013)"),
+        ("# a\u00a0comment\ncluster: {name: '\u00a0'", ":2: not valid YAML"),
+    ],
+)
+def test_a_lookalike_in_a_file_is_named(tmp_path: Path, content: str, reason: str) -> None:
+    with pytest.raises(ConfigError) as caught:
+        load(tmp_path, content)
+    assert reason in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "character"),
+    [
+        ("KV_HOST", "127.0.0.1\u200e", "200E"), ("KV_HTTP_PORT", "8\u00a0081", "00A0"),
+        ("KV_HTTP_PORT", "\uff18081", "FF18"), ("RAFT_NODE_ID", "node\u20131", "2013"),
+        ("KV_DATA_DIR", "\u202a/srv/fastkv", "202A"), ("KV_DB_NAME", "fast\u00adkv", "00AD"),
+        ("KV_LOG_LEVEL", "inf\u043e", "043E"), ("\ufeffKV_DATA_DIR", "/srv", "FEFF"), ("KV_JOIN\u00a0", "1", "00A0"),
+    ],
+)  # fmt: skip
+def test_a_lookalike_in_a_variable_is_named(name: str, value: str, character: str) -> None:
+    with pytest.raises(ConfigError, match=rf"^[A-Z_]+: .*\(U\+{character}\)"):
+        load_config(None, {name: value}, {})
+
+
+def test_a_lookalike_in_an_endpoint_is_named() -> None:
+    with pytest.raises(ValueError, match=r"a zero width space \(U\+200B\): delete it"):
+        parse_endpoints("a:9001,\u200bb:9001")
+
+
+def test_such_characters_work_where_they_can_be_intended(tmp_path: Path) -> None:
+    (existing := tmp_path / "my\u00a0data").mkdir()
+    text = f'# a\u00a0b\ncluster:\n  name: "a\u00a0#b"\n  data_dir: {existing}\nlimits:\n  value_bytes: 1\u00a0MiB\n'
+    config = load(tmp_path, text)
+    assert (config.cluster.name, config.cluster.data_dir, config.limits.value_bytes) == ("a\u00a0#b", existing, 1 << 20)
 
 
 def test_json_s_escapes(tmp_path: Path) -> None:

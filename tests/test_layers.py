@@ -13,8 +13,8 @@ ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
 LEAVES = {
-    "codec", "config", "errors", "file_kinds", "logging_setup", "nonblocking_stream", "raft_log_types", "redaction",
-    "version",
+    "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream", "raft_log_types",
+    "redaction", "version",
 }  # fmt: skip
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
@@ -25,9 +25,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     "extensions": set(),
     "codec": {"_core", "extensions"},
     "errors": {"codec"},
+    "lookalikes": set(),
     "redaction": set(),
     "file_kinds": set(),
-    "config": {"errors", "redaction", "version"},
+    "config": {"errors", "lookalikes", "redaction", "version"},
     "nonblocking_stream": set(),
     "logging_setup": {"nonblocking_stream", "config", "redaction"},
     "raft": {"_core", "raft_log_types"},

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from fastkv.lookalikes import explain, find_lookalike
 from fastkv.redaction import quote, redact
 
 DEFAULT_PORT = 9001
@@ -37,8 +38,9 @@ class Address(NamedTuple):
         else:
             host, colon, port = text.partition(":")
             well_formed = not colon or bool(port)
+        well_formed = well_formed and not find_lookalike(text)
         if not (well_formed and host and not host.isdigit() and (not port or (port.isascii() and port.isdigit()))):
-            raise ValueError(f"invalid endpoint {text!r}: expected host:port")
+            raise ValueError(f"invalid endpoint {text!r}: expected host:port{explain(text)}")
         number = int(port) if port else DEFAULT_PORT
         if not 0 < number < 65536:
             raise ValueError(f"invalid endpoint {text!r}: the port must be from 1 to 65535")

@@ -30,6 +30,7 @@ from fastkv.config.settings import (
 from fastkv.config.validation import Origins, fit_default_history, fit_default_limits, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
+from fastkv.lookalikes import describe, explain, find_lookalike, is_invisible
 from fastkv.redaction import quote
 
 ENVIRONMENT = {
@@ -121,6 +122,7 @@ def load_with_origins(
     path: Path | None, environ: Mapping[str, str], flags: Mapping[str, Any]
 ) -> tuple[NodeConfig, Origins]:
     """Load the configuration like `load_config`, and also return the source of each setting."""
+    _check_variable_names(environ)
     overrides = _overrides(environ, flags)
     file = config_path(path, environ)
     base, origins = load_file(file)
@@ -233,7 +235,8 @@ def _cluster(element: Element, origins: Origins) -> ClusterSettings:
     if "bootstrap_id" not in values:
         return dataclasses.replace(cluster, bootstrap_id=next(iter(cluster.nodes)))
     if cluster.bootstrap_id not in cluster.nodes:
-        raise bootstrap.error(f"unknown node {cluster.bootstrap_id!r}{suggestion(cluster.bootstrap_id, cluster.nodes)}")
+        name = cluster.bootstrap_id
+        raise bootstrap.error(f"unknown node {name!r}{explain(name, ascii_only=True)}{suggestion(name, cluster.nodes)}")
     return cluster
 
 
@@ -243,7 +246,7 @@ def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
     origins.record(element)
     for node_id, child in element.children():
         if not NODE_ID.fullmatch(node_id):
-            raise child.error(f"{node_id!r} is not a valid node ID: must be {NODE_ID_ALLOWED}")
+            raise child.error(_invalid_node_id(node_id))
         origins.record(child)
         address = nodes[node_id] = _node_address(child, origins)
         for what in (address.raft, address.http):
@@ -253,6 +256,10 @@ def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
     if not nodes:
         raise element.error('at least one node is required, such as `node-1: "localhost:9001"`')
     return nodes
+
+
+def _invalid_node_id(node_id: str) -> str:
+    return f"{node_id!r} is not a valid node ID: must be {NODE_ID_ALLOWED}{explain(node_id, ascii_only=True)}"
 
 
 def _node_address(element: Element, origins: Origins) -> NodeAddress:
@@ -279,12 +286,13 @@ def _default_http_address(raft: HostPort, element: Element) -> HostPort:
 
 def _host_port(element: Element) -> HostPort:
     text = element.text()
+    cause = explain(text.rpartition("@")[2])
     try:
         address = parse_host_port(clean_text(text))
     except ValueError as reason:
-        raise element.error(f"{quote(text)} {reason}") from None
+        raise element.error(f"{quote(text)} {reason}{cause}") from None
     if address is None:
-        raise element.error(f'{quote(text)} is invalid: must be "host:port" with a port from 1 to 65535')
+        raise element.error(f'{quote(text)} is invalid: must be "host:port" with a port from 1 to 65535{cause}')
     return address
 
 
@@ -295,7 +303,7 @@ def parse_host_port(text: str) -> HostPort | None:
         host = host[1:-1]
     elif ":" in host:
         return None
-    if not host or not colon or host.isdigit() or re.search(r"[\s@]", host):
+    if not host or not colon or host.isdigit() or re.search(r"[\s@]", host) or find_lookalike(host):
         return None
     try:
         return HostPort(host, PORT.parse(port))
@@ -304,6 +312,15 @@ def parse_host_port(text: str) -> HostPort | None:
 
 
 # -- overrides for this node -------------------------------------------------------------------------------------------
+
+
+def _check_variable_names(environ: Mapping[str, str]) -> None:
+    """Raise ConfigError for a variable that would be ignored only because its name has an invisible character."""
+    known = {*ENVIRONMENT.values(), *VARIABLES, PASSWORD, POP_RECOVERY}
+    for name in environ:
+        hidden = "".join(filter(is_invisible, name))
+        if hidden and (meant := "".join(each for each in name if each not in hidden)) in known:
+            raise ConfigError(f"{meant}: the name of the variable contains {describe(hidden[0])}")
 
 
 def _overrides(environ: Mapping[str, str], flags: Mapping[str, Any]) -> dict[str, Override]:
@@ -332,7 +349,7 @@ def _own_id(base: NodeConfig, given: Override | None, origins: Origins) -> str:
         )
     node_id: str = given.checked(TEXT)
     if not NODE_ID.fullmatch(node_id):
-        raise ConfigError(f"{given.origin}: {node_id!r} is not a valid node ID: must be {NODE_ID_ALLOWED}")
+        raise ConfigError(f"{given.origin}: {_invalid_node_id(node_id)}")
     if "cluster.nodes" in origins and node_id not in nodes:
         raise ConfigError(f"{given.origin}: unknown node {node_id!r}{suggestion(node_id, nodes)}")
     return node_id

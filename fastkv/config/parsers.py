@@ -14,7 +14,8 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 
-from fastkv.redaction import quote
+from fastkv.lookalikes import explain, find_invisible, find_lookalike
+from fastkv.redaction import HIDDEN, quote
 
 SIZES = {
     "b": 1,
@@ -78,6 +79,8 @@ def read_path(text: str) -> str:
         raise ValueError(f"refers to the home directory of an unknown user; use ./{text} for a literal tilde")
     if _VARIABLE.search(text) and not os.path.exists(text):
         raise ValueError("contains a variable, and variables are not expanded: use the full path")
+    if find_invisible(text) and not os.path.exists(expanded):
+        raise ValueError("does not exist")
     return expanded
 
 
@@ -86,6 +89,8 @@ def read_host(text: str) -> str:
     text = clean_text(text)
     if text.isdigit():      # the resolver would treat it as an address: 9001 is 0.0.35.41
         raise ValueError("is not a valid host name or address; the port is a separate setting")
+    if find_lookalike(text):
+        raise ValueError("is not a valid host name or address")
     return text[1:-1] if text.startswith("[") and text.endswith("]") else text
 
 
@@ -160,6 +165,8 @@ class Rule:
             value = self._number(cleaned)
         elif self.choices:
             value = self.aliases.get(word, word.replace("_", "-"))
+        elif self.read is clean_text and find_invisible(cleaned):
+            raise ValueError("is invalid")
         try:
             return self.check(value)
         except ValueError as allowed:
@@ -170,8 +177,11 @@ class Rule:
     def problem(self, text: str, reason: ValueError) -> str:
         """Describe why `parse` rejected a text, without any secret that the text may contain."""
         if self.secret:
-            return "invalid value (not shown): must be the path of a file that holds the secret, without variables"
-        return f"{quote(text)} {reason}"
+            hidden = "invalid value (not shown): must be the path of a file that holds the secret, without variables"
+            return hidden + explain(find_invisible(text) or "")
+        shown = quote(text)
+        visible = text if HIDDEN not in shown else find_invisible(text) or ""
+        return f"{shown} {reason}{explain(visible, ascii_only=self.kind is not str or bool(self.choices))}"
 
     def _number(self, text: str) -> int | None:
         """Parse an integer in the setting's unit. Return None if the text is invalid or the result is fractional."""

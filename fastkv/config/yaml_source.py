@@ -16,17 +16,19 @@ from typing import Any
 import yaml
 
 from fastkv.errors import ConfigError
+from fastkv.lookalikes import describe, explain, find_lookalike, is_invisible
 from fastkv.redaction import HIDDEN, redact
 
 FILE_LIMIT_BYTES = 1 << 20
 NULL_SPELLINGS = ("", "~", "null", "Null", "NULL")
 """The YAML spellings of null."""
 
-NO_BREAK_SPACE = "\u00a0"
-
+_FREE_TEXT = re.compile(r""""(?:[^"\\\n]|\\.)*"|'[^'\n]*'|(?<![^ \t\r\n])#[^\r\n]*""")
+"""Matches quoted strings and comments, in which any character may be intended."""
+_LINE_BREAK = re.compile(r"\r\n?|\n")
 _QUOTED_INPUT = re.compile(r"""(?:, but found|(?<=character)|(?<=alias)|(?<=handle)) (?!'<)(?:'.*'|".*")| byte 0x.*""")
 """Matches the parts of a PyYAML message that quote the file, which may hold a password, but not `'<token>'` names."""
-_AFTER_KEY = re.compile(r"(?s)([\s:=]).+")
+_AFTER_KEY = re.compile(r"(?s)([\s:=\uff1a]).+")
 """Matches the value that ends up in a key if the space after the colon is missing or `=` is used instead."""
 _SECRET_LINE = re.compile(rb"pass|secret|token|admin_file|@", re.IGNORECASE)
 
@@ -68,6 +70,10 @@ class Element:
         """Return the scalar value as written. Raise ConfigError for a list or a mapping."""
         if not isinstance(self._node, yaml.ScalarNode):
             raise self.error("expected a single value, not a list or a mapping")
+        if self._node.style is None:
+            # Only an ASCII space starts a comment, so the comment would silently become part of the value.
+            for before in filter(is_invisible, re.findall("(.)#", self._node.value)):
+                raise self.error(f"the space before the comment contains {describe(before)}, or quote the value")
         try:
             # Join surrogate pairs: JSON writes a character above U+FFFF as two escapes.
             return str(self._node.value).encode("utf-16", "surrogatepass").decode("utf-16")
@@ -87,6 +93,9 @@ class Element:
         if self.is_empty:
             return
         if not isinstance(self._node, yaml.MappingNode):
+            if isinstance(self._node, yaml.ScalarNode):
+                start, end = self._node.start_mark, self._node.end_mark
+                _reject_lookalike(self.file, (start.buffer or "")[start.pointer : end.pointer], start.line + 1)
             raise self.error("expected a mapping: indented `key: value` lines")
         seen: dict[str, str] = {}
         for key_node, value_node in self._node.value:
@@ -105,8 +114,19 @@ class Element:
         names = list(allowed)
         for key, child in self.children():
             if key not in names:
-                raise child.error(f"unknown key {_without_value(key)!r}{suggestion(key, names)}")
+                _reject_lookalike(self.file, key, child.line)
+                foreign = explain(_without_value(key), ascii_only=True)
+                raise child.error(f"unknown key {_without_value(key)!r}{foreign}{suggestion(key, names)}")
             yield key, child
+
+
+def _reject_lookalike(file: str, source: str, first_line: int) -> None:
+    """Raise ConfigError if a part of a file that is invalid has a character that imitates YAML's syntax."""
+    for line, text in enumerate(_LINE_BREAK.split(source), first_line):
+        # A value may be a password, of which only an invisible character is named.
+        key, colon, value = _FREE_TEXT.sub("", text).partition(":")
+        if found := find_lookalike(key + colon + "".join(filter(is_invisible, value))):
+            raise ConfigError(f"{file}:{line}: contains {describe(found)}") from None
 
 
 def _without_value(key: str) -> str:
@@ -133,9 +153,7 @@ def read_document(path: Path) -> Element | None:
     try:
         root = yaml.compose(text, Loader=_Loader)
     except yaml.MarkedYAMLError as error:
-        if NO_BREAK_SPACE in text:      # pasted from a web page; PyYAML would blame a later line
-            line_number = text.count("\n", 0, text.index(NO_BREAK_SPACE)) + 1
-            raise ConfigError(f"{path}:{line_number}: contains a no-break space: use a normal space") from None
+        _reject_lookalike(str(path), text, 1)       # PyYAML would blame a later line
         line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
         problem = _QUOTED_INPUT.sub("", error.problem or "")
         column = f" (column {error.problem_mark.column + 1})" if error.problem_mark else ""
