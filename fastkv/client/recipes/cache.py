@@ -13,6 +13,7 @@ from fastkv.client.backoff import Backoff
 from fastkv.client.marshalling import key_bytes
 from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.results import Item, Text
+from fastkv.client.time_limit import TimeLimit
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError, NotDone, OutOfHistory, Timeout
 
@@ -156,7 +157,7 @@ class Cache(View):
             await flags.reach(await kv.put("flags/beta", "on"))
         """
         try:
-            async with asyncio.timeout(timeout):
+            async with TimeLimit.after(timeout):
                 while self.revision < revision:
                     if self.state.failure is not None:
                         raise self.state.failure
