@@ -171,6 +171,11 @@ CASES: dict[str, list[Fires | Quiet]] = {
     "FastkvWritesFail": [
         Fires("20m", writes("0+95x30", "0+5x30"), {"{}": "5% of the writes to fastkv fail"}),
         Fires("20m", writes("0+0x30", "0+5x30", "NO_LEADER", "delete"), {"{}": "100% of the writes to fastkv fail"}),
+        *(
+            Fires("20m", writes("0+0x30", "0+5x30", code, op), {"{}": "100% of the writes to fastkv fail"})
+            for code, op in (("OVERLOADED", "redis_lpush"), ("INTERNAL_ERROR", "put"), ("TIMEOUT", "txn"))
+        ),
+        Quiet("20m", writes("0+0x30", "0+5x30", "NO_LEADER", "redis_lrange")),
         Quiet("20m", writes("0+995x30", "0+5x30")),
         Quiet("20m", writes("0+50x30", "0+50x30", "PRECONDITION_FAILED")),     # a client error
         Quiet("20m", writes("0+0x30", "0+0x30")),

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 import yaml
 
 from fastkv._core.operations import OPERATIONS
+from fastkv.version import PROTOCOL_VERSION
+from tests.deploy import label_lists
 from tests.deploy.alert_cases import CASES, Fires, Quiet
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
+from tests.e2e.cluster import eventually, running_cluster
+from tests.e2e.redis_collections import raw_redis
+from tests.e2e.scrape import Scrape
 from tests.failures_page import ALERT_SECTIONS
+from tests.fixtures.features import wait_for_version
 
 EVERY_RULE = [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for rule in group["rules"]]
 RULES: dict[str, dict[str, Any]] = {rule["alert"]: rule for rule in EVERY_RULE if "alert" in rule}
@@ -93,9 +99,36 @@ def test_a_wrong_expectation_is_noticed(tmp_path: Path) -> None:
         promtool("test", "rules", path)
 
 
-@pytest.mark.parametrize("name", ["prometheus/alerts.yml", "grafana/fastkv.json"])
-def test_write_alerts_cover_every_operation(name: str) -> None:
-    selected = re.findall(r'op=~\\?"([^"\\]*put[^"\\]*)', (DEPLOY / name).read_text())
-    assert selected
-    for operations in selected:
-        assert set(operations.split("|")) >= {operation.name for operation in OPERATIONS}
+@pytest.mark.parametrize("file", label_lists.FILES, ids=lambda file: file.name)
+def test_the_lists_of_operations_and_codes_are_the_server_s(file: Path) -> None:
+    text = file.read_text()
+    assert label_lists.SELECTOR.search(text)
+    is_current = label_lists.derive(text) == text
+    assert is_current, "run `python -m tests.deploy.label_lists`"
+
+
+def test_the_write_alert_covers_every_operation() -> None:
+    failed, _, total = (listed for _, _, listed in label_lists.SELECTOR.findall(RULES["FastkvWritesFail"]["expr"]))
+    assert failed == total
+    assert set(failed.split("|")) >= {operation.name for operation in OPERATIONS}
+    assert {f"redis_{name}" for name in ("lpush", "blpop", "xadd", "evalsha", "exec")} <= set(failed.split("|"))
+
+
+@pytest.mark.e2e
+@pytest.mark.long
+def test_the_write_alert_selects_a_push_that_fails_on_a_real_node(tmp_path: Path) -> None:
+    ops, codes, _ = (each.split("|") for _, _, each in label_lists.SELECTOR.findall(RULES["FastkvWritesFail"]["expr"]))
+
+    def selected(scrape: Scrape) -> set[str]:
+        return {op for op in ops for code in codes if scrape.of("requests_total", op=op, code=code)}
+
+    with running_cluster(tmp_path, 3) as cluster:
+        node, followers = cluster.leader(), cluster.followers()
+        wait_for_version(node, PROTOCOL_VERSION)
+        with raw_redis(node) as call:
+            assert call("LPUSH", "jobs", "a") == 1
+            for follower in followers:
+                follower.kill()
+            with pytest.raises(redis.RedisError):
+                call("LPUSH", "jobs", "b")
+        assert eventually(lambda: selected(Scrape(node)), within_s=60, what="a failed write") == {"redis_lpush"}
