@@ -1,6 +1,7 @@
 """What setup.py decides to build. tests/e2e/test_packages.py builds, installs and runs the packages."""
 
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -12,8 +13,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
+import yaml
 from packaging.requirements import Requirement
+from packaging.version import Version
 from setuptools import Distribution, Extension
+
+from fastkv.version import __version__
 
 ROOT = Path(__file__).parent.parent
 
@@ -113,3 +118,16 @@ def test_other_systems_get_the_client_and_none_of_the_server_s_dependencies(setu
 def test_without_python_s_headers_only_the_client_is_built(setup, monkeypatch, tmp_path):
     monkeypatch.setattr(sysconfig, "get_path", lambda name: str(tmp_path))
     assert not setup["builds_server"]()
+
+
+def test_the_hosted_workflow_has_the_history_where_it_builds_earlier_releases():
+    jobs = yaml.safe_load((ROOT / ".github" / "workflows" / "ci.yml").read_text())["jobs"].values()
+    (steps,) = [job["steps"] for job in jobs if any("--all" in step.get("run", "") for step in job["steps"])]
+    (checkout,) = [step for step in steps if step.get("uses", "").startswith("actions/checkout")]
+    assert checkout["with"]["fetch-depth"] == 0
+
+
+def test_the_version_is_a_development_version_while_the_changelog_has_unreleased_changes():
+    newest, released = re.findall(r"^## \[(.+?)\]", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[:2]
+    assert Version(__version__) > Version(released)
+    assert Version(__version__).is_devrelease if newest == "Unreleased" else __version__ == newest
