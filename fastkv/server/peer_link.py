@@ -13,7 +13,7 @@ A link starts with the newest protocol version that this node supports, and the 
 A peer that does not support version ranges rejects that HELLO, and is dialled again with version 1.
 
 Each link is pinged once a second on the heartbeat connection, so the round-trip time is the delay that a heartbeat
-sees. It is used only for monitoring.
+sees. Raft does not use it. Commands about Redis clients skip a peer whose ping is overdue.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ BUSY_MIN_VERSION = 6
 BACKPRESSURE_S = 1.0
 """How long publishers wait for a peer that has half of OFFERED_BYTES queued, before it counts as stuck."""
 PING_INTERVAL_S = 1.0
+PING_OVERDUE_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
 _OPCODE_AT: Final = 4
 _RAFT: Final = int(Opcode.RAFT)
@@ -214,6 +215,11 @@ class PeerLink(asyncio.Protocol):
         """The latest round-trip time, or the age of the ping in flight if longer. None before the first reply."""
         waited = 0.0 if self._pinged is None else time.monotonic() - self._pinged
         return self._round_trip_s if self._round_trip_s is None else max(self._round_trip_s, waited)
+
+    @property
+    def is_ping_overdue(self) -> bool:
+        """Whether the ping in flight has waited so long that the peer is probably paused or cut off."""
+        return self._pinged is not None and time.monotonic() - self._pinged > PING_OVERDUE_S
 
     def join(self, second: PeerLink) -> None:
         """Send urgent frames on `second`. If either connection closes, so does the other."""
@@ -377,6 +383,17 @@ class PeerLinks:
         """Return whether the link to this peer is up."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.link is not None and peer.link.ready
+
+    def linked_with(self, version: int) -> list[str]:
+        """Return the peers whose link is up and has at least this protocol version."""
+        links = [(name, peer.link) for name, peer in self._peers.items()]
+        return [name for name, link in links if link is not None and link.ready and link.version >= version]
+
+    def is_responsive(self, node_id: str) -> bool:
+        """Return whether the link to this peer is up, and its ping is not overdue."""
+        peer = self._peers.get(node_id)
+        link = peer.link if peer is not None else None
+        return link is not None and link.ready and not link.urgent.is_ping_overdue
 
     @property
     def reached(self) -> dict[str, str]:

@@ -181,6 +181,7 @@ class Runtime:
             self.links.offer,
             tls_problems=lambda: self.links.tls_problems,
             is_draining=self.links.is_draining,
+            links=self.links,
         )
         self.redis = RedisServer(
             config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
@@ -364,6 +365,7 @@ class Runtime:
         if not self.node.peer_linked(peer, disk):
             return False
         self._bootstrap_if_linked()
+        self._loop.call_soon(self.service.peers.on_link_changed, peer)      # the link is ready after this returns
         return True
 
     def _on_refused(self, peer: str, status: int, text: str) -> None:
@@ -374,6 +376,7 @@ class Runtime:
 
     def _on_lost(self, peer: str) -> None:
         self.node.peer_lost(peer)
+        self.service.peers.on_link_changed(peer)
 
     def _stats(self) -> NodeStats:
         """Collect the statistics for /metrics and the overview."""

@@ -1,13 +1,17 @@
-"""Holds pub/sub messages from other nodes until this node has the current permissions.
+"""Holds pub/sub messages from other nodes until this node has applied the log entries that precede them.
 
-Messages bypass the log. A node that lags could otherwise deliver a message to a user whose removal was acknowledged
-before the message was published. All messages that arrive during one read round share the next round.
+Messages bypass the log. A node that lags could otherwise deliver a message before one that the publisher's earlier
+script published, or to a user whose removal was acknowledged before the message was published. All messages that arrive
+during one read round share the next round.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable
+from enum import Enum, auto
+from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv.service.encoded import Deliver
@@ -18,44 +22,104 @@ MAX_HELD_MESSAGES = 16_384
 MAX_HELD_BYTES = 16 << 20
 
 
-class HeldMessages:
-    """Passes messages to `deliver` in order, each after a call of `confirm` that began after the message arrived."""
+class _Kind(Enum):
+    MESSAGE = auto()
+    EARLY = auto()
+    """A message that has arrived before a log entry that it must follow."""
+    IN_LINE = auto()
+    """Needs no round itself, and only keeps its place among the messages."""
 
-    def __init__(self, confirm: Callable[[Deliver], None], deliver: Callable[[bytes, bytes], object]) -> None:
+
+class _Held(NamedTuple):
+    kind: _Kind
+    deliver: Callable[[], object]
+    nbytes: int
+
+
+class HeldMessages:
+    """Delivers messages in order. Each that is held waits for a call of `confirm` that began after it arrived.
+
+    With `checks_permissions`, all messages are held, and dropped if there are too many or `confirm` fails. Otherwise
+    only the order is at stake, so they are delivered instead.
+    """
+
+    def __init__(self, confirm: Callable[[Deliver], None], *, checks_permissions: bool) -> None:
         self._confirm = confirm
-        self._deliver = deliver
-        self._held: list[tuple[bytes, bytes]] = []
+        self._checks_permissions = checks_permissions
+        self._held: list[_Held] = []
         self._held_bytes = 0
-        self._covered = 0
-        """How many of the oldest messages the round in progress covers; 0 if there is no round."""
+        self._before_early = 0
+        """How many of the oldest items precede the first early message."""
+        self._covered: int | None = None
+        """How many of the oldest items the round in progress covers; None if there is no round."""
         self._dropping = False
 
-    def add(self, channel: bytes, message: bytes) -> None:
-        """Hold a message, or drop it if too many are held."""
-        if len(self._held) >= MAX_HELD_MESSAGES or self._held_bytes >= MAX_HELD_BYTES:
-            self._warn("too many are waiting")
+    def add(self, deliver: Callable[[], object], nbytes: int, *, is_early: bool) -> None:
+        """Deliver or hold a message from a peer. `is_early` means that it follows an entry that is not applied yet."""
+        if self._is_full():
+            if self._checks_permissions:
+                self._warn("too many are waiting")
+                return
+            self._release(len(self._held))
+        if not (self._checks_permissions or is_early or self._held):
+            deliver()
             return
-        self._held.append((channel, message))
-        self._held_bytes += len(channel) + len(message)
+        if not is_early and self._before_early == len(self._held):
+            self._before_early += 1
+        self._held.append(_Held(_Kind.EARLY if is_early else _Kind.MESSAGE, deliver, nbytes))
+        self._held_bytes += nbytes
         self._start_round()
 
+    def add_applied(self, deliver: Callable[[], object], nbytes: int) -> None:
+        """Deliver a message from the log after the held messages, but before the early ones, which wait for the log."""
+        self._insert(self._before_early, _Held(_Kind.IN_LINE, deliver, nbytes))
+
+    async def wait_until_delivered(self) -> None:
+        """Wait for the messages that are held now. Return immediately if the limits are reached."""
+        delivered = asyncio.Event()
+        self._insert(len(self._held), _Held(_Kind.IN_LINE, delivered.set, 0))
+        await delivered.wait()
+
+    def _insert(self, position: int, item: _Held) -> None:
+        if not position or self._is_full():
+            item.deliver()
+            return
+        self._held.insert(position, item)
+        self._held_bytes += item.nbytes
+        if position <= self._before_early:
+            self._before_early += 1
+        if self._covered is not None and position <= self._covered:
+            self._covered += 1
+
+    def _is_full(self) -> bool:
+        return len(self._held) >= MAX_HELD_MESSAGES or self._held_bytes >= MAX_HELD_BYTES
+
     def _start_round(self) -> None:
-        if self._held and not self._covered:
+        if self._held and self._covered is None:
             self._covered = len(self._held)
             self._confirm(self._finish_round)
 
     def _finish_round(self, status: int, flags: int, revision: int, payload: bytes) -> None:
-        covered, self._covered = self._covered, 0
-        if status not in (Status.NO_LEADER, Status.TIMEOUT):        # these two are retried
-            done, self._held = self._held[:covered], self._held[covered:]
-            self._held_bytes -= sum(len(channel) + len(message) for channel, message in done)
-            if status == Status.OK:
-                self._dropping = False
-                for channel, message in done:
-                    self._deliver(channel, message)
-            elif status != Status.SHUTTING_DOWN:
+        covered, self._covered = self._covered or 0, None
+        if status == Status.OK or not self._checks_permissions:
+            self._dropping = False
+            self._release(covered)
+        elif status not in (Status.NO_LEADER, Status.TIMEOUT):      # these two are retried
+            self._release(covered, drops_messages=True)
+            if status != Status.SHUTTING_DOWN:
                 self._warn(Status(status).name)
         self._start_round()
+
+    def _release(self, count: int, *, drops_messages: bool = False) -> None:
+        done, self._held = self._held[:count], self._held[count:]
+        self._held_bytes -= sum(item.nbytes for item in done)
+        early = (position for position, item in enumerate(self._held) if item.kind is _Kind.EARLY)
+        self._before_early = next(early, len(self._held))
+        if self._covered is not None:
+            self._covered = max(0, self._covered - count)
+        for item in done:
+            if item.kind is _Kind.IN_LINE or not drops_messages:
+                item.deliver()
 
     def _warn(self, reason: str) -> None:
         if not self._dropping:

@@ -16,7 +16,9 @@ from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
 from fastkv.node.watches import WatchRegistry
 from fastkv.service.authentication import AuthCallback
+from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
+from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.redis_commands import RedisCommands
@@ -84,8 +86,23 @@ class Service(Protocol):
     on_published: Callable[[bytes, bytes], object]
     """Called with the channel and the message when a client publishes on another node."""
 
-    def publish(self, channel: bytes, message: bytes) -> None:
-        """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested."""
+    @property
+    def applied_index(self) -> int:
+        """The index of the last log entry that this node has applied."""
+
+    @property
+    def held_messages(self) -> HeldMessages:
+        """The messages from other nodes that wait for the log before they are passed to `on_published`."""
+
+    @property
+    def peers(self) -> PeerRequests:
+        """The requests to other nodes about their Redis clients."""
+
+    def publish(self, channel: bytes, message: bytes, after_index: int = 0) -> None:
+        """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested.
+
+        A node delivers it once it has applied the entry at `after_index`.
+        """
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages. A publisher that waits avoids losing the next."""

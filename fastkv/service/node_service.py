@@ -7,6 +7,7 @@ import logging
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
@@ -30,6 +31,7 @@ from fastkv.service.chunked import map_in_chunks
 from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
+from fastkv.service.peer_requests import Links, PeerRequests
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.redis_commands import RedisCommands
@@ -72,6 +74,7 @@ class NodeService:
         offer: Callable[[bytes], object] = lambda frame: None,
         tls_problems: Callable[[], dict[str, str]] = dict,
         is_draining: Callable[[], bool] = lambda: False,
+        links: Links | None = None,
     ) -> None:
         self.config = config
         self.kv = KeyValueService(self)
@@ -87,7 +90,9 @@ class NodeService:
         self._is_draining = is_draining
         self._encryption = encryption
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
-        self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
+        confirm = self.confirm_permissions if config.auth.enabled else self.confirm
+        self.held_messages = HeldMessages(confirm, checks_permissions=config.auth.enabled)
+        self.peers = PeerRequests(links, node.ingress.request_wake)
         self.scan_forwarder = ScanForwarder(config.cluster.name, encryption)
         limits, stats = config.limits, node.outbox.stats
         self.users = RateLimiterRegistry(
@@ -174,22 +179,20 @@ class NodeService:
             flags=flags,
         )  # fmt: skip
 
-    def publish(self, channel: bytes, message: bytes) -> None:
+    def publish(self, channel: bytes, message: bytes, after_index: int = 0) -> None:
         """Send a pub/sub message to all other nodes; see `Service.publish`."""
         if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
-            self._offer(encode_publish(channel, message))
+            self._offer(encode_publish(channel, message, after_index))
             self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages; see `Service.should_delay_publish`."""
         return self._is_draining()
 
-    def receive_published(self, channel: bytes, message: bytes) -> None:
-        """Pass a message from another node to `on_published`, once this node has the current permissions."""
-        if self.authenticator.enabled:
-            self._held.add(channel, message)
-        else:
-            self.on_published(channel, message)
+    def receive_published(self, channel: bytes, message: bytes, after_index: int) -> None:
+        """Pass a peer's message to `on_published`, once this node has the current permissions and that entry."""
+        deliver = partial(self.on_published, channel, message)
+        self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
 
     def watch(
         self,
@@ -463,6 +466,11 @@ class NodeService:
         self.confirm_permissions(confirmed)
 
     # -- state -------------------------------------------------------------------------------------------------------
+
+    @property
+    def applied_index(self) -> int:
+        """The index of the last log entry that this node has applied."""
+        return self._node.ingress.applied_index
 
     @property
     def protocol_version(self) -> int:

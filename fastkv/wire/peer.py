@@ -199,9 +199,9 @@ def decode_snapshot_chunk(body: bytes) -> SnapshotChunk:
     return SnapshotChunk(index, term, total, checksum, body[begin - kind_bytes : begin].decode(), offset, data)
 
 
-def encode_publish(channel: bytes, message: bytes) -> bytes:
-    """Encode a PUBLISH frame, which delivers a pub/sub message to the subscribers of another node."""
-    return encode_frame(Opcode.PUBLISH, 0, 0, 0, b"".join((_CHANNEL.pack(len(channel)), channel, message)))
+def encode_publish(channel: bytes, message: bytes, after_index: int = 0) -> bytes:
+    """Encode a PUBLISH frame: a message for another node's subscribers, which follows the entry at `after_index`."""
+    return encode_frame(Opcode.PUBLISH, 0, 0, after_index, b"".join((_CHANNEL.pack(len(channel)), channel, message)))
 
 
 def decode_publish(body: bytes) -> tuple[bytes, bytes]:

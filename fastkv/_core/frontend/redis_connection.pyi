@@ -22,6 +22,8 @@ class Owner(Protocol):
 @final
 class RedisConnection(BaseConnection, asyncio.BufferedProtocol):
     wrote: bool
+    ran_script: bool
+    published: bool
     keeps_pops: bool
     received_us: int
     used_db: bool

@@ -36,7 +36,7 @@ from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
 from fastkv._core.operations cimport operation_by_opcode
 from fastkv._core.redis.command_table cimport find_command
-from fastkv._core.redis.context cimport BLOCKS, Command, NAMES_SCRIPT, NESTED, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport BLOCKS, Command, NAMES_SCRIPT, NESTED, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.requests cimport Client, CommandBatch, ENCODED_REPLY
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
@@ -95,6 +95,8 @@ cdef class RedisConnection(BaseConnection):
     cdef bint stale                     # reads may be served from this node's local state
     cdef public bint wrote              # the client made a write that this node may not have applied yet
     cdef public bint used_db            # the client has selected a database or accessed a key
+    cdef public bint ran_script         # since the last PUBLISH; see `Session.order_publish`
+    cdef public bint published          # since the last script, so the next one goes to the owner
     cdef public bint keeps_pops         # list pops go to the owner, which follows their delivery
     cdef uint8_t db                     # the selected database
     cdef bint pipelined                 # the client has sent several commands without waiting for a reply
@@ -344,6 +346,8 @@ cdef class RedisConnection(BaseConnection):
             return None
         if command.traits & WRITES and self.ingress.protocol_version < EFFECTS_MIN_VERSION:
             return None
+        if self.published and may_publish(command):
+            return None
         if self.keeps_pops and command.name in LIST_POPS:
             return None
         if command.traits & NAMES_SCRIPT and self.commands.engine.scripts.source(self.reader.argument(1)) is None:
@@ -363,6 +367,7 @@ cdef class RedisConnection(BaseConnection):
         self.dispatched += 1
         self.used_db = True
         self.wrote = self.wrote or writes
+        self.ran_script = self.ran_script or may_publish(command)
         if self.limited and not self.begin_request():
             self.reply_rate_limited(number, command.metric)
             self.reader.advance()
@@ -648,6 +653,11 @@ cdef class RedisConnection(BaseConnection):
         self.closing = True
         if self.transport is not None:
             self.transport.abort()
+
+
+cdef inline bint may_publish(Command command) noexcept:
+    """Return whether a command runs a script that may publish: it writes, cannot be nested, and does not block."""
+    return command.traits & (WRITES | NO_SCRIPT | BLOCKS) == WRITES | NO_SCRIPT
 
 
 cdef bytes as_not_done(bytes loading):

@@ -48,6 +48,8 @@ log = logging.getLogger(__name__)
 
 _TRACE = int(Opcode.TRACE)
 _PUBLISH = int(Opcode.PUBLISH)
+_CLIENTS = int(Opcode.CLIENTS)
+_CLIENTS_REPLY = int(Opcode.CLIENTS_REPLY)
 
 HELLO_TIMEOUT_S = 5.0
 REFUSAL_WAIT_S = 1.0
@@ -399,7 +401,11 @@ class BinaryServer:
             if self._tracing is not None:
                 self._tracing.on_peer_frame(node_id, opcode, request_id, body)
             if opcode == _PUBLISH:
-                self._service.receive_published(*decode_publish(body))
+                self._service.receive_published(*decode_publish(body), after_index=request_id)
+            elif opcode == _CLIENTS:
+                self._service.peers.receive_request(node_id, code, request_id, body)
+            elif opcode == _CLIENTS_REPLY:
+                self._service.peers.receive_reply(node_id, code, request_id, body)
             elif opcode != _TRACE:      # TRACE frames are ignored while tracing is off
                 self._node.peer_frame(node_id, opcode, code, request_id, body)
         except ValueError as error:

@@ -1,12 +1,13 @@
 """The CLIENT command.
 
+LIST, KILL and UNBLOCK run on this node first, which validates their arguments, and then on every reachable peer.
 Seeing other users' connections requires the `status` permission, and killing or unblocking them requires `members`.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
@@ -14,7 +15,8 @@ from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.connection_commands import user_name, validate_name
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
-from fastkv.api.redis.session import Session
+from fastkv.api.redis.session import ClientRegistry, Session
+from fastkv.wire.peer_clients import ClientCommand, PeerReply
 
 TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 
@@ -54,10 +56,74 @@ def _flags(session: Session) -> str:
     return "P" * bool(session.subscription_count) + "x" * (session.queue is not None) + "b" * blocked or "N"
 
 
-def _visible(session: Session, permission: str) -> Iterator[Session]:
-    """Return all sessions if the caller has `permission`, and otherwise only the caller's own."""
-    sees_all = session.caller.has_permission(permission)
-    return (each for each in session.clients.sessions.values() if sees_all or each.caller is session.caller)
+def _visible(session: Session, permission: str) -> list[Session]:
+    """Return this node's sessions if the caller has `permission`, and otherwise only those of the caller's user."""
+    caller, sessions = session.caller, session.clients.sessions.values()
+    if caller.has_permission(permission):
+        return list(sessions)
+    if caller.name and not caller.revoked:
+        return _sessions_of(session.clients, caller.name.encode())
+    return [each for each in sessions if each.caller is caller]
+
+
+def _sessions_of(clients: ClientRegistry, user: bytes) -> list[Session]:
+    """Return a user's sessions, but not those of a removed user who had the same name."""
+    return [each for each in clients.sessions.values() if each.caller.name.encode() == user and not each.caller.revoked]
+
+
+async def _ask_peers(session: Session, permission: str, arguments: Sequence[bytes]) -> dict[str, PeerReply | None]:
+    """Execute a subcommand on the sessions of the peers that `_visible` would return there."""
+    caller = session.caller
+    if caller.has_permission(permission):
+        return await session.service.peers.ask_all(ClientCommand(b"", list(arguments)))
+    if caller.name and not caller.revoked:
+        return await session.service.peers.ask_all(ClientCommand(caller.name.encode(), list(arguments)))
+    return {}
+
+
+async def answer_peer(clients: ClientRegistry, peer: str, request: ClientCommand) -> PeerReply:
+    """Execute a subcommand for a client of another node."""
+    sessions = _sessions_of(clients, request.user) if request.user else list(clients.sessions.values())
+    try:
+        match request.arguments:
+            case [b"list", *arguments]:
+                body = _list_local(sessions, arguments)
+            case [b"kill", *arguments]:
+                body = b"%d" % _kill_local(sessions, arguments, None)
+            case [b"unblock", *arguments] if arguments:
+                body = b"%d" % await _unblock_local(sessions, arguments)
+            case _:
+                raise CommandError(f"ERR unknown subcommand '{printable(request.arguments[0])}'")
+    except CommandError as error:
+        return PeerReply(Status.INVALID_REQUEST, str(error).encode(errors="surrogateescape"))
+    if len(body) > clients.service.config.limits.peer_frame_bytes // 2:
+        text = f"ERR the clients of {clients.service.config.node_id} exceed half of limits.peer_frame_bytes"
+        return PeerReply(Status.FRAME_TOO_LARGE, f"{text}; select fewer with TYPE or ID".encode())
+    return PeerReply(body=body)
+
+
+def _body_of(reply: PeerReply) -> bytes:
+    """Return a peer's result. Raise CommandError with its text if it is an error."""
+    if reply.status != Status.OK:
+        raise CommandError(reply.body.decode(errors="surrogateescape"))
+    return reply.body
+
+
+def _count_affected(replies: dict[str, PeerReply | None], *, at_most_one: bool) -> int:
+    """Return the number of clients that the peers report. Raise CommandError if a missing reply leaves it unknown."""
+    count = sum(int(_body_of(reply)) for reply in replies.values() if reply is not None)
+    silent = [peer for peer, reply in replies.items() if reply is None]
+    if silent and not (count and at_most_one):
+        raise CommandError(
+            f"UNCERTAIN timed out waiting for {', '.join(silent)}, which may still execute the command",
+            Status.OUTCOME_UNKNOWN.name,
+        )
+    return count
+
+
+async def _confirm_permissions(session: Session) -> None:
+    if not session.in_exec:     # EXEC confirms once for all its commands
+        await session.confirm_permissions()
 
 
 async def client_id(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -94,17 +160,23 @@ async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def list_clients(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT LIST [TYPE type] [ID id …]."""
-    shown = _visible(session, "status")
+    """CLIENT LIST [TYPE type] [ID id …]: describe the connections of all reachable nodes."""
+    async with session.timeout(Status.TIMEOUT), session.clients.listing:
+        local = _list_local(_visible(session, "status"), arguments)
+        replies = await _ask_peers(session, "status", [b"list", *arguments])
+    return b"".join([local, *(_body_of(reply) for reply in replies.values() if reply is not None)])
+
+
+def _list_local(shown: list[Session], arguments: Sequence[bytes]) -> bytes:
     match [arguments[0].lower() if arguments else b"", *arguments[1:]]:
         case [b""]:
             pass
         case [b"type", kind]:
             matches = _of_type(kind)
-            shown = (each for each in shown if matches(each))
+            shown = [each for each in shown if matches(each)]
         case [b"id", *ids] if ids:
             wanted = {parse_int64(each, "ERR Invalid client ID") for each in ids}
-            shown = (each for each in shown if each.id in wanted)
+            shown = [each for each in shown if each.id in wanted]
         case _:
             raise CommandError(SYNTAX_ERROR)
     return "".join(f"{_format_client(each)}\n" for each in shown).encode()
@@ -119,24 +191,34 @@ def _of_type(kind: bytes) -> Callable[[Session], bool]:
 
 
 async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT KILL host:port | filter value …: close the connections that match all filters."""
-    if len(arguments) == 1:
-        filters, skip_me = [_with_address("peername", arguments[0])], False
-    else:
-        filters, skip_me = _parse_kill_filters(arguments)
-    killed = 0
-    for each in list(_visible(session, "members")):
-        if all(matches(each) for matches in filters) and not (skip_me and each is session):
-            killed += 1
-            if each is session:
-                session.close_after_reply = True
-            else:
-                each.close()
+    """CLIENT KILL host:port | filter value …: close the connections that match all filters, on all nodes."""
+    await _confirm_permissions(session)
+    killed = _kill_local(_visible(session, "members"), arguments, session)
+    at_most_one = len(arguments) == 1 or any(name.lower() in (b"id", b"addr") for name in arguments[::2])
+    if not (killed and at_most_one):
+        killed += _count_affected(await _ask_peers(session, "members", [b"kill", *arguments]), at_most_one=at_most_one)
     if len(arguments) > 1:
         return killed
     if not killed:
         raise CommandError("ERR No such client")
     return OK
+
+
+def _kill_local(sessions: list[Session], arguments: Sequence[bytes], session: Session | None) -> int:
+    """Close those of `sessions` that match, and return their number. `session` sent the command."""
+    if len(arguments) == 1:
+        filters, skip_me = [_with_address("peername", arguments[0])], False
+    else:
+        filters, skip_me = _parse_kill_filters(arguments)
+    killed = 0
+    for each in sessions:
+        if all(matches(each) for matches in filters) and not (skip_me and each is session):
+            killed += 1
+            if each is session:
+                each.close_after_reply = True
+            else:
+                each.close()
+    return killed
 
 
 def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Session], bool]], bool]:
@@ -180,19 +262,28 @@ def _with_address(end: str, address: bytes) -> Callable[[Session], bool]:
 
 async def unblock(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT UNBLOCK id [TIMEOUT|ERROR]: end a client's blocked command. Return 1 if it had one, otherwise 0."""
+    await _confirm_permissions(session)
+    if await _unblock_local(_visible(session, "members"), arguments):
+        return 1
+    if parse_int64(arguments[0]) in session.clients.sessions:
+        return 0
+    return _count_affected(await _ask_peers(session, "members", [b"unblock", *arguments]), at_most_one=True)
+
+
+async def _unblock_local(sessions: list[Session], arguments: Sequence[bytes]) -> bool:
     if len(arguments) > 2:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'unblock'. Try CLIENT HELP.")
     reason = arguments[1].lower() if len(arguments) == 2 else b"timeout"
     if reason not in (b"timeout", b"error"):
         raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     client = parse_int64(arguments[0])
-    blocked = next((each.blocked for each in _visible(session, "members") if each.id == client), None)
-    if blocked is None or blocked.cancelled:
-        return 0
+    session = next((each for each in sessions if each.id == client), None)
+    if session is None or (blocked := session.blocked) is None or blocked.cancelled:
+        return False
     blocked.cancel(CommandError("UNBLOCKED client unblocked via CLIENT UNBLOCK") if reason == b"error" else None)
     async with session.timeout(Status.OUTCOME_UNKNOWN):
         await blocked.ended.wait()
-    return int(not blocked.was_executed)
+    return not blocked.was_executed
 
 
 async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -44,6 +44,11 @@ class Command(NamedTuple):
     """Whether the command is allowed for a RESP2 client in subscriber mode."""
     group: bool = False
 
+    @property
+    def may_publish(self) -> bool:
+        """Whether the command runs a script that may publish messages."""
+        return self.name in ("eval", "evalsha")
+
     def after_name(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
         """Return the arguments after the one or two words of the name."""
         return arguments[1 + self.name.count("|") :]

@@ -60,7 +60,9 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
         result = error
         if arguments[0].lower() == b"select":
             _after_failed_select(session, arguments)
-    return NO_REPLY if skipped or session.replies_off else result
+    if skipped or session.replies_off:
+        result = NO_REPLY
+    return await session.share_subscriptions(result) if session.subscriptions_changed else result
 
 
 def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | None:
@@ -131,6 +133,8 @@ async def _execute_in_engine(session: Session, command: Command, arguments: list
     if blocking.may_block(command, arguments):
         return await blocking.execute(session, command, arguments)
     request = CommandRequest([arguments], session.require_db(), session.protocol)
+    if command.may_publish:
+        await session.order_script()
     if command.writes:
         return to_reply(await keeping_pops(session, request, session.write))
     return to_reply(await session.read(request, stale=session.stale))

@@ -18,6 +18,9 @@ MAX_WATCHED_BYTES = 64 << 20
 MAX_CHANNELS_BYTES = 8 << 20
 MAX_PATTERNS_BYTES = 256 << 10
 """Lower than for channels, because each pattern is compiled, and is tried on every message."""
+MAX_PEER_CHANNELS_BYTES = 64 << 20
+MAX_PEER_PATTERNS_BYTES = 1 << 20
+"""The channels and the patterns of one other node whose subscribers this node counts."""
 SUBSCRIPTION_BYTES = 64
 """The overhead counted for each subscription, in addition to its name."""
 MAX_PATTERN_BYTES = 2048

@@ -2,6 +2,7 @@
 
 EXEC sends the queued commands to the engine as one request, with the watched keys and the revisions at which they were
 watched. Session commands, such as PUBLISH, run after the transaction has committed. SELECT runs in both places.
+In a transaction with a script, the engine also executes PUBLISH, so that all messages keep their order.
 
 Clients send a whole transaction before they read a reply. So any command rejected between WATCH and EXEC makes EXEC
 fail.
@@ -15,7 +16,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 
-from fastkv._core.codes import MAX_KEY_BYTES, Status
+from fastkv._core.codes import EFFECTS_MIN_VERSION, MAX_KEY_BYTES, Status
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.arguments import parse_db
@@ -65,7 +66,8 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
         on_session = None
         if command.on_session is not None and (selects or not command.in_engine):
             on_session = partial(command.on_session, session, command.after_name(arguments))
-        session.queue.append(QueuedCommand(arguments if command.in_engine else None, on_session, command.writes))
+        for_engine, publish = arguments if command.in_engine else None, arguments if command.name == "publish" else None
+        session.queue.append(QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish))
     if selects:
         with suppress(CommandError):        # EXEC reports the error
             session.queued_db = parse_db(arguments[1], session.service.config.limits.databases)
@@ -159,11 +161,17 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.reset_transaction()
     if transaction_failed:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+    has_script = session.service.protocol_version >= EFFECTS_MIN_VERSION and any(each.is_script for each in queue)
+    if has_script:
+        queue = [_publish_in_engine(session, queued) for queued in queue]
+        await session.order_script()
     has_session_commands = any(queued.on_session for queued in queue)
     try:
         with session.shared_deadline():
             if has_session_commands:
                 await session.confirm_permissions()
+                if not has_script and any(queued.publish for queued in queue):
+                    await session.order_publish()
             encoded = await _run_in_engine(session, queue, watched)
     except CommandError as error:
         if error.code == Status.PRECONDITION_FAILED.name:
@@ -183,6 +191,13 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     finally:
         session.in_exec = False
     return replies
+
+
+def _publish_in_engine(session: Session, queued: QueuedCommand) -> QueuedCommand:
+    """Move a PUBLISH to the engine, unless the session must refuse its channel."""
+    if queued.publish is None or queued.publish[1] in session.clients.internal_channels:
+        return queued
+    return QueuedCommand(queued.publish, None, writes=True)
 
 
 async def _run_in_engine(session: Session, queue: Sequence[QueuedCommand], watched: dict[DbKey, int]) -> list[bytes]:

@@ -8,9 +8,9 @@ See `keyspace_notifications` for the channels that report changes to keys.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from itertools import islice
+from itertools import chain, islice
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import range_denied
@@ -59,17 +59,21 @@ async def _wait_for_links(session: Session) -> None:
 
 
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBLISH channel message: send a message to all nodes. Return the number of receivers on this node."""
+    """PUBLISH channel message: send a message to all nodes. Return the number of receivers."""
     channel, message = arguments
     if channel in session.clients.internal_channels:
         raise CommandError(f"ERR the channel {channel!r} is reserved for the nodes of the cluster; use another name")
     if not session.in_exec:     # EXEC confirms once for all its commands
         with session.shared_deadline():
+            await session.order_publish()
             await session.confirm_permissions()
             if session.service.should_delay_publish():      # last, because one read round releases many publishers
                 await _wait_for_links(session)
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
-    return session.clients.channels.publish(channel, message)
+    session.service.publish(channel, message, session.publish_after)
+    session.connection.published = True
+    clients = session.clients
+    return clients.channels.deliver_local(channel, message) + clients.counts.remote_receiver_count(channel)
 
 
 async def subscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -130,12 +134,12 @@ async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bo
 async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Reply:
     """Make `count` changes to the subscriptions and confirm each. If they are many, send the confirmations in chunks.
 
-    Nothing is awaited between a change and its confirmation, which no message may precede.
+    No message may precede the confirmation of its subscription. `dispatch` shares the changes whose reply it sends.
     """
     if count <= CHUNK_STEPS or session.in_exec or session.replies_off:
         return ReplySequence(changes)
     while session.id in session.clients.sessions and (chunk := ReplySequence(islice(changes, CHUNK_STEPS))):
-        session.connection.push(encode(chunk, session.protocol))
+        session.connection.push(encode(await session.share_subscriptions(chunk), session.protocol))
         await asyncio.sleep(0)
     return NO_REPLY
 
@@ -163,24 +167,43 @@ def _unsubscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) 
 
 
 async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBSUB CHANNELS [pattern]: list the channels that have a subscriber on this node."""
+    """PUBSUB CHANNELS [pattern]: list the channels that have a subscriber."""
     if len(arguments) > 1:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
     matches = glob(arguments[0] if arguments else b"*").fullmatch
-    names = session.clients.channels.names
-    return [name for name in names if _may_subscribe(session, name, by_pattern=False) and matches(name)]
+    remote = [peer.channels for peer in await session.clients.counts.fetch()]
+    return await _visible(session, [session.clients.channels.names, *remote], matches, by_pattern=False)
+
+
+async def _visible(
+    session: Session, nodes: Iterable[Iterable[bytes]], matches: Callable[[bytes], object], *, by_pattern: bool
+) -> list[bytes]:
+    """Return the distinct names of these nodes that match, and that the user may subscribe to."""
+    found: dict[bytes, None] = {}
+    for count, name in enumerate(list(chain.from_iterable(nodes)), start=1):
+        if count % CHUNK_ITEMS == 0:
+            await asyncio.sleep(0)
+        if matches(name) and _may_subscribe(session, name, by_pattern=by_pattern):
+            found[name] = None
+    return list(found)
 
 
 async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBSUB NUMSUB [channel …]: count the subscribers of each channel on this node."""
-    subscriber_count = session.clients.channels.subscriber_count
+    """PUBSUB NUMSUB [channel …]: count the subscribers of each channel."""
+    peers = await session.clients.counts.fetch()
+
+    def subscriber_count(name: bytes) -> int:
+        local = session.clients.channels.count(name, by_pattern=False)
+        return local + sum(peer.channels.get(name, 0) for peer in peers)
+
     counts = (subscriber_count(name) if _may_subscribe(session, name, by_pattern=False) else 0 for name in arguments)
     return [part for pair in zip(arguments, counts, strict=True) for part in pair]
 
 
 async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBSUB NUMPAT: count the patterns that have a subscriber on this node."""
-    return sum(_may_subscribe(session, name, by_pattern=True) for name in session.clients.channels.patterns)
+    """PUBSUB NUMPAT: count the patterns that have a subscriber."""
+    remote = [peer.patterns for peer in await session.clients.counts.fetch()]
+    return len(await _visible(session, [session.clients.channels.patterns, *remote], lambda _: True, by_pattern=True))
 
 
 COMMANDS = (

@@ -38,8 +38,9 @@ Subscribers = dict[Subscriber, None]
 class PubSubRegistry:
     """The channels and patterns that have subscribers on this node."""
 
-    def __init__(self, broadcast: Callable[[bytes, bytes], object]) -> None:
-        self._broadcast = broadcast
+    def __init__(self) -> None:
+        self.on_change: Callable[[bytes, bool], None] = lambda name, by_pattern: None
+        """Called when the number of subscribers of a channel or a pattern has changed."""
         self._by_channel: dict[bytes, Subscribers] = {}
         self._by_pattern: dict[bytes, tuple[re.Pattern[bytes], Subscribers]] = {}
         self._waiting: OrderedDict[Subscriber, list[bytes]] = OrderedDict()
@@ -52,6 +53,7 @@ class PubSubRegistry:
             self._by_pattern.setdefault(name, (glob(name), {}))[1][subscriber] = None
         else:
             self._by_channel.setdefault(name, {})[subscriber] = None
+        self.on_change(name, by_pattern)
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Remove a subscription, after sending the messages that were published before."""
@@ -61,11 +63,7 @@ class PubSubRegistry:
         del subscribers[subscriber]
         if not subscribers:
             del (self._by_pattern if by_pattern else self._by_channel)[name]
-
-    def publish(self, channel: bytes, message: bytes) -> int:
-        """Send a message to all nodes. Return the number of local receivers, as Redis Cluster does."""
-        self._broadcast(channel, message)
-        return self.deliver_local(channel, message)
+        self.on_change(name, by_pattern)
 
     def deliver_local(self, channel: bytes, message: bytes) -> int:
         """Send a message to the subscribers on this node, and return their number."""
@@ -116,9 +114,11 @@ class PubSubRegistry:
         """Return whether this node has any subscription."""
         return bool(self._by_channel or self._by_pattern)
 
-    def subscriber_count(self, channel: bytes) -> int:
-        """Return the number of subscribers of a channel, excluding pattern subscriptions."""
-        return len(self._by_channel.get(channel, {}))
+    def count(self, name: bytes, *, by_pattern: bool) -> int:
+        """Return the number of subscribers of exactly this channel or pattern."""
+        if by_pattern:
+            return len(self._by_pattern[name][1]) if name in self._by_pattern else 0
+        return len(self._by_channel.get(name, {}))
 
     @property
     def names(self) -> list[bytes]:

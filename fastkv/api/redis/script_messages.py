@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.subscriber_counts import SubscriberCounts
 from fastkv.service.interface import Service
 from fastkv.service.results import Failure
 
@@ -20,11 +22,11 @@ RETRY_S = 0.05
 class ScriptMessages:
     """Passes the messages of applied entries to this node's subscribers."""
 
-    def __init__(self, service: Service, channels: PubSubRegistry) -> None:
+    def __init__(self, service: Service, channels: PubSubRegistry, counts: SubscriberCounts) -> None:
         self._service, self._channels = service, channels
         self._started = False
         self._caught_up = asyncio.Event()
-        service.commands.connect_pubsub(self._deliver, channels.receiver_count, channels.has_subscribers)
+        service.commands.connect_pubsub(self._deliver, counts.receiver_count, channels.has_subscribers)
 
     async def skip_old(self) -> None:
         """Wait until this node has applied the entries from before its start. Call it before subscribing."""
@@ -49,4 +51,5 @@ class ScriptMessages:
 
     def _deliver(self, channel: bytes, message: bytes) -> None:
         if self._caught_up.is_set():
-            self._channels.deliver_local(channel, message)
+            deliver = partial(self._channels.deliver_local, channel, message)
+            self._service.held_messages.add_applied(deliver, len(channel) + len(message))

@@ -12,7 +12,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv.api.idle_connections import IdleConnections
-from fastkv.api.redis import multi, scans
+from fastkv.api.redis import client_commands, multi, scans
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
 from fastkv.api.redis.failover import FailoverMonitor
@@ -27,6 +27,7 @@ from fastkv.node import Node
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER, RequestMetrics
+from fastkv.wire.peer_clients import ClientCommand
 
 log = logging.getLogger(__name__)
 
@@ -69,6 +70,7 @@ class RedisServer:
         self._clients = ClientRegistry(service)
         self._clients.internal_channels[scans.CHANNEL] = partial(scans.remember_cursor, self._clients)
         self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
+        service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         self._failover = FailoverMonitor(service, self._clients.sessions.values(), self._disconnect)
         self._deliveries = PopDeliveries(service.commands.pop_recovery)
         self.idle = IdleConnections()

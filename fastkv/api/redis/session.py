@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
 import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
@@ -16,9 +17,10 @@ from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_
 from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
-from fastkv.api.redis.replies import CommandError, Reply
+from fastkv.api.redis.replies import CommandError, EncodedReply, Reply, ReplySequence
 from fastkv.api.redis.script_messages import ScriptMessages
 from fastkv.api.redis.service_call import call_service
+from fastkv.api.redis.subscriber_counts import SubscriberCounts
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
@@ -27,6 +29,7 @@ from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.redis_commands import BlockingRequest
+from fastkv.wire.peer_clients import DeliverMessages, PeerReply
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +41,10 @@ SessionHandler = Callable[["Session", Sequence[bytes]], Awaitable[Reply]]
 
 SHARING_MIN_VERSION = 6
 """Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
+CLIENT_ID_BITS = 52
+"""A process counts its client IDs from a random number of this size, so that no other process has the same IDs.
+JavaScript and Lua represent such numbers exactly.
+"""
 
 
 class Connection(Protocol):
@@ -48,6 +55,10 @@ class Connection(Protocol):
     """
     used_db: bool
     """Whether the client has selected a database or accessed a key."""
+    ran_script: bool
+    """Whether the client has run a script that may publish, and no PUBLISH since."""
+    published: bool
+    """Whether the client has sent PUBLISH, and no such script since."""
 
     def get_extra_info(self, name: str) -> Any:
         """Return the transport's `get_extra_info(name)`, or None once the connection is closed."""
@@ -97,6 +108,10 @@ class QueuedCommand(NamedTuple):
     on_session: Callable[[], Awaitable[Reply]] | None
     """What runs after the transaction has committed."""
     writes: bool
+    is_script: bool = False
+    """Whether it is a script that may publish."""
+    publish: list[bytes] | None = None
+    """The name and the arguments of a PUBLISH."""
 
 
 @dataclass(eq=False, slots=True)
@@ -131,7 +146,12 @@ class ClientRegistry:
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
         self.scan_cursors = ScanCursors()
-        self.channels = PubSubRegistry(service.publish)
+        self.channels = PubSubRegistry()
+        self.counts = SubscriberCounts(service.peers, self.channels)
+        service.peers.handlers[DeliverMessages] = self._on_deliver_messages
+        self.listing = asyncio.Lock()
+        """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
+        self._first_id = secrets.randbits(CLIENT_ID_BITS)
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """The handlers of channels that only nodes use."""
         self.fetch_scripts: Callable[[Sequence[bytes]], Awaitable[None]] | None = None
@@ -141,7 +161,7 @@ class ClientRegistry:
         self.stats_at_reset: dict[str, int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.blocked: set[BlockedCommand] = set()
-        self.script_messages = ScriptMessages(service, self.channels)
+        self.script_messages = ScriptMessages(service, self.channels, self.counts)
 
     def _on_published(self, channel: bytes, message: bytes) -> None:
         """Handle a message published on another node."""
@@ -151,6 +171,10 @@ class ClientRegistry:
         else:
             self.channels.deliver_local(channel, message)
 
+    async def _on_deliver_messages(self, peer: str, request: DeliverMessages) -> PeerReply:
+        await self.service.held_messages.wait_until_delivered()
+        return PeerReply()
+
     def share(self, channel: bytes, message: bytes) -> None:
         """Send a message on an internal channel, if all nodes understand it. It may be lost."""
         if self.service.protocol_version >= SHARING_MIN_VERSION:
@@ -159,7 +183,8 @@ class ClientRegistry:
     def add_session(self, connection: Connection) -> Session:
         """Create the session of a new connection."""
         self.total_connections += 1
-        session = self.sessions[self.total_connections] = Session(self, self.total_connections, connection)
+        session_id = self._first_id + self.total_connections
+        session = self.sessions[session_id] = Session(self, session_id, connection)
         return session
 
     def remove_session(self, session: Session) -> None:
@@ -203,6 +228,12 @@ class Session:
         """The subscriptions, each with its cleanup function; see `pubsub_registry` and `keyspace_notifications`."""
         self._subscribed_bytes = {False: 0, True: 0}
         """The bytes that channels (False) and patterns (True) count towards their limits."""
+        self.subscriptions_changed = False
+        """Whether the peers may not know of a change yet; see `share_subscriptions`."""
+        self._unconfirmed: bytearray | None = None
+        """The messages that wait while the peers learn of a change, because its confirmation must precede them."""
+        self.publish_after = 0
+        """The log index that a node must have applied before it delivers this client's messages."""
         self.reset()
 
     def reset(self) -> None:
@@ -327,6 +358,25 @@ class Session:
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
         return self.caller is not ANONYMOUS and not unusual and not self.db_unknown
 
+    # -- message order -----------------------------------------------------------------------------------------------
+    # PUBLISH sends its message over the peer links, and a script's messages travel in the log (docs/adr/0070).
+
+    async def order_publish(self) -> None:
+        """Make the next PUBLISH follow the messages of this client's earlier scripts, on every node."""
+        if self.connection.ran_script:
+            if self.connection.wrote:
+                await self.confirm_state()
+            self.publish_after = self.service.applied_index
+            async with self.timeout(Status.TIMEOUT):
+                await self.service.held_messages.wait_until_delivered()
+            self.connection.ran_script = False
+
+    async def order_script(self) -> None:
+        """Wait until the reachable nodes have delivered this client's earlier messages. Call it before a script."""
+        if self.connection.published:
+            await self.service.peers.ask_all(DeliverMessages())
+        self.connection.published, self.connection.ran_script = False, True
+
     # -- subscriptions -----------------------------------------------------------------------------------------------
 
     @property
@@ -356,6 +406,7 @@ class Session:
         (self.patterns if by_pattern else self.channels)[name] = end
         self._subscribed_bytes[by_pattern] += len(name) + SUBSCRIPTION_BYTES
         self.clients.channels.subscribe(self, name, by_pattern=by_pattern)
+        self.subscriptions_changed = True
 
     def unsubscribe(self, name: bytes, *, by_pattern: bool) -> None:
         """Unsubscribe from a channel or a pattern. Do nothing if not subscribed."""
@@ -363,8 +414,22 @@ class Session:
         if name in subscribed:
             self._subscribed_bytes[by_pattern] -= len(name) + SUBSCRIPTION_BYTES
             self.clients.channels.unsubscribe(self, name, by_pattern=by_pattern)
+            self.subscriptions_changed = True
             if (end := subscribed.pop(name)) is not None:
                 end()
+
+    async def share_subscriptions(self, confirmation: Reply) -> Reply:
+        """Wait until the reachable nodes count the changed subscriptions.
+
+        Return `confirmation`, followed by the messages that arrived meanwhile. The caller must send it immediately.
+        """
+        self.subscriptions_changed = False
+        messages = self._unconfirmed = bytearray()
+        try:
+            await self.clients.counts.share()
+        finally:
+            self._unconfirmed = None
+        return ReplySequence((confirmation, EncodedReply(messages))) if messages else confirmation
 
     def unsubscribe_all(self) -> None:
         """Unsubscribe from all channels and patterns."""
@@ -381,8 +446,10 @@ class Session:
     def push_message(self, message: bytes) -> None:
         """Send a pub/sub message. As in Redis, disconnect a slow client before its output exhausts the memory."""
         limit_bytes = self.service.config.limits.subscriber_bytes
-        if self.connection.unread > limit_bytes:
+        if self.connection.unread + len(self._unconfirmed or b"") > limit_bytes:
             self.drop_subscriber(f"its unread messages exceed limits.subscriber_bytes ({limit_bytes})")
+        elif self._unconfirmed is not None:
+            self._unconfirmed += message
         else:
             self.connection.push(message)
 

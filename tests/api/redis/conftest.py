@@ -24,7 +24,7 @@ class FakeConnection:
 
     def __init__(self) -> None:
         self.pushed = b""
-        self.closed = self.wrote = self.used_db = False
+        self.closed = self.wrote = self.used_db = self.ran_script = self.published = False
         self.unread = 0
 
     def get_extra_info(self, name: str) -> Any:

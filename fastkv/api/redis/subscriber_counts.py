@@ -1,0 +1,245 @@
+"""Counts the subscribers of the whole cluster (docs/adr/0070).
+
+Each node sends its counts to its peers, so PUBLISH, which must be fast and may run in a script, counts without asking.
+A peer's counts are ignored while it is not responsive, and discarded with its link. A new link starts with all counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections.abc import Iterable, Iterator
+from itertools import chain
+
+from fastkv._core.codes import Status
+from fastkv.api.redis.globs import glob, literal_prefix
+from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.pubsub_registry import PubSubRegistry
+from fastkv.service.chunked import CHUNK_STEPS
+from fastkv.service.peer_requests import PeerRequests
+from fastkv.wire.peer_clients import PeerReply, SubscriberCount, SyncCounts, UpdateCounts
+
+log = logging.getLogger(__name__)
+
+UPDATE_BYTES = 64 << 10
+"""An update takes no further name once it has this many bytes."""
+
+Subscription = tuple[bytes, bool]
+"""A name, and whether it is a pattern."""
+
+
+class PeerCounts:
+    """The subscriber counts that one peer has sent."""
+
+    def __init__(self, peer: str) -> None:
+        self._peer = peer
+        self.channels: dict[bytes, int] = {}
+        self.patterns: dict[bytes, int] = {}
+        self._prefixes: dict[bytes, bytes] = {}
+        self._compiled: dict[bytes, re.Pattern[bytes]] = {}
+        """The patterns whose prefix has matched a channel. Compiling all would block a node that gets many at once."""
+        self._free_bytes = {False: MAX_PEER_CHANNELS_BYTES, True: MAX_PEER_PATTERNS_BYTES}
+        self._warned = False
+
+    def update(self, name: bytes, subscribers: int, *, by_pattern: bool) -> None:
+        """Store a count, unless it is for a new name that exceeds the limit."""
+        counts, nbytes = self.patterns if by_pattern else self.channels, len(name) + SUBSCRIPTION_BYTES
+        if counts.pop(name, 0):
+            self._free_bytes[by_pattern] += nbytes
+            if by_pattern:
+                del self._prefixes[name]
+                self._compiled.pop(name, None)
+        if not subscribers:
+            return
+        if nbytes <= self._free_bytes[by_pattern]:
+            counts[name] = subscribers
+            self._free_bytes[by_pattern] -= nbytes
+            if by_pattern:
+                self._prefixes[name] = literal_prefix(name)
+        elif not self._warned:
+            self._warned = True
+            log.warning("not counting all subscribers of %s: it has too many channels or patterns", self._peer)
+
+    def receiver_count(self, channel: bytes) -> int:
+        """Return the number of subscriptions that match a channel."""
+        count = self.channels.get(channel, 0)
+        for pattern, prefix in self._prefixes.items():
+            if channel.startswith(prefix):
+                if pattern not in self._compiled:
+                    self._compiled[pattern] = glob(pattern)
+                if self._compiled[pattern].fullmatch(channel):
+                    count += self.patterns[pattern]
+        return count
+
+
+class CountSender:
+    """Keeps one peer's copy of this node's counts current.
+
+    One update is in flight at a time, and is repeated until the peer acknowledges it. It has counts, not differences,
+    so a repetition is harmless. Changes meanwhile are collected for the next pass.
+    """
+
+    def __init__(self, peer: str, requests: PeerRequests, local: PubSubRegistry) -> None:
+        self._peer, self._requests, self._local = peer, requests, local
+        self._changed: set[Subscription] | None = None
+        """What the next pass sends; None for all subscriptions."""
+        self._changed_bytes = 0
+        self._next_waiters: list[asyncio.Event] = []
+        self._waiters: list[asyncio.Event] = []
+        """Set after the next pass, and after the current one."""
+        self._task: asyncio.Task[None] | None = requests.spawn(self._run())
+
+    def add_change(self, name: bytes, *, by_pattern: bool) -> None:
+        """Schedule an update of one count."""
+        if self._changed is not None and (name, by_pattern) not in self._changed:
+            self._changed.add((name, by_pattern))
+            self._changed_bytes += len(name) + SUBSCRIPTION_BYTES
+            if self._changed_bytes > MAX_PEER_CHANNELS_BYTES:       # the peer has long been silent
+                self._changed = None
+        if self._task is None:
+            self._task = self._requests.spawn(self._run())
+
+    def restart(self) -> None:
+        """Send all counts, without waiting for the update in flight."""
+        if self._task is not None:
+            self._task.cancel()
+        self._changed, self._task = None, self._requests.spawn(self._run())
+
+    def stop(self) -> None:
+        """Stop sending."""
+        if self._task is not None:
+            self._task.cancel()
+        self._task = None
+        self._release_all()
+
+    async def wait(self) -> None:
+        """Wait until the peer has the current counts, or has failed to acknowledge an update in time."""
+        if self._task is not None:
+            event = asyncio.Event()
+            (self._waiters if self._is_clean() else self._next_waiters).append(event)
+            await event.wait()
+
+    def _is_clean(self) -> bool:
+        return self._changed is not None and not self._changed
+
+    async def _run(self) -> None:
+        while not self._is_clean():
+            changed, self._changed, self._changed_bytes = self._changed, set(), 0
+            self._waiters, self._next_waiters = self._waiters + self._next_waiters, []
+            if await self._send_pass(changed):
+                _release(self._waiters)
+            else:
+                self._changed = None
+        self._task = None
+
+    async def _send_pass(self, changed: set[Subscription] | None) -> bool:
+        """Send these counts, or all. Return False if the peer has discarded the earlier ones."""
+        local, replace = self._local, changed is None
+        subscriptions: Iterable[Subscription] = changed or chain(
+            ((name, False) for name in local.names), ((name, True) for name in local.patterns)
+        )
+        for chunk in _split(subscriptions):
+            counts = [SubscriberCount(name, local.count(name, by_pattern=kind), kind) for name, kind in chunk]
+            while (reply := await self._requests.ask(self._peer, UpdateCounts(replace, counts))) is None:
+                self._release_all()
+                if self._peer not in self._requests.linked:
+                    return True         # a new link gets a new sender
+            if reply.status != Status.OK:
+                return False
+            replace = False
+        return True
+
+    def _release_all(self) -> None:
+        _release(self._waiters)
+        _release(self._next_waiters)
+
+
+def _release(waiters: list[asyncio.Event]) -> None:
+    while waiters:
+        waiters.pop().set()
+
+
+def _split(subscriptions: Iterable[Subscription]) -> Iterator[list[Subscription]]:
+    """Yield the subscriptions of each update. There is at least one update, which may be empty."""
+    chunk: list[Subscription] = []
+    nbytes = 0
+    for subscription in subscriptions:
+        if len(chunk) == CHUNK_STEPS or (chunk and nbytes + len(subscription[0]) > UPDATE_BYTES):
+            yield chunk
+            chunk, nbytes = [], 0
+        chunk.append(subscription)
+        nbytes += len(subscription[0])
+    yield chunk
+
+
+class SubscriberCounts:
+    """The subscriptions of this node and of its reachable peers."""
+
+    def __init__(self, requests: PeerRequests, local: PubSubRegistry) -> None:
+        self._requests, self._local = requests, local
+        self._senders: dict[str, CountSender] = {}
+        self._received: dict[str, PeerCounts] = {}
+        local.on_change = self._on_change
+        requests.on_link_changed = self._on_link_changed
+        requests.handlers[UpdateCounts] = self._on_update
+        requests.handlers[SyncCounts] = self._on_sync
+
+    def receiver_count(self, channel: bytes) -> int:
+        """Return the number of subscriptions in the whole cluster that match a channel."""
+        return self._local.receiver_count(channel) + self.remote_receiver_count(channel)
+
+    def remote_receiver_count(self, channel: bytes) -> int:
+        """Return the number of subscriptions on other nodes that match a channel."""
+        total = 0
+        for peer, counts in self._received.items():
+            if (count := counts.receiver_count(channel)) and self._requests.is_responsive(peer):
+                total += count
+        return total
+
+    async def share(self) -> None:
+        """Wait until the reachable peers count this node's current subscriptions."""
+        is_responsive = self._requests.is_responsive
+        await asyncio.gather(*(sender.wait() for peer, sender in self._senders.items() if is_responsive(peer)))
+
+    async def fetch(self) -> list[PeerCounts]:
+        """Return the current counts of the reachable peers.
+
+        The stored counts may be out of date if this node has just started or resumed, so each peer confirms them.
+        """
+        await asyncio.gather(*map(self._sync, self._requests.reachable))
+        return [self._received[peer] for peer in self._requests.reachable if peer in self._received]
+
+    async def _sync(self, peer: str) -> None:
+        await self._requests.ask(peer, SyncCounts(resend=peer not in self._received))
+
+    def _on_change(self, name: bytes, by_pattern: bool) -> None:
+        for sender in self._senders.values():
+            sender.add_change(name, by_pattern=by_pattern)
+
+    def _on_link_changed(self, peer: str) -> None:
+        linked = self._requests.linked
+        for each in {peer, *(self._senders.keys() - linked)}:      # the link to a removed member ends without notice
+            self._received.pop(each, None)
+            if each in self._senders:
+                self._senders.pop(each).stop()
+        if peer in linked:
+            self._senders[peer] = CountSender(peer, self._requests, self._local)
+            self._requests.spawn(self._sync(peer))
+
+    async def _on_update(self, peer: str, request: UpdateCounts) -> PeerReply:
+        if request.replace:
+            self._received[peer] = PeerCounts(peer)
+        counts = self._received.get(peer)
+        if counts is None:
+            return PeerReply(Status.KEY_NOT_FOUND)
+        for name, subscribers, by_pattern in request.counts:
+            counts.update(name, subscribers, by_pattern=by_pattern)
+        return PeerReply()
+
+    async def _on_sync(self, peer: str, request: SyncCounts) -> PeerReply:
+        if (sender := self._senders.get(peer)) is not None:
+            if request.resend:
+                sender.restart()
+            await sender.wait()
+        return PeerReply()

@@ -1,0 +1,109 @@
+"""Requests to other nodes about their Redis clients. They bypass the log, so they need no leader (docs/adr/0070).
+
+A request is sent once. A peer is skipped if it has no link, runs an older release, or has stopped answering pings.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Protocol
+
+from fastkv._core.codes import CLIENTS_MIN_VERSION
+from fastkv.wire.peer_clients import PeerReply, PeerRequest, decode_request, encode_reply, encode_request
+
+log = logging.getLogger(__name__)
+
+WAIT_STEP_S = 0.25
+WAIT_STEPS = 4
+"""A reply is awaited in several steps, so that a stall of this node does not count against the peer."""
+
+
+class Links(Protocol):
+    """The links to the other nodes. Implemented by `server.peer_link.PeerLinks`, which documents the methods."""
+
+    def send(self, node_id: str, frame: bytes) -> bool: ...
+    def linked_with(self, version: int) -> list[str]: ...
+    def is_responsive(self, node_id: str) -> bool: ...
+
+
+class PeerRequests:
+    """Sends this node's requests, and passes those of its peers to `handlers`. `wake` makes the links flush."""
+
+    def __init__(self, links: Links | None, wake: Callable[[], object]) -> None:
+        self._links, self._wake = links, wake
+        self.handlers: dict[type[PeerRequest], Callable[[str, Any], Awaitable[PeerReply]]] = {}
+        """The handler of each type of request. It receives the sender's node ID and the request."""
+        self.on_link_changed: Callable[[str], None] = lambda peer: None
+        """Called after the link to a peer has come up or gone down."""
+        self._last_id = secrets.randbits(62)       # a late reply to an earlier process must match nothing
+        self._replies: dict[tuple[str, int], asyncio.Future[PeerReply]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def linked(self) -> list[str]:
+        """The peers that have a link and support these requests."""
+        return [] if self._links is None else self._links.linked_with(CLIENTS_MIN_VERSION)
+
+    @property
+    def reachable(self) -> list[str]:
+        """The linked peers that are responsive."""
+        return [peer for peer in self.linked if self.is_responsive(peer)]
+
+    def is_responsive(self, peer: str) -> bool:
+        """Return whether a peer has a link and answers pings."""
+        return self._links is not None and self._links.is_responsive(peer)
+
+    async def ask(self, peer: str, request: PeerRequest) -> PeerReply | None:
+        """Send a request to a linked peer. Return None if no reply arrives within a second, or the link breaks."""
+        self._last_id += 1
+        key = (peer, self._last_id)
+        if not self._send(peer, encode_request(self._last_id, request)):
+            return None
+        reply = self._replies[key] = asyncio.get_running_loop().create_future()
+        try:
+            for _ in range(WAIT_STEPS):
+                await asyncio.wait([reply], timeout=WAIT_STEP_S)
+                if reply.done() or peer not in self.linked:
+                    break
+        finally:
+            del self._replies[key]
+        return reply.result() if reply.done() else None
+
+    async def ask_all(self, request: PeerRequest) -> dict[str, PeerReply | None]:
+        """Send a request to all reachable peers, and return the result of `ask` for each."""
+        peers = self.reachable
+        return dict(zip(peers, await asyncio.gather(*(self.ask(peer, request) for peer in peers)), strict=True))
+
+    def receive_request(self, peer: str, kind: int, request_id: int, body: bytes) -> None:
+        """Handle a CLIENTS frame. Raise ValueError if it is invalid."""
+        self.spawn(self._answer(peer, request_id, decode_request(kind, body)))
+
+    def receive_reply(self, peer: str, status: int, request_id: int, body: bytes) -> None:
+        """Handle a CLIENTS_REPLY frame."""
+        reply = self._replies.get((peer, request_id))
+        if reply is not None and not reply.done():
+            reply.set_result(PeerReply(status, body))
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `work` in the background, and log its exception if it raises one."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._finish)
+        return task
+
+    def _finish(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("internal error in a request between nodes about Redis clients", exc_info=error)
+
+    async def _answer(self, peer: str, request_id: int, request: PeerRequest) -> None:
+        reply = await self.handlers[type(request)](peer, request)
+        if peer in self.linked:
+            self._send(peer, encode_reply(request_id, reply))
+
+    def _send(self, peer: str, frame: bytes) -> bool:
+        self._wake()
+        return self._links is not None and self._links.send(peer, frame)

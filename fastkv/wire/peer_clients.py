@@ -1,0 +1,104 @@
+"""Encodes and decodes CLIENTS and CLIENTS_REPLY, the frames between nodes about their Redis clients."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from fastkv._core.codes import Opcode, Status
+from fastkv._core.frontend.frames import encode_frame
+
+_UPDATE, _SYNC, _DELIVER, _COMMAND = 1, 2, 3, 4
+_ITEM = struct.Struct("<IIB")
+"""The length of the name that follows, a count and a flag."""
+
+
+class SubscriberCount(NamedTuple):
+    """The number of subscribers of a channel or a pattern on one node."""
+
+    name: bytes
+    subscribers: int
+    by_pattern: bool
+
+
+class UpdateCounts(NamedTuple):
+    """Store these counts of the sender's subscribers. With `replace`, discard the sender's other counts."""
+
+    replace: bool
+    counts: list[SubscriberCount]
+
+
+class SyncCounts(NamedTuple):
+    """Reply once the sender has the receiver's current counts. With `resend`, the sender has none."""
+
+    resend: bool
+
+
+class DeliverMessages(NamedTuple):
+    """Reply once the earlier PUBLISH frames of this link have been passed to their subscribers."""
+
+
+class ClientCommand(NamedTuple):
+    """Execute a subcommand of CLIENT on the connections of `user`, or on all if that is empty."""
+
+    user: bytes
+    arguments: list[bytes]
+
+
+PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand
+
+
+class PeerReply(NamedTuple):
+    """The status and the body of a CLIENTS_REPLY."""
+
+    status: int = Status.OK
+    body: bytes = b""
+
+
+def encode_request(request_id: int, request: PeerRequest) -> bytes:
+    """Encode a CLIENTS frame."""
+    items: Iterable[tuple[bytes, int, bool]] = ()
+    if isinstance(request, UpdateCounts):
+        kind, flag, items = _UPDATE, request.replace, request.counts
+    elif isinstance(request, SyncCounts):
+        kind, flag = _SYNC, request.resend
+    elif isinstance(request, ClientCommand):
+        kind, flag, items = _COMMAND, False, ((word, 0, False) for word in (request.user, *request.arguments))
+    else:
+        kind, flag = _DELIVER, False
+    parts = (_ITEM.pack(len(name), count, by_pattern) + name for name, count, by_pattern in items)
+    return encode_frame(Opcode.CLIENTS, 0, kind, request_id, b"".join([bytes([flag]), *parts]))
+
+
+def decode_request(kind: int, body: bytes) -> PeerRequest:
+    """Decode the `code` and the body of a CLIENTS frame. Raise ValueError if they are invalid."""
+    if body[:1] not in (b"\0", b"\1"):
+        raise ValueError("invalid CLIENTS body: the first byte must be 0 or 1")
+    flag, items = bool(body[0]), list(_decode_items(body))
+    if kind == _UPDATE:
+        return UpdateCounts(flag, items)
+    if kind == _SYNC and not items:
+        return SyncCounts(flag)
+    if kind == _DELIVER and not items:
+        return DeliverMessages()
+    if kind == _COMMAND and len(items) > 1:
+        return ClientCommand(items[0].name, [item.name for item in items[1:]])
+    raise ValueError(f"invalid CLIENTS frame: kind {kind} with {len(items)} items")
+
+
+def _decode_items(body: bytes) -> Iterator[SubscriberCount]:
+    at = 1
+    while at < len(body):
+        if at + _ITEM.size > len(body):
+            raise ValueError(f"invalid CLIENTS body of {len(body)} bytes: truncated item")
+        nbytes, count, by_pattern = _ITEM.unpack_from(body, at)
+        at += _ITEM.size + nbytes
+        if at > len(body):
+            raise ValueError(f"invalid CLIENTS body of {len(body)} bytes: truncated name")
+        yield SubscriberCount(body[at - nbytes : at], count, bool(by_pattern))
+
+
+def encode_reply(request_id: int, reply: PeerReply) -> bytes:
+    """Encode a CLIENTS_REPLY frame."""
+    return encode_frame(Opcode.CLIENTS_REPLY, 0, reply.status, request_id, reply.body)

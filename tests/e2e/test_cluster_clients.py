@@ -1,0 +1,244 @@
+"""Subscriber counts, CLIENT LIST and the order of a connection's messages cover all nodes."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+from fastkv._core.codes import CLIENTS_MIN_VERSION
+from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
+from tests.e2e.test_permissions_on_followers import add_user, as_redis, change, disposable  # noqa: F401
+
+pytestmark = pytest.mark.e2e
+
+PUBLISH = "return redis.call('publish', ARGV[1], ARGV[2])"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as started:
+        yield started
+
+
+def client(node: Node, name: str | None = None) -> redis.Redis:
+    """Return a client with one connection, which repeats no command."""
+    return redis.Redis("127.0.0.1", node.raft_port, socket_timeout=60, client_name=name, retry=None, max_connections=1)
+
+
+def ask(node: Node, *command: object) -> Any:
+    with client(node) as connection:
+        return connection.execute_command(*command)
+
+
+def numsub(node: Node, channel: str) -> int:
+    with client(node) as connection:
+        return connection.pubsub_numsub(channel)[0][1]
+
+
+def names(connection: redis.Redis) -> list[str]:
+    return sorted(each["name"] for each in connection.client_list() if each["name"])
+
+
+@contextmanager
+def subscribed(connection: redis.Redis, *channels: str, kind: str = "subscribe") -> Iterator[Any]:
+    with connection, connection.pubsub() as subscriber:
+        getattr(subscriber, kind)(*channels)
+        assert [subscriber.get_message(timeout=60)["type"] for _ in channels] == [kind] * len(channels)
+        yield subscriber
+
+
+def take(subscriber: Any, count: int) -> list[int]:
+    return [int(subscriber.get_message(timeout=60)["data"]) for _ in range(count)]
+
+
+def test_every_node_counts_all_subscribers(cluster: Cluster) -> None:
+    with ExitStack() as stack:
+        for node in cluster:
+            stack.enter_context(subscribed(client(node), "room", f"room:{node.node_id}"))
+            stack.enter_context(subscribed(client(node), "ro?m", f"{node.node_id}*", kind="psubscribe"))
+        for node in cluster:
+            with client(node) as connection:
+                assert connection.publish("room", "") == 6
+                assert connection.publish("roof", "") == 0
+                assert connection.eval(PUBLISH, 0, "room", "") == 6
+                assert connection.pipeline().set("k", 1).publish("room", "").execute() == [True, 6]
+                assert connection.pipeline().eval(PUBLISH, 0, "roam", "").publish("room", "").execute() == [3, 6]
+                assert connection.pubsub_numsub("room", "room:node-2") == [(b"room", 3), (b"room:node-2", 1)]
+                assert connection.pubsub_numpat() == 4
+                assert sorted(connection.pubsub_channels("r*[m3]")) == [b"room", b"room:node-3"]
+    for node in cluster:
+        eventually(lambda at=node: ask(at, "PUBLISH", "room", "") == 0, within_s=60, what="no subscribers")
+
+
+def test_a_confirmed_change_counts_immediately(cluster: Cluster) -> None:
+    first, second = cluster.followers()
+    with client(first) as connection, connection.pubsub() as subscriber, client(second) as publisher:
+        for number in range(50):
+            subscriber.subscribe(f"once:{number}")
+            assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+            assert publisher.publish(f"once:{number}", number) == 1
+            assert take(subscriber, 1) == [number]
+            subscriber.unsubscribe()
+            assert subscriber.get_message(timeout=60)["type"] == "unsubscribe"
+            assert publisher.publish(f"once:{number}", number) == 0
+
+
+def test_a_counted_subscriber_receives_the_message_after_its_confirmation(cluster: Cluster) -> None:
+    leader, (follower, slow) = cluster.leader(), cluster.followers()
+    with client(follower) as connection, connection.pubsub() as subscriber, client(leader) as publisher:
+        with paused(slow):      # the confirmation waits for this node
+            subscriber.subscribe("counted")
+            eventually(lambda: publisher.publish("counted", 7), within_s=60, what="a subscriber")
+        assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+        assert take(subscriber, 1) == [7]
+
+
+def test_clients_of_other_nodes_are_listed_unblocked_and_killed(cluster: Cluster) -> None:
+    with ExitStack() as stack, ThreadPoolExecutor() as threads:
+        first, second, third = clients = [stack.enter_context(client(node, node.node_id)) for node in cluster]
+        ids = [each.client_id() for each in clients]
+        assert len(set(ids)) == 3
+        assert max(ids) < 2**53
+        assert [names(each) for each in clients] == [list(cluster.nodes)] * 3
+        assert [each["name"] for each in first.client_list(client_id=[str(ids[2])])] == ["node-3"]
+
+        popped = threads.submit(second.blpop, "jobs", 50)
+        eventually(lambda: first.client_list(client_id=[str(ids[1])])[0]["flags"] == "b", within_s=60, what="BLPOP")
+        assert [first.client_unblock(ids[1]), popped.result(), first.client_unblock(ids[1])] == [True, None, False]
+
+        assert first.client_kill_filter(_id=str(ids[1])) == 1
+        assert first.client_kill(third.client_info()["addr"])
+        eventually(lambda: names(first) == ["node-1"], within_s=60, what="closed connections")
+        assert first.client_kill_filter(_id=str(ids[1])) == 0
+
+
+def publish_in_every_way(publisher: redis.Redis, channel: str) -> int:
+    """Publish ascending numbers, with each way directly after each other way. Return how many."""
+    numbers = itertools.count()
+    name = publisher.script_load(PUBLISH)
+
+    def mixed(*, transaction: bool) -> None:
+        commands = publisher.pipeline(transaction=transaction).publish(channel, next(numbers))
+        commands.eval(PUBLISH, 0, channel, next(numbers)).publish(channel, next(numbers)).execute()
+
+    ways = [
+        lambda: publisher.publish(channel, next(numbers)),
+        lambda: publisher.eval(PUBLISH, 0, channel, next(numbers)),
+        lambda: publisher.evalsha(name, 0, channel, next(numbers)),
+        lambda: publisher.pipeline().set(channel, 1).publish(channel, next(numbers)).execute(),
+        lambda: publisher.pipeline().eval(PUBLISH, 0, channel, next(numbers)).execute(),
+        lambda: mixed(transaction=True),
+        lambda: mixed(transaction=False),
+    ]
+    for first, second in itertools.product(ways, repeat=2):
+        first()
+        second()
+    return next(numbers)
+
+
+def test_the_messages_of_a_connection_keep_their_order(cluster: Cluster) -> None:
+    with ExitStack() as stack:
+        subscribers = [stack.enter_context(subscribed(client(node), "order")) for node in cluster]
+        for node in cluster.leader(), cluster.followers()[0]:
+            count = publish_in_every_way(stack.enter_context(client(node)), "order")
+            assert [take(each, count) for each in subscribers] == [list(range(count))] * 3
+
+
+@pytest.mark.long
+def test_the_order_holds_with_authentication(disposable: Cluster) -> None:  # noqa: F811
+    change(disposable, set="role", name="a", read=["a/*"], write=["a/*"])
+    add_user(disposable, "a", "a")
+    first, second = disposable.followers()
+    with ExitStack() as stack:
+        subscribers = [stack.enter_context(subscribed(as_redis(node, "a"), "a/order")) for node in disposable]
+        publisher = stack.enter_context(as_redis(first, "a"))
+        count = publish_in_every_way(publisher, "a/order")
+        assert [take(each, count) for each in subscribers] == [list(range(count))] * 3
+        with paused(second):
+            publisher.publish("a/order", 0)
+            publisher.eval(PUBLISH, 0, "a/order", 1)
+            publisher.publish("a/order", 2)
+        assert [take(each, 3) for each in subscribers] == [[0, 1, 2]] * 3
+
+
+@pytest.mark.long
+def test_users_see_and_kill_only_their_own_on_other_nodes(disposable: Cluster) -> None:  # noqa: F811
+    for name in "ab":
+        change(disposable, set="role", name=name, read=[f"{name}/*"], write=[f"{name}/*"])
+        add_user(disposable, name, name)
+    here, there = disposable.followers()
+    with ExitStack() as stack:
+        for name in "ab":
+            stack.enter_context(subscribed(as_redis(there, name), f"{name}/news"))
+            stack.enter_context(subscribed(as_redis(there, name), f"{name}/*", kind="psubscribe"))
+        a, b = (stack.enter_context(as_redis(here, name)) for name in "ab")
+        assert a.pubsub_channels() == [b"a/news"]
+        assert a.pubsub_numsub("a/news", "b/news") == [(b"a/news", 1), (b"b/news", 0)]
+        assert a.pubsub_numpat() == 1
+        assert [each["user"] for each in a.client_list()] == ["a"] * 3
+        assert a.client_kill_filter(user="b") == 0
+        assert a.client_kill_filter(_type="pubsub") == 2
+        assert [each["user"] for each in b.client_list()] == ["b"] * 3
+        change(disposable, set="role", name="a", read=["a/*"], write=[], rights=["members"])
+        assert a.client_kill_filter(user="b") == 3
+
+
+@pytest.mark.long
+def test_a_paused_node_is_skipped_and_then_catches_up(cluster: Cluster) -> None:
+    leader, (follower, slow) = cluster.leader(), cluster.followers()
+    with ExitStack() as stack:
+        stack.enter_context(subscribed(client(slow, "slow"), "pause"))
+        observer = stack.enter_context(client(follower, "observer"))
+        with paused(slow):
+            for _ in range(3):
+                stack.enter_context(subscribed(client(leader), "pause"))
+            eventually(lambda: observer.publish("pause", 0) == 3, within_s=60, what="the paused node to be skipped")
+            assert [numsub(follower, "pause"), names(observer)] == [3, ["observer"]]
+            assert observer.eval("return 1", 0) == 1
+        assert numsub(slow, "pause") == 4
+        eventually(lambda: observer.publish("pause", 0) == 4, within_s=60, what="the resumed node to count")
+
+
+@pytest.mark.long
+def test_a_restarted_node_loses_its_subscribers_and_counts_the_others(cluster: Cluster) -> None:
+    leader, (follower, victim) = cluster.leader(), cluster.followers()
+    many = [f"many:{number}" for number in range(3000)]
+    with subscribed(client(follower), "restart", *many), subscribed(client(victim, "victim"), "restart"):
+        assert ask(leader, "PUBLISH", "restart", 0) == 2
+        victim.kill()
+        with client(leader) as observer:
+            assert [numsub(leader, "restart"), observer.publish("restart", 0), names(observer)] == [1, 1, []]
+        victim.start()
+        cluster.leader()
+        eventually(lambda: ask(victim, "PUBLISH", many[-1], 0) == 1, within_s=60, what="the counts")
+        with client(victim) as observer:
+            assert len(observer.pubsub_channels("many:*")) == len(many)
+        assert [numsub(node, "restart") for node in cluster] == [1] * 3
+
+
+@pytest.mark.long
+def test_nodes_count_each_other_as_they_are_upgraded(tmp_path: Path) -> None:
+    with closing(Cluster(tmp_path)) as cluster, ExitStack() as stack:
+        for node in cluster:
+            node.start(environment={"KV_PROTOCOL_VERSION": str(CLIENTS_MIN_VERSION - 1)})
+        cluster.leader()
+        upgraded: list[Node] = []
+        for node in cluster:
+            node.stop()
+            node.start()
+            cluster.leader()
+            upgraded.append(node)
+            stack.enter_context(subscribed(client(node), "upgrade"))
+            expected = [len(upgraded) if each in upgraded else 0 for each in cluster]
+            eventually(
+                lambda counts=expected: [numsub(each, "upgrade") for each in cluster] == counts,
+                within_s=60, what=f"the counts {expected}",
+            )  # fmt: skip
+        assert not [node.node_id for node in cluster if "closing the link" in node.log_text()]
