@@ -135,6 +135,11 @@ class ServerSettings:
             read=_read_advertised_url,
         ),
     )
+    tcp_keepalive_s: int = integer(
+        30, "s", 0, 32_767,
+        "How long a connection may be silent before the node probes it. If the client's machine answers no probe for "
+        "as long again, the connection is closed, which cancels its blocked command. 0: no probes.",
+    )
     redis_reads: str = setting(
         "linearizable",
         Rule(

@@ -29,6 +29,7 @@ ACCEPT_RETRY_DELAY_S = 0.1
 """How long to pause after `accept` fails, typically because the process has run out of file descriptors."""
 IDLE_RELOAD_INTERVAL_S = 10.0
 """How often certificates are checked without new connections, so that metrics and health reflect a renewal."""
+KEEPALIVE_PROBES = 3
 DRAIN_BYTES = 1 << 16
 """How much to read from a rejected connection: closing with unread data would make the kernel drop the response."""
 
@@ -57,15 +58,19 @@ async def listen(
     certificates: Certificates | None = None,
     plaintext: ProtocolFactory | None = None,
     refusal: Callable[[bytes], bytes] = lambda _: b"",
+    keepalive_s: int = 0,
 ) -> Listener:
     """Accept connections, creating a protocol for each with `factory`. Raise OSError if the port is in use.
 
     With `certificates`, `factory` serves TLS connections and `plaintext` serves the others. Without `plaintext`, a
-    plaintext connection is sent `refusal(received_bytes)` and closed.
+    plaintext connection is sent `refusal(received_bytes)` and closed. With `keepalive_s`, the kernel closes a
+    connection whose other end has been gone for about twice that time.
     """
     loop = asyncio.get_running_loop()
     if certificates is None:
-        return await loop.create_server(factory, hosts, port, backlog=BACKLOG)
+        server = await loop.create_server(factory, hosts, port, backlog=BACKLOG)
+        _set_keepalive(server.sockets, keepalive_s)
+        return server
     found = [await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE) for host in hosts]
     sockets: list[socket.socket] = []
     try:
@@ -75,7 +80,17 @@ async def listen(
         for each in sockets:
             each.close()
         raise
+    _set_keepalive(sockets, keepalive_s)
     return TlsListener(sockets, factory, certificates, plaintext=plaintext, refusal=refusal)
+
+
+def _set_keepalive(listening: Sequence[Any], idle_s: int) -> None:
+    """Enable TCP keepalive, unless `idle_s` is 0. Accepted connections inherit it from their listening socket."""
+    for each in listening if idle_s else ():
+        each.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
+        each.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, idle_s // KEEPALIVE_PROBES))
+        each.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
+        each.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
 class TlsListener:

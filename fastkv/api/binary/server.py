@@ -125,7 +125,7 @@ class BinaryServer:
         self._server = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
-            refusal=_tls_required_error,
+            refusal=_tls_required_error, keepalive_s=self._config.server.tcp_keepalive_s,
         )  # fmt: skip
 
     def drop_removed(self) -> None:

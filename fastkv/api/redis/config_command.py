@@ -35,6 +35,7 @@ def _values(session: Session) -> Mapping[str, object]:
         "proto-max-bulk-len": limits.value_bytes,
         "save": "",
         "stream-node-max-entries": 100,
+        "tcp-keepalive": session.service.config.server.tcp_keepalive_s,
         "timeout": 0,
     }
 

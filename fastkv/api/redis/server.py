@@ -92,7 +92,7 @@ class RedisServer:
         listener = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
-            refusal=lambda _: TLS_REQUIRED_REPLY,
+            refusal=lambda _: TLS_REQUIRED_REPLY, keepalive_s=self._config.server.tcp_keepalive_s,
         )  # fmt: skip
         self._listeners.append(listener)
 
