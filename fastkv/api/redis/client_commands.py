@@ -121,11 +121,6 @@ def _count_affected(replies: dict[str, PeerReply | None], *, at_most_one: bool) 
     return count
 
 
-async def _confirm_permissions(session: Session) -> None:
-    if not session.in_exec:     # EXEC confirms once for all its commands
-        await session.confirm_permissions()
-
-
 async def client_id(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT ID."""
     return session.id
@@ -192,7 +187,7 @@ def _of_type(kind: bytes) -> Callable[[Session], bool]:
 
 async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT KILL host:port | filter value …: close the connections that match all filters, on all nodes."""
-    await _confirm_permissions(session)
+    await session.confirm_permissions()
     killed = _kill_local(_visible(session, "members"), arguments, session)
     at_most_one = len(arguments) == 1 or any(name.lower() in (b"id", b"addr") for name in arguments[::2])
     if not (killed and at_most_one):
@@ -262,7 +257,7 @@ def _with_address(end: str, address: bytes) -> Callable[[Session], bool]:
 
 async def unblock(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT UNBLOCK id [TIMEOUT|ERROR]: end a client's blocked command. Return 1 if it had one, otherwise 0."""
-    await _confirm_permissions(session)
+    await session.confirm_permissions()
     if await _unblock_local(_visible(session, "members"), arguments):
         return 1
     if parse_int64(arguments[0]) in session.clients.sessions:

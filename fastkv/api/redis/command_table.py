@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from fastkv._core.redis import command_table, commands
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis.replies import CommandError, printable
-from fastkv.api.redis.session import SessionHandler
+from fastkv.api.redis.replies import CommandError, Reply, printable
+from fastkv.api.redis.session import Session, SessionHandler
 
 
 class Command(NamedTuple):
@@ -40,6 +40,8 @@ class Command(NamedTuple):
     """Whether the command is rejected after MULTI because it cannot be part of a transaction."""
     requires_auth: bool = True
     """Whether the client must be authenticated, if the node requires authentication."""
+    permission: str = ""
+    """The administrative permission that a session command requires, from `kv.auth.RIGHTS`."""
     while_subscribed: bool = False
     """Whether the command is allowed for a RESP2 client in subscriber mode."""
     group: bool = False
@@ -52,6 +54,14 @@ class Command(NamedTuple):
     def after_name(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
         """Return the arguments after the one or two words of the name."""
         return arguments[1 + self.name.count("|") :]
+
+    async def run(self, session: Session, arguments: Sequence[bytes]) -> Reply:
+        """Check the permission and call `on_session`. `arguments` starts with the name."""
+        assert self.on_session is not None, "called only for a session command"
+        if self.permission:
+            await session.confirm_permissions()
+            session.require_permission(self.permission)
+        return await self.on_session(session, self.after_name(arguments))
 
     def accepts_count(self, count: int) -> bool:
         """Return whether the command accepts `count` arguments, including its name."""

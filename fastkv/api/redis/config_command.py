@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from fastkv._core.codes import Status
-from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.workspace import MAX_REQUEST_S
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.info import counters
 from fastkv.api.redis.limits import check_lookups
@@ -73,8 +70,6 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def reset_statistics(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG RESETSTAT: reset this node's counters in INFO. The Prometheus metrics are not affected."""
-    if not session.caller.has_permission("members"):
-        raise error_for_status(Status.PERMISSION_DENIED, admin_denied(session.caller, "members"))
     session.clients.stats_at_reset = counters(session)
     return OK
 
@@ -82,6 +77,6 @@ async def reset_statistics(session: Session, arguments: Sequence[bytes]) -> Repl
 COMMANDS = (
     Command("config", -2, group=True),
     Command("config|get", -3, on_session=get),
-    Command("config|resetstat", 2, on_session=reset_statistics),
+    Command("config|resetstat", 2, on_session=reset_statistics, permission="members"),
     Command("config|set", -4, on_session=set_config),
 )

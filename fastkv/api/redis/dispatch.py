@@ -112,7 +112,7 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         raise multi.flag_transaction_error(session, arguments, error) from None
     if command.on_session is None:
         return await _execute_in_engine(session, command, arguments)
-    reply = await command.on_session(session, command.after_name(arguments))
+    reply = await command.run(session, arguments)
     # Commands with side effects are bounded before they act, since this error would imply that nothing was done.
     if command.name != "exec" and not isinstance(reply, ReplySequence):
         ReplyBudget().add(reply)

@@ -50,6 +50,8 @@ def open_transaction(session: Session) -> Reply:
 def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     """Queue a command between MULTI and EXEC."""
     assert session.queue is not None, "called only after MULTI"
+    if command.permission:      # as in Redis, the whole transaction then fails
+        session.require_permission(command.permission)
     selects = command.name == "select"
     if command.in_engine and not selects:
         session.require_db()
@@ -65,7 +67,7 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     if not session.transaction_failed:
         on_session = None
         if command.on_session is not None and (selects or not command.in_engine):
-            on_session = partial(command.on_session, session, command.after_name(arguments))
+            on_session = partial(command.run, session, arguments)
         for_engine, publish = arguments if command.in_engine else None, arguments if command.name == "publish" else None
         session.queue.append(QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish))
     if selects:

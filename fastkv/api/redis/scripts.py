@@ -37,7 +37,7 @@ async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SCRIPT FLUSH [ASYNC|SYNC]."""
+    """SCRIPT FLUSH [ASYNC|SYNC]: evict the scripts of all users, on all reachable nodes."""
     if not is_flush_mode(arguments):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     session.service.commands.scripts.flush()
@@ -53,7 +53,7 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
 COMMANDS = (
     Command("script", -2, group=True),
     Command("script|exists", -3, on_session=exists),
-    Command("script|flush", -2, on_session=flush),
+    Command("script|flush", -2, on_session=flush, permission="members"),
     Command("script|kill", 2, on_session=kill),
     Command("script|load", 3, on_session=load),
 )

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
 from fastkv._core.codes import Status
+from fastkv._core.frontend.denials import admin_denied
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
@@ -309,9 +310,14 @@ class Session:
 
     async def confirm_permissions(self) -> None:
         """Wait until this node has the current permissions, for commands that bypass the log."""
-        if self.caller.grants is not None:
+        if self.caller.grants is not None and not self.in_exec:     # EXEC confirms once for all its commands
             async with self.timeout(Status.TIMEOUT):
                 await call_service(self.service.kv.confirm_permissions)
+
+    def require_permission(self, permission: str) -> None:
+        """Raise CommandError if the caller lacks an administrative permission."""
+        if not self.caller.has_permission(permission):
+            raise error_for_status(Status.PERMISSION_DENIED, admin_denied(self.caller, permission))
 
     @asynccontextmanager
     async def timeout(self, status: int) -> AsyncIterator[None]:

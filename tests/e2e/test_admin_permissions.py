@@ -1,0 +1,153 @@
+"""Permission for all keys allows no administrative request. A new command, route or method must be classified here."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+import redis
+
+from fastkv._core.codes import Opcode, Status
+from fastkv._core.frontend.frames import encode_frame
+from fastkv.api.etcd.schema import METHODS
+from fastkv.api.etcd.unimplemented import PATHS_BY_ROUTE
+from fastkv.api.http import console, routes
+from fastkv.api.redis.dispatch import COMMANDS
+from fastkv.chaos.ports import free_ports
+from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
+from tests.e2e.cluster import Cluster, Node, eventually
+from tests.e2e.test_permissions import PASSWORD, authorization, connected
+
+pytestmark = pytest.mark.e2e
+
+REDIS_ADMIN = {"script|flush", "config|resetstat"}
+REDIS_OPEN = {
+    "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
+    "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
+    "select unsubscribe unwatch wait",
+    "needs permissions on keys": "flushall flushdb keys psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
+    "randomkey scan subscribe watch",
+    "covers only the user's connections": "client|kill client|list client|unblock",
+    "changes nothing": "cluster config|set debug function|flush script|kill swapdb",
+    "does no more than EVAL": "script|exists script|load",
+    "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
+    "command|list config|get dbsize info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
+    "sentinel|replicas sentinel|sentinels sentinel|slaves",
+}
+HTTP_KEYS = {b"/kv", b"/lease", b"/watch", b"/txn"}
+HTTP_OPEN = {"root", "cluster_status", "cluster_leader", "cluster_nodes", "members", "health", "livez", "readyz"}
+"""Clients use these to find the nodes."""
+HTTP_BODIES = {
+    "transfer": b"{}",
+    "member_add": b'{"id": "node-9", "raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',
+    "member_update": b'{"raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',
+    "access_change": b'{"set": "role", "name": "other"}',
+}
+ETCD_KEYS = ("KV/", "Lease/", "Watch/", "Lock/", "Election/", "Health/")
+ETCD_OPEN = {"Cluster/MemberList", "Maintenance/Status", "Maintenance/Alarm", "Maintenance/Defragment"}
+ETCD_OPEN |= {"Auth/Authenticate", "Auth/AuthStatus"}
+"""None of them changes anything."""
+BINARY_KEYS = "GET PUT DELETE SCAN INCR TXN WATCH LEASE LEASES SESSION APPEND_VALUE GET_AND_SET GET_AND_DELETE "
+BINARY_KEYS += "DELETE_RANGE COMPACT"
+BINARY_OPEN = "HELLO PING STATUS"
+ADMIN_ACTIONS = ("add", "promote", "remove", "update", "transfer", "rules", "access", "unknown")
+
+
+@pytest.fixture(scope="module")
+def etcd_port() -> int:
+    return free_ports(1)[0]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory, etcd_port: int) -> Iterator[Node]:
+    """Start a node with the users "admin" and "app". The second may read and write all keys, and sends the requests."""
+    directory = tmp_path_factory.mktemp("admin")
+    (directory / "admin").write_text(f"admin:{PASSWORD}\n")
+    extra = f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\nserver: {{etcd_port: {etcd_port}}}\n'
+    with closing(Cluster(directory, 1, extra=extra)) as cluster:
+        (only,) = cluster
+        only.headers = {"Authorization": authorization("admin")}
+        cluster.start()
+        eventually(lambda: only.request("GET", "/cluster/access")[0] == 200, within_s=60, what="a user")
+        with connected(only, "admin") as kv:
+            kv.admin({"do": "rules", "set": "role", "name": "app", "read": ["*"], "write": ["*"]})
+            kv.admin({"do": "rules", "set": "user", "name": "app", "roles": ["app"], "password": PASSWORD})
+        only.headers = {"Authorization": authorization("app")}
+        yield only
+
+
+def as_redis(node: Node, user: str) -> redis.Redis:
+    return redis.Redis("127.0.0.1", node.raft_port, username=user, password=PASSWORD, socket_timeout=60)
+
+
+def test_every_redis_session_command_is_classified() -> None:
+    on_session = {command.name: command for command in COMMANDS.values() if command.on_session}
+    assert set(on_session) == REDIS_ADMIN | set(" ".join(REDIS_OPEN.values()).split())
+    assert {name for name, command in on_session.items() if command.permission} == REDIS_ADMIN
+
+
+@pytest.mark.parametrize("name", sorted(REDIS_ADMIN))
+def test_redis_commands(node: Node, name: str) -> None:
+    words = name.split("|")
+    with as_redis(node, "app") as app, as_redis(node, "admin") as admin:
+        script = admin.script_load("return 1")
+        with pytest.raises(redis.exceptions.NoPermissionError, match="members"):
+            app.execute_command(*words)
+        with pytest.raises(redis.exceptions.NoPermissionError, match="members"):
+            app.pipeline().set("written", 1).execute_command(*words).execute()
+        with pytest.raises(redis.ResponseError, match=r"(?i)unknown|not allowed"):
+            app.eval("return redis.call(unpack(ARGV))", 0, *words)
+        assert [admin.script_exists(script), admin.exists("written")] == [[True], 0]
+        assert admin.execute_command(*words)
+        assert admin.pipeline().execute_command(*words).execute()
+
+
+def test_http_routes(node: Node) -> None:
+    table = {path: route for path, route in routes.ROUTES.items() if path not in {*HTTP_KEYS, *console.FILES}}
+    table |= {b"/cluster/members/node-9": routes.MEMBER, b"/cluster/members/node-9/promote": routes.PROMOTION}
+    allowed = {
+        name
+        for path, route in table.items()
+        for method, (name, _) in route.methods.items()
+        if method != b"HEAD"
+        and node.request(method.decode(), path.decode(), HTTP_BODIES.get(name), {"Content-Type": "application/json"})[0]
+        != 403
+    }
+    assert allowed == HTTP_OPEN
+
+
+def test_etcd_methods(node: Node, etcd_port: int, tmp_path: Any) -> None:
+    gateway = Node("etcd", None, etcd_port, 0, tmp_path)
+    gateway.headers = node.headers
+    served = {name: method.route for name, method in METHODS.items() if not name.startswith(ETCD_KEYS)}
+    assert set(served) - ETCD_OPEN == {"Maintenance/Snapshot"}
+    assert "permission denied" in str(gateway.request("POST", f"/v3/{served['Maintenance/Snapshot']}", b"{}")[1])
+    assert gateway.request("POST", "/v3/maintenance/alarm", b'{"action": "ACTIVATE", "alarm": "NOSPACE"}')[0] == 501
+    assert {gateway.request("POST", f"/v3/{route}", b"{}")[0] for route in PATHS_BY_ROUTE} == {501}
+
+
+def status_of(node: Node, opcode: int, body: bytes) -> Status:
+    """Send one request on a new binary connection, and return the status of its response."""
+    hello = encode_hello_body(CLIENT_ROLE, "", "", credentials=authorization("app").encode())
+    with socket.create_connection(("127.0.0.1", node.raft_port), timeout=60) as raw, raw.makefile("rb") as stream:
+        statuses = []
+        for frame in encode_frame(Opcode.HELLO, 0, 0, 1, hello), encode_frame(opcode, 0, 0, 2, body):
+            raw.sendall(frame)
+            nbytes, _, _, status, _ = struct.unpack("<IBBHQ", stream.read(16))
+            stream.read(nbytes)
+            statuses.append(Status(status))
+    assert statuses[0] == Status.OK
+    return statuses[1]
+
+
+def test_binary_requests(node: Node) -> None:
+    others = {opcode for opcode in Opcode if opcode.name not in f"{BINARY_KEYS} {BINARY_OPEN} ADMIN".split()}
+    statuses = {opcode.name: status_of(node, opcode, bytes(8)) for opcode in others}
+    known = {name: status for name, status in statuses.items() if status != Status.UNKNOWN_OPCODE}
+    assert known == {"LOG": Status.PERMISSION_DENIED, "BACKUP": Status.PERMISSION_DENIED}
+    for action in ADMIN_ACTIONS:
+        assert status_of(node, Opcode.ADMIN, b'{"do": "%b"}' % action.encode()) == Status.PERMISSION_DENIED
