@@ -89,7 +89,7 @@ class RedisSource:
             try:
                 libraries = redis.execute_command("FUNCTION", "LIST")
             except ResponseError as error:
-                if "unknown command" in str(error):     # before Redis 7
+                if re.search("unknown (sub)?command", str(error)):      # the server has no functions
                     return []
                 return ["function libraries are not imported, and Redis does not let this user check for any"]
         return sorted(lost_library(fields[fields.index(b"library_name") + 1]) for fields in libraries)
@@ -132,8 +132,11 @@ class RedisSource:
             raise BadImportError(f"{_redacted(self._url)} restarted or failed over, so keys may be missing")
 
     def _run_id(self) -> object:
-        with _redis_errors(self._url):
-            return self._info().get("run_id")
+        from redis import ResponseError
+
+        with _redis_errors(self._url), suppress(ResponseError):     # an ACL can deny INFO
+            return self._redis.info("server").get("run_id")
+        return None
 
     def _entries(
         self, redis: Any, collections: _Collections, db: int, numbers: Iterator[int]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -15,12 +16,12 @@ from click.testing import Result
 from fastkv.cli.import_export.extra_keys import PAGE_KEYS
 from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.import_export.redis_source import RedisSource
-from fastkv.client import connect
+from fastkv.client import AsyncClient, connect
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.cli.test_commands import run
 from tests.e2e.cluster import Node, eventually, running_cluster
-from tests.fixtures.features import wait_for_version
+from tests.fixtures.features import PASSWORD, wait_for_version
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("complete imports")]
 
@@ -130,6 +131,10 @@ def test_a_user_who_may_not_list_libraries_is_warned(redis: RealRedis, node: Nod
     send(redis, "acl setuser default -function")
     result = load(node, source_of(redis, "url"))
     assert (result.exit_code, "function libraries are not imported" in result.stderr) == (0, True)
+
+
+def test_a_server_without_functions_causes_no_warning(node: Node) -> None:
+    assert RedisSource(f"redis://{node.endpoint}", 30).library_warnings() == []
 
 
 def test_a_restart_of_redis_fails_the_import(tmp_path: Path) -> None:
@@ -243,3 +248,50 @@ def test_a_doubtful_source_deletes_nothing(
     result = load(node, file, *options)
     assert (result.exit_code, message in result.stderr) == (status, True), result.stderr
     assert "0:old" in stored(node)
+
+
+def test_a_key_that_becomes_a_lock_meanwhile_is_kept(
+    tmp_path: Path, node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(node, "0:lock")
+    delete = AsyncClient.delete
+
+    async def lock_first(kv: AsyncClient, key: bytes, **options: int) -> bool:
+        await kv.put(key, "held", lease=await kv.grant(3600))
+        return await delete(kv, key, **options)
+
+    monkeypatch.setattr(AsyncClient, "delete", lock_first)
+    (file := tmp_path / "a.csv").write_text("key,value\na,1\n")
+    result = load(node, file, "--delete")
+    assert (result.exit_code, result.stderr) == (1, "'lock': not deleted, because another client has changed it\n")
+    assert stored(node) == {"0:a", "0:lock"}
+
+
+@pytest.mark.long
+def test_a_denied_deletion_is_reported(tmp_path: Path, redis: RealRedis, monkeypatch: pytest.MonkeyPatch) -> None:
+    send(redis, "set app/new v")
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster
+        wait_for_version(node, PROTOCOL_VERSION)
+        put(node, "0:app/old", "0:shared/old", "0:secret")
+        with connect(node.endpoint) as kv:
+            kv.admin({"do": "rules", "set": "user", "name": "root", "roles": ["admin"], "password": PASSWORD})
+            kv.admin({"do": "rules", "set": "role", "name": "app", "read": ["app/*", "shared/*"], "write": ["app/*"]})
+            kv.admin({"do": "rules", "set": "user", "name": "app", "roles": ["app"], "password": PASSWORD})
+        node.stop()
+        with cluster.config.open("a") as config:
+            config.write("auth: {enabled: true}\n")
+        node.headers["Authorization"] = "Basic " + b64encode(f"root:{PASSWORD}".encode()).decode()
+        cluster.start()
+        monkeypatch.setenv("FASTKV_USER", "app")
+        monkeypatch.setenv("FASTKV_PASSWORD", PASSWORD)
+        source = source_of(redis, "url")
+        result = load(node, source)
+        assert (result.exit_code, result.stderr) == (0, "")
+        result = load(node, source, "--delete")
+        assert result.exit_code == 1
+        assert f"no key was deleted in databases {', '.join(map(str, range(16)))}: permission denied" in result.stderr
+        result = load(node, source, "--source-db", "0", "--delete-prefix", "shared/")
+        assert (result.exit_code, "'shared/old': not deleted: " in result.stderr) == (1, True)
+        result = load(node, source, "--source-db", "0", "--delete-prefix", "app/")
+        assert (result.exit_code, result.stdout.endswith(", 1 deleted\n")) == (0, True)
