@@ -1,7 +1,7 @@
 # The image for one fastkv node. See docs/deployment.md.
 #
-#   docker build -t fastkv:0.2.0 .
-#   docker build -t fastkv:0.2.0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
+#   docker build -t fastkv:0.4.0.dev0 .
+#   docker build -t fastkv:0.4.0.dev0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
 #
 # The first stage compiles; the second contains only what a node needs. The build is reproducible: Python packages are
 # pinned by hash, file times are fixed, and .pyc files contain no timestamps.
@@ -57,6 +57,7 @@ COPY deploy/docker deploy/docker
 RUN install -D -m 0644 -t /image/etc/fastkv deploy/docker/*.yaml \
     && install -D -m 0755 deploy/docker/healthcheck /image/usr/local/bin/fastkv-healthcheck \
     && install -m 0755 deploy/docker/fastkv /image/usr/local/bin/fastkv \
+    && install -D -m 0644 -t /image/usr/local/lib/fastkv deploy/docker/check_imports.py \
     && find /image -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
 
 FROM debian:bookworm-slim
@@ -66,7 +67,7 @@ ARG SOURCE_DATE_EPOCH=1767225600
 # Install Python, and create an unprivileged user and its data directory. Installation leftovers and unused parts of the
 # standard library are removed in the same step, because a later layer cannot shrink the image. Libraries ship only as
 # .pyc, which loads as fast in half the space; fastkv keeps its sources for tracebacks. The purged packages are needed
-# only by Python's SQLite and NIS modules, which are removed too.
+# only by Python's NIS module, which is removed too.
 RUN touch /started \
     && apt-get update \
     && apt-get install -y --no-install-recommends libnghttp2-14 python3 \
@@ -75,9 +76,9 @@ RUN touch /started \
        --shell /usr/sbin/nologin fastkv \
     && install -d -o fastkv -g fastkv -m 0750 /var/lib/fastkv /var/lib/fastkv/certs \
     && cd /usr/lib/python3.11 \
-    && rm -rf ensurepip idlelib lib2to3 pydoc_data sqlite3 test \
-    && rm -f lib-dynload/_sqlite3.* lib-dynload/nis.* lib-dynload/_test* lib-dynload/_codecs_*.so \
-    && dpkg --purge --force-depends libsqlite3-0 libnsl2 libtirpc3 libtirpc-common libgssapi-krb5-2 libkrb5-3 \
+    && rm -rf ensurepip idlelib lib2to3 pydoc_data test \
+    && rm -f lib-dynload/nis.* lib-dynload/_test* \
+    && dpkg --purge --force-depends libnsl2 libtirpc3 libtirpc-common libgssapi-krb5-2 libkrb5-3 \
        libk5crypto3 libkrb5support0 libkeyutils1 \
     && find . -name __pycache__ -prune -exec rm -rf {} + \
     && python3 -B -m compileall -q -b --invalidation-mode unchecked-hash . \
@@ -92,6 +93,9 @@ RUN touch /started \
 # Copy whole trees to /, because a directory that COPY creates implicitly gets the build's timestamp.
 COPY --from=build /delivered/ /
 COPY --from=build /image/ /
+
+# Fail the build if fastkv needs something that was removed above.
+RUN /usr/local/lib/fastkv/bin/python -B /usr/local/lib/fastkv/check_imports.py
 
 # PATH finds the wrapper from deploy/docker first, which runs the real command. Output is unbuffered so that log lines
 # appear immediately. Bytecode writing is off because the user has no permission to write it.
