@@ -16,6 +16,8 @@ class FileKind(NamedTuple):
 
     name: str
     advice: str
+    decompressor: str = ""
+    """The command that writes the contents of a compressed file to its output."""
 
 
 STORE = FileKind("a fastkv backup or another LMDB file", "restore a backup with `fastkv snapshot restore`")
@@ -36,7 +38,9 @@ _SIGNATURES = {
     rb"(\xef\xbb\xbf)?<\?xml\s": FileKind("an XML document", "convert it to JSON or CSV"),
     rb".{257}ustar(\x0000|  \0)": FileKind("a tar archive", "extract it first"),
     **{
-        signature: FileKind(f"compressed with {name}", f"decompress it, or use `{command} FILE | fastkv import -`")
+        signature: FileKind(
+            f"compressed with {name}", f"decompress it, or use `{command} FILE | fastkv import -`", command
+        )
         for signature, name, command in (
             (rb"\x1f\x8b", "gzip", "zcat"),
             (rb"BZh\d1AY&SY", "bzip2", "bzcat"),

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, TypeVar
 
 from fastkv.cli.client_factory import client_tls, credentials
@@ -18,7 +17,6 @@ from fastkv.client.backup import Download
 from fastkv.client.loops import new_event_loop
 from fastkv.client.settings import Settings
 from fastkv.errors import FastKVError, NotDone, Timeout, Unavailable, WrongCluster
-from fastkv.offline import backup_files
 
 T = TypeVar("T")
 
@@ -26,18 +24,12 @@ CONNECT_TIMEOUT_S = 3.0
 
 
 def fetch_backup(
-    endpoints: str,
-    directory: Path,
-    name: Callable[[Any], Path],
-    cluster: str,
-    stale: bool,
-    timeout_s: float,
-    on_progress: Callable[[int, int], None],
-) -> dict[str, Any]:
-    """Save a backup to the file in `directory` that `name` returns, and return a description of the backup.
+    endpoints: str, cluster: str, stale: bool, timeout_s: float, receive: Callable[[Download, int], T]
+) -> T:
+    """Call `receive` with a node's backup and its cluster time lag in milliseconds, and return the result.
 
-    Raises Unavailable if no node can create a backup, WrongCluster if the nodes belong to another cluster, and any
-    error from `backup_files.receive_backup`.
+    The next node is tried if `receive` raises Unavailable or Timeout. Raises Unavailable if no node can create a
+    backup, WrongCluster if the nodes belong to another cluster, and any other error from `receive`.
     """
     settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=client_tls())
     settings = replace(settings, credentials=credentials())
@@ -49,7 +41,7 @@ def fetch_backup(
             failures[str(address)] = error
             continue
         try:
-            return backup_files.receive_backup(download.offer, download.pieces, directory, name, on_progress, lag_ms)
+            return receive(download, lag_ms)
         except (Unavailable, Timeout) as error:
             failures[str(address)] = error
         finally:

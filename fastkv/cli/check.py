@@ -14,6 +14,7 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, check_endpoints, config_option, json_option, timeout_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.stages import Stage, show_stages
 from fastkv.config import load_config
 from fastkv.errors import ConfigError, DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
 from fastkv.wire.members import MemberStatus
@@ -42,9 +43,10 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
     require_server()
     from fastkv.offline.report import examine
 
+    stage = show_stages(quiet=as_json)
     with exit_on_error(as_json=as_json), _directory_errors(as_json):
-        report = examine(directory)
-        tables = report["postgres"] = _tables(report["identity"], config)
+        report = examine(directory, stage)
+        tables = report["postgres"] = _tables(report["identity"], config, stage)
     problem = tables and tables["problem"]
     if as_json:
         print_json(report)
@@ -55,7 +57,7 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
     sys.exit(Exit.DONE if report["whole"] and not problem else Exit.FAILED)
 
 
-def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, Any] | None:
+def _tables(identity: dict[str, Any] | None, config: Path | None, stage: Stage) -> dict[str, Any] | None:
     """Verify the node's PostgreSQL tables. Return None for another engine, or if the node's identity is unknown."""
     from fastkv.offline import postgres
 
@@ -67,7 +69,10 @@ def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, A
         if config is None:      # the environment may configure another node
             return None
         raise
-    return postgres.examine(settings, identity["disk"]) if settings.storage.engine == "postgres" else None
+    if settings.storage.engine != "postgres":
+        return None
+    with stage("checking the tables"):
+        return postgres.examine(settings, identity["disk"])
 
 
 @click.command()
@@ -113,7 +118,7 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
 
     with exit_on_error(as_json=as_json), _directory_errors(as_json):
         try:
-            report = repair_directory(directory, decide)
+            report = repair_directory(directory, decide, show_stages(quiet=as_json))
         except OSError as error:
             fail(f"cannot quarantine the files: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
         done = report["whole"] or "set_aside_in" in report

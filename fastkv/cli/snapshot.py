@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
-from functools import cache
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,18 +16,27 @@ import click
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, NumberRange, config_option, data_dir_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, progress_bar
+from fastkv.cli.stages import show_stages
 from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
 
 if TYPE_CHECKING:
+    from fastkv.offline.pipe import Pipe
     from fastkv.offline.surviving_node import SurvivingNode
 
-file_argument = click.argument("file", type=NonEmptyPath(dir_okay=False))
 NICE = 10
 UNVERIFIED = (
     "warning: without the extension modules, the records of the backup were verified only by the node that sent "
     "them; to verify the file, run `fastkv snapshot status {file}` where the server is installed"
 )
+
+
+class PathOrDash(NonEmptyPath):
+    """A path, or the string `-` for a standard stream. As a Path, `-` would be equal to `./-`, which names a file."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Convert an argument other than `-` to a path."""
+        return value if value == "-" else super().convert(value, param, ctx)
 
 
 @click.group()
@@ -43,7 +52,7 @@ def snapshot() -> None:
 
 
 @snapshot.command()
-@click.argument("file", type=NonEmptyPath(dir_okay=False), required=False)
+@click.argument("file", type=PathOrDash(dir_okay=False), required=False)
 @click.option(
     "--directory",
     type=NonEmptyPath(file_okay=False),
@@ -74,7 +83,7 @@ def snapshot() -> None:
 )
 @json_option
 def save(
-    file: Path | None,
+    file: Path | str | None,
     directory: Path | None,
     keep: int | None,
     archive: Path | None,
@@ -89,10 +98,14 @@ def save(
     One of the nodes in --endpoints creates the snapshot, preferably a follower. FILE appears only after it is verified,
     and never overwrites an existing file. The command runs at low priority (nice 10).
 
+    If FILE is `-`, the backup is streamed to standard output, and the summary goes to standard error. If the command
+    fails, its output is incomplete and cannot be restored.
+
     \b
     Example:
       fastkv snapshot save cluster.fkvbackup
       fastkv snapshot save --directory /backup --keep 14
+      fastkv snapshot save - | gzip > cluster.fkvbackup.gz
     """
     from fastkv.cli.backup_source import fetch_backup
     from fastkv.offline import backup_files
@@ -103,6 +116,10 @@ def save(
         raise click.UsageError("--keep requires --directory, and --archive requires --keep")
     if archive is not None:
         require_server("--archive")
+    fetch = partial(fetch_backup, endpoints, cluster, stale, timeout_s)
+    if isinstance(file, str):
+        _save_to_output(fetch, as_json)
+        return
     parent = directory if directory is not None else file.parent if file is not None else Path()
     with _exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
         if file is not None and file.exists():
@@ -113,7 +130,7 @@ def save(
         def name(backup: Any) -> Path:
             return file if file is not None else backup_files.timestamped_path(parent, backup)
 
-        saved = fetch_backup(endpoints, parent, name, cluster, stale, timeout_s, on_progress)
+        saved = fetch(partial(backup_files.receive_backup, directory=parent, name=name, progress=on_progress))
         if directory is not None and keep:
             removed = backup_files.retain(directory, keep, Path(saved["file"]))
             if archive is not None:
@@ -121,6 +138,24 @@ def save(
             saved["removed"] = [str(path) for path in removed]
     if not COMPILED:
         click.echo(UNVERIFIED.format(file=saved["file"]), err=True)
+    _print_saved(saved, as_json)
+
+
+def _save_to_output(fetch: Callable[..., dict[str, Any]], as_json: bool) -> None:
+    """Write the backup to standard output, and everything else, including JSON, to standard error."""
+    from fastkv.offline.backup_files import pipe_backup
+
+    if sys.stdout.isatty():
+        raise click.UsageError("a backup is binary, but standard output is a terminal: redirect it, or name a file")
+    output = sys.stdout.buffer
+    with contextlib.redirect_stdout(sys.stderr):
+        with _exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
+            _lower_priority()
+            saved = fetch(partial(pipe_backup, output=output, progress=on_progress))
+        _print_saved(saved, as_json)
+
+
+def _print_saved(saved: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(saved)
         return
@@ -129,11 +164,29 @@ def save(
         click.echo(f"removed {path}")
 
 
+@contextlib.contextmanager
+def _open_input(file: Path | str) -> Iterator[Path | Pipe]:
+    """Yield a Pipe for `-` and for a named pipe such as a shell's `<(…)`, and any other path unchanged."""
+    from fastkv.offline.pipe import Pipe
+
+    if isinstance(file, str):
+        if sys.stdin.isatty():
+            raise click.UsageError("standard input is a terminal: pipe a backup into the command, or name a file")
+        yield Pipe(sys.stdin.buffer, "standard input")
+    elif file.is_fifo():
+        with file.open("rb") as stream:
+            yield Pipe(stream, str(file))
+    else:
+        yield file
+
+
 @snapshot.command()
-@file_argument
+@click.argument("file", type=PathOrDash(dir_okay=False))
 @json_option
-def status(file: Path, as_json: bool) -> None:
+def status(file: Path | str, as_json: bool) -> None:
     """Verify the backup or etcd snapshot FILE and describe its contents. Does not need a cluster.
+
+    If FILE is `-`, standard input is verified, which takes a temporary file of the same size in TMPDIR.
 
     \b
     Example:
@@ -142,8 +195,8 @@ def status(file: Path, as_json: bool) -> None:
     require_server()
     from fastkv.offline import backup_files
 
-    with _exit_on_file_error(as_json), progress_bar("verify", quiet=as_json) as on_progress:
-        described = backup_files.status(file, on_progress)
+    with _exit_on_file_error(as_json), _open_input(file) as source:
+        described = backup_files.status(source, show_stages(quiet=as_json))
     if as_json:
         print_json(described)
         return
@@ -188,7 +241,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
 
 
 @snapshot.command()
-@click.argument("file", type=NonEmptyPath(), required=False)
+@click.argument("file", type=PathOrDash(), required=False)
 @click.option(
     "--from-postgres",
     "schema",
@@ -224,7 +277,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
 @click.option("--yes", is_flag=True, help="Do not prompt when restoring from a node's data directory.")
 @json_option
 def restore(
-    file: Path | None,
+    file: Path | str | None,
     schema: str | None,
     config: Path | None,
     node_id: str | None,
@@ -242,7 +295,8 @@ def restore(
     """Restore FILE into the data directory of one node of a new cluster.
 
     Run this for every node in the configuration, with the same FILE and options, then start the nodes. The data
-    directory must not exist yet. The new cluster's name must differ from the old one.
+    directory must not exist yet. The new cluster's name must differ from the old one. If FILE is `-`, it is read from
+    standard input.
 
     If a majority of the nodes is permanently lost, FILE may be the data directory of a stopped surviving node. The new
     cluster gets all of that node's data, including its entire log. Writes that only the other nodes had are lost.
@@ -257,6 +311,7 @@ def restore(
     Example:
       fastkv snapshot restore cluster.fkvbackup --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore cluster.fkvbackup --node-id node-1 --archive /archive --to-time 2026-11-27T19:30:00Z
+      zcat cluster.fkvbackup.gz | fastkv snapshot restore - --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore data/cluster/node-1 --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore etcd.db --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore --from-postgres node_1 --keep-name --config cluster.yaml --node-id node-1
@@ -266,8 +321,7 @@ def restore(
     from fastkv.config.postgres import may_contain_password
     from fastkv.offline.restore import RestorePlan, RestoreTarget, Schema, restore
 
-    source = Schema(schema) if schema else file
-    if source is None or (schema and file):
+    if bool(schema) == bool(file):
         raise click.UsageError("pass either FILE or --from-postgres SCHEMA")
     if may_contain_password("schema", schema or "") or str(file).startswith(("postgres:", "postgresql:")):
         raise click.UsageError("pass --from-postgres a schema's name, and set the connection in storage.postgres")
@@ -278,21 +332,17 @@ def restore(
     with _exit_on_file_error(as_json):
         settings = load_config(config, os.environ, {"node_id": node_id, "data_dir": data_dir})
         target = RestoreTarget(to_index, to_revision, to_time)
-        plan = RestorePlan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
-        with contextlib.ExitStack() as shown:
-            bar = cache(lambda: shown.enter_context(progress_bar("restore", quiet=as_json)))     # after the prompt
-            done = restore(
-                plan,
-                lambda done, total: bar()(done, total),
-                lambda survivor: _confirm(survivor, yes=yes, as_json=as_json),
-            )
+        with contextlib.nullcontext(Schema(schema or "")) if file is None else _open_input(file) as source:
+            plan = RestorePlan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
+            done = restore(plan, show_stages(quiet=as_json), partial(_confirm, yes=yes, as_json=as_json))
     _print_warnings(done)
     if as_json:
         print_json(done)
         return
     click.echo(f"restored {done['directory']}: {done['node']} of cluster {done['cluster']}")
     if "leases" in done:
-        click.echo(f"from etcd snapshot {file}, at revision {done['revision']}, with {done['leases']:,} leases")
+        name = done["from"]["file"]
+        click.echo(f"from etcd snapshot {name}, at revision {done['revision']}, with {done['leases']:,} leases")
     else:
         click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
     click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}; restore {done['restored']}, same on all nodes")

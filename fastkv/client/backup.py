@@ -37,8 +37,8 @@ class Download:
     offer: BackupOffer
     """The identity and size of the backup."""
 
-    def __init__(self, address: Address, node_id: str, taken: socket.socket) -> None:
-        self.node_id = node_id
+    def __init__(self, address: Address, cluster: str, node_id: str, taken: socket.socket) -> None:
+        self.cluster, self.node_id = cluster, node_id
         self._address = address
         self._socket = taken
 
@@ -60,7 +60,7 @@ class Download:
             raise Unavailable(f"connection to {address} lost: {lost}") from None
         except OSError as error:
             raise Unavailable(f"cannot connect to {address}: {str(error) or type(error).__name__}") from None
-        download = cls(address, connection.hello.node_id, taken)
+        download = cls(address, connection.hello.cluster, connection.hello.node_id, taken)
         try:
             download._set_timeout(timeout_s)
             download.offer = await asyncio.to_thread(download._request_offer, stale)

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import DirectoryInUse, NoDataDirectory, NotReadable, StorageError
+from fastkv.storage.backup_format import Stage, silent_stage
 from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, LOCK_NAME
 from fastkv.storage.file_permissions import check_readable, chown_to_owner, owner_hint
 from fastkv.storage.format_versions import check_format_versions
@@ -104,23 +105,26 @@ def locked(path: Path) -> Iterator[None]:
         os.close(fd)
 
 
-def check(path: Path) -> CheckReport:
+def check(path: Path, stage: Stage = silent_stage) -> CheckReport:
     """Check a data directory that is `locked`. Raises NewerVersion if a newer release wrote it."""
     check_format_versions(path)
     report = CheckReport(path)
     _check_identity(report)
     identity = report.identity
     known = (str(identity["cluster"]), str(identity["node_id"])) if identity else None
-    report.log = check_log(path / "wal", log_identity(*known) if known else None)
+    with stage("checking the log"):
+        report.log = check_log(path / "wal", log_identity(*known) if known else None)
     for problem in report.log.corruptions:
         report.corruptions.append(Corruption(LOG, problem.path, problem.offset, problem.what, problem.means))
     report.awaits_snapshot = (path / "store" / AWAITS_SNAPSHOT_FILE).exists()
-    report.store = _check_store_file(report, path / "store" / DATA_FILE, STORE) or StoreReport()
+    with stage("checking the store"):
+        report.store = _check_store_file(report, path / "store" / DATA_FILE, STORE) or StoreReport()
     if known and report.store.identity not in (b"", encode_identity(*known)):
         owner = report.store.identity.decode(errors="replace").replace("\0", " / ")
         what = f"it is the store of {owner}"
         report.corruptions.append(Corruption(STORE, path / "store" / DATA_FILE, 0, what, "the file is misplaced"))
-    _check_snapshots(report)
+    with stage("checking the snapshots"):
+        _check_snapshots(report)
     _check_log_matches_store(report)
     return report
 

@@ -24,7 +24,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, MAX_KEYS_PER_ENTRY, MAX_LEASES
 from fastkv.codec.record import Record
 from fastkv.errors import BadBackup, StorageError
 from fastkv.offline.bbolt import BboltError, BboltFile, Span
-from fastkv.storage.backup_format import Progress, no_progress
+from fastkv.storage.backup_format import Progress, Stage, silent_stage
 
 MAX_TTL_S = 3_162_240_000
 """MAX_TTL_MS of `_core/state/leases.pxd`. etcd allows almost three times as much."""
@@ -42,12 +42,13 @@ _KEY_VALUE = (bytes, int, int, int, bytes, int)
 class EtcdSnapshot:
     """A verified snapshot, valid within `open_snapshot`."""
 
-    def __init__(self, path: Path, file: BinaryIO, index: sqlite3.Connection, progress: Progress) -> None:
+    def __init__(self, path: Path, file: BinaryIO, index: sqlite3.Connection, stage: Stage) -> None:
         self.path, self._index = path, index
         self.nbytes = os.fstat(file.fileno()).st_size
         self._bolt = bolt = BboltFile(file)
-        self.sha256 = self._verify_checksum(progress)
-        """Empty if the file has no checksum."""
+        with stage("verifying the checksum") as progress:
+            self.sha256 = self._verify_checksum(progress)
+            """Empty if the file has no checksum."""
         if not (bolt.has_bucket(b"key") and bolt.has_bucket(b"meta")):
             raise BadBackup(f"{path} is a bbolt file, but not an etcd snapshot: it lacks the buckets 'key' and 'meta'")
         meta = dict(bolt.items(b"meta"))
@@ -57,8 +58,10 @@ class EtcdSnapshot:
         )
         self.leases = self._read_leases()
         """The TTL of each lease in seconds, by ID."""
+        with stage("sorting the keys") as progress:
+            last_revision = self._index_keys(progress)
         # A compaction may have removed the newest changes, if they were deletions. An empty etcd is at revision 1.
-        self.revision = max(self._index_keys(), self.compaction_revision, 1)
+        self.revision = max(last_revision, self.compaction_revision, 1)
         self.keys: int = index.execute("SELECT count(*) FROM keys").fetchone()[0]
 
     def records(self) -> Iterator[tuple[bytes, Record]]:
@@ -161,12 +164,15 @@ class EtcdSnapshot:
             leases[lease_id] = max(ttl_s, 1)
         return leases
 
-    def _index_keys(self) -> int:
+    def _index_keys(self, progress: Progress) -> int:
         """Record the last change of each live key in the index, and return the last revision."""
-        execute, revision = self._index.execute, 0
+        execute, revision, done = self._index.execute, 0, 0
         execute("CREATE TABLE keys (key BLOB PRIMARY KEY, offset, nbytes, value_bytes, lease) WITHOUT ROWID")
         for name, span in self._bolt.items(b"key"):
             revision = _revision(name)
+            if done // _CHUNK_BYTES != (done + span.nbytes) // _CHUNK_BYTES:
+                progress(done, self.nbytes)
+            done += span.nbytes
             key, created, modified, version, value, lease = self._decode(span, _KEY_VALUE)
             if key and name[_REVISION_BYTES:] == b"t":
                 execute("DELETE FROM keys WHERE key = ?", (key,))
@@ -193,7 +199,7 @@ class EtcdSnapshot:
 
 
 @contextlib.contextmanager
-def open_snapshot(path: Path, progress: Progress = no_progress) -> Iterator[EtcdSnapshot]:
+def open_snapshot(path: Path, stage: Stage = silent_stage) -> Iterator[EtcdSnapshot]:
     """Verify and yield a snapshot. Raises BadBackup, StorageError if the temporary file fails, or OSError."""
     with path.open("rb") as file, contextlib.closing(sqlite3.connect("")) as index:
         try:
@@ -201,7 +207,7 @@ def open_snapshot(path: Path, progress: Progress = no_progress) -> Iterator[Etcd
         except BlockingIOError:
             raise BadBackup(f"{path} is in use by a running etcd: stop it, or run `etcdctl snapshot save`") from None
         try:
-            yield EtcdSnapshot(path, file, index, progress)
+            yield EtcdSnapshot(path, file, index, stage)
         except BboltError as error:
             raise BadBackup(f"{path} looks like an etcd snapshot, but {error}") from None
         except sqlite3.OperationalError as error:

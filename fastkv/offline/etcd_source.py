@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from fastkv._core.codes import ETCD_MIN_VERSION
 from fastkv._core.internal_key import internal_key
-from fastkv._core.state.state_hash import hash_of
 from fastkv.codec.record import encode_record
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused
-from fastkv.kv.store import Changes, StoreMeta
+from fastkv.kv.store import StoreMeta
 from fastkv.node.members import initial_membership
 from fastkv.node.versions import check_version_supported
 from fastkv.offline.etcd_snapshot import MAX_TTL_S, EtcdSnapshot
-from fastkv.storage.lmdb.store import LmdbStore
-
-COMMIT_BYTES = 16 << 20
-"""The store is written in transactions of about this size, because LMDB keeps a transaction's pages in memory."""
-_PAIR_OVERHEAD_BYTES = 128
+from fastkv.offline.new_store import fill_store
+from fastkv.storage.backup_format import Progress
 
 
 class EtcdSource:
@@ -38,26 +34,16 @@ class EtcdSource:
         if obstacles := snapshot.find_obstacles(config.limits.value_bytes):
             raise RestoreRefused("\n  ".join([f"{snapshot.path} exceeds fastkv's limits:", *obstacles]))
 
-    def copy_store(self, path: Path) -> None:
+    def describe(self) -> dict[str, Any]:
+        """Return what the description of a restore adds for an etcd snapshot."""
+        described = self.snapshot.describe()
+        return {name: described[name] for name in ("compaction_revision", "leases", "warnings")}
+
+    def copy_store(self, path: Path, progress: Progress) -> None:
         """Write all keys, the leases and the compaction revision into a new store."""
-        config = self._config
-        store = LmdbStore(
-            path,
-            cluster=config.cluster.name,
-            node_id=config.node_id,
-            map_bytes=config.storage.lmdb_map_bytes,
-            post_to_loop=lambda callback, *arguments: None,
-        )
-        try:
-            records = self._system_records()
-            meta = StoreMeta(self.index, 1, self.revision, 0, hash_of((), records), self._members.encode())
-            store.fill(Changes(tuple, records.copy), meta)
-            for batch in self._batches():
-                state_hash = (meta.state_hash + hash_of(batch)) % (1 << 64)
-                meta = replace(meta, key_count=meta.key_count + len(batch), state_hash=state_hash)
-                store.fill(Changes(batch.copy), meta)
-        finally:
-            store.close()
+        records = ((internal_key(0, key), encode_record(record)) for key, record in self.snapshot.records())
+        meta = StoreMeta(self.index, 1, self.revision, self.snapshot.keys, 0, self._members.encode())
+        fill_store(path, self._config, records, self._system_records(), meta, progress)
 
     def _system_records(self) -> list[tuple[bytes, bytes]]:
         """Encode the records of `_core/state/system_records.pyx`. The leases start with the first time entry."""
@@ -70,15 +56,3 @@ class EtcdSource:
         if self.snapshot.compaction_revision:
             records.append((b"C", struct.pack("<Q", self.snapshot.compaction_revision)))
         return sorted(records)
-
-    def _batches(self) -> Iterator[list[tuple[bytes, bytes]]]:
-        batch: list[tuple[bytes, bytes]] = []
-        nbytes = 0
-        for key, record in self.snapshot.records():
-            batch.append((internal_key(0, key), encode_record(record)))
-            nbytes += len(key) + len(record.value) + _PAIR_OVERHEAD_BYTES
-            if nbytes >= COMMIT_BYTES:
-                yield batch
-                batch, nbytes = [], 0
-        if batch:
-            yield batch

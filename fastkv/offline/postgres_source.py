@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused, StorageError
-from fastkv.kv.store import StoreUnavailable
+from fastkv.kv.store import Items, StoreUnavailable
+from fastkv.offline.new_store import Pair, fill_store
 from fastkv.offline.postgres import importing_psycopg
-from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.backup_format import Progress, Stage
 from fastkv.storage.restore_origin import member_disks
 
 if TYPE_CHECKING:
@@ -29,20 +30,17 @@ class PostgresSource:
         self.cluster, self.disk = about.cluster, about.disk
         self.index, self.revision = about.meta.applied_index, about.meta.revision
 
-    def copy_store(self, path: Path) -> None:
+    def copy_store(self, path: Path, progress: Progress) -> None:
         """Write all keys, users, leases and sessions into a new store."""
-        config = self._config
-        store = LmdbStore(
-            path,
-            cluster=config.cluster.name,
-            node_id=config.node_id,
-            map_bytes=config.storage.lmdb_map_bytes,
-            post_to_loop=lambda callback, *arguments: None,
-        )
-        try:
-            store.fill(self._tables.content, self._meta)
-        finally:
-            store.close()
+        content = self._tables.content
+        system_records = list(_rows(content.system_records()))
+        fill_store(path, self._config, _rows(content.data()), system_records, self._meta, progress)
+
+
+def _rows(items: Items) -> Iterator[Pair]:
+    for key, record in items:
+        assert record is not None, "tables hold no deletions"
+        yield key, record
 
 
 def describe_source(config: NodeConfig, schema: str) -> str:
@@ -51,7 +49,7 @@ def describe_source(config: NodeConfig, schema: str) -> str:
 
 
 @contextmanager
-def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
+def open_source(config: NodeConfig, schema: str, stage: Stage) -> Iterator[PostgresSource]:
     """Yield the schema of that name in the configuration's database.
 
     Raises RestoreRefused if it is incomplete, corrupt, in use or outdated, and StorageError if it cannot be read.
@@ -69,7 +67,9 @@ def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
             if advice := tables.describe_use():      # each node would be restored from a different checkpoint
                 raise RestoreRefused(f"{name} is in use by a running node: {advice}")
             _check_not_outdated(config, schema, about)
-            if not tables.is_intact(about.meta):
+            with stage("verifying the tables"):
+                is_intact = tables.is_intact(about.meta)
+            if not is_intact:
                 raise RestoreRefused(
                     f"{name} is corrupt or incomplete: its rows do not match their hash. Use another node's schema"
                 )

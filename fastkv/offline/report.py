@@ -10,6 +10,7 @@ from fastkv.node.members import describe_member
 from fastkv.offline.check import LOG, STORE, CheckReport, Corruption, SnapshotFile, check, locked
 from fastkv.offline.repair import NEW_MEMBER, RepairPlan, execute_repair, plan_repair
 from fastkv.raft import Membership
+from fastkv.storage.backup_format import Stage, silent_stage
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.wal.check import LogReport
 from fastkv.wire.members import MemberOnDisk
@@ -17,22 +18,22 @@ from fastkv.wire.members import MemberOnDisk
 Description = dict[str, Any]
 
 
-def examine(path: Path) -> Description:
+def examine(path: Path, stage: Stage = silent_stage) -> Description:
     """Check a data directory and describe it, without changing it. `damages` is empty if it is intact.
 
     Raises NoDataDirectory if it is not a data directory, and DirectoryInUse if a node is running on it.
     """
     with locked(path):
-        return describe(check(path))
+        return describe(check(path, stage))
 
 
-def repair(path: Path, decide: Callable[[Description], bool]) -> Description:
+def repair(path: Path, decide: Callable[[Description], bool], stage: Stage = silent_stage) -> Description:
     """Quarantine corrupt files if `decide` approves the description. The result then includes `set_aside_in`.
 
     Raises the same errors as `examine`, and OSError if the disk fails or is full.
     """
     with locked(path):
-        report = check(path)
+        report = check(path, stage)
         described = describe(report)
         if described["damages"] and decide(described):
             destination = execute_repair(report, plan_repair(report))

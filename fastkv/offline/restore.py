@@ -21,9 +21,9 @@ that a node would start from.
 from __future__ import annotations
 
 import os
-import queue
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -31,11 +31,10 @@ from typing import Any
 import lmdb
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.codes import LEASE_OWNER_MIN_VERSION, Kind
+from fastkv._core.codes import LEASE_OWNER_MIN_VERSION
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
 from fastkv.file_kinds import BBOLT, identify_file
-from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
 from fastkv.node.members import initial_membership
@@ -44,18 +43,20 @@ from fastkv.offline.bootstrap_check import check_not_nested
 from fastkv.offline.check import locked
 from fastkv.offline.etcd_snapshot import open_snapshot
 from fastkv.offline.etcd_source import EtcdSource
+from fastkv.offline.pipe import Pipe
 from fastkv.offline.postgres_source import PostgresSource, open_source
+from fastkv.offline.replay import Replay
 from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
 from fastkv.raft_log_types import Segment
 from fastkv.storage.archive_read import ArchivedLog, find_runs
-from fastkv.storage.backup_file import Backup, Progress, copy_state, no_progress, read_backup, verify_state
+from fastkv.storage.backup_file import Backup, copy_state, read_backup, verify_backup, verify_state
+from fastkv.storage.backup_format import Stage, silent_stage
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, count_user_keys, encode_identity
 from fastkv.storage.lmdb.snapshot import READERS, read_key_counts, read_meta, reserve_lock_file, set_meta
-from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
@@ -98,7 +99,7 @@ Source = Backup | SurvivingNode | PostgresSource | EtcdSource
 class RestorePlan:
     """What to restore, and how."""
 
-    file: Path | Schema
+    file: Path | Pipe | Schema
     """A backup, an etcd snapshot, the data directory of a stopped node, or a node's schema."""
     config: NodeConfig
     archive: Path | None = None
@@ -111,7 +112,7 @@ class RestorePlan:
 
 def restore(
     plan: RestorePlan,
-    progress: Progress = no_progress,
+    stage: Stage = silent_stage,
     confirm: Callable[[SurvivingNode], object] = lambda survivor: None,
 ) -> dict[str, Any]:
     """Create the node's data directory, and describe it as JSON-compatible values.
@@ -122,40 +123,71 @@ def restore(
     NewerVersion if the node cannot use the source's protocol version, DirectoryInUse or NoSpace. In these cases nothing
     is changed or left behind. Raises OSError if a disk fails.
     """
-    if isinstance(plan.file, Schema):
-        with open_source(plan.config, plan.file.name) as source:
-            return _restore(plan, source, progress)
-    if not plan.file.is_dir() and identify_file(plan.file) is BBOLT:
+    if isinstance(plan.file, Pipe):
+        return _restore_pipe(plan, plan.file, stage)
+    with _open_source(plan, plan.file, stage) as source:
+        _check_source(plan, source)
+        _check_target(plan)
+        if isinstance(source, SurvivingNode):
+            confirm(source)
+        with _new_directory(plan.config) as directory:
+            _create_store(plan, source, directory.store_path, stage)
+            return _finish_directory(plan, source, directory, stage)
+
+
+def _restore_pipe(plan: RestorePlan, pipe: Pipe, stage: Stage) -> dict[str, Any]:
+    """Receive the file into the new directory, where a backup becomes the store without another copy."""
+    _check_target(plan)
+    with _new_directory(plan.config) as directory:
+        received, store = directory.path / "received", directory.store_path
+        received.touch()
+        with pipe.saved_to(received, stage), _open_source(plan, received, stage) as source:
+            _check_source(plan, source)
+            if isinstance(source, Backup):
+                verify_backup(received, stage)
+                with received.open("r+b") as file:
+                    file.truncate(source.image_bytes)
+                    sync_file(file.fileno())
+                received.rename(store / DATA_FILE)
+            else:
+                received.unlink()       # the snapshot is open
+                _create_store(plan, source, store, stage)
+            return _finish_directory(plan, source, directory, stage)
+
+
+@contextmanager
+def _open_source(plan: RestorePlan, file: Path | Schema, stage: Stage) -> Iterator[Source]:
+    if isinstance(file, Schema):
+        with open_source(plan.config, file.name, stage) as source:
+            yield source
+    elif file.is_dir():
+        if file.resolve() == plan.config.data_dir.resolve():
+            raise RestoreRefused(f"cannot restore {file} in place: give the new cluster another data directory")
+        with locked(file):
+            yield SurvivingNode(file, stage)
+    elif identify_file(file) is BBOLT:
         if plan.archive is not None or plan.keep_name or plan.from_cluster:
             raise RestoreRefused(
-                f"{plan.file} is an etcd snapshot: --archive, --keep-name and --from-cluster do not apply to it"
+                f"{file} is an etcd snapshot: --archive, --keep-name and --from-cluster do not apply to it"
             )
-        with open_snapshot(plan.file, progress) as snapshot:
-            described = snapshot.describe()
-            done = _restore(plan, EtcdSource(snapshot, plan.config), progress)
-        return done | {name: described[name] for name in ("compaction_revision", "leases", "warnings")}
-    if not plan.file.is_dir():
-        return _restore(plan, read_backup(plan.file), progress)
-    if plan.file.resolve() == plan.config.data_dir.resolve():
-        raise RestoreRefused(f"cannot restore {plan.file} in place: give the new cluster another data directory")
-    with locked(plan.file):
-        survivor = SurvivingNode(plan.file)
-        _validate(plan, survivor, plan.config.data_dir)
-        confirm(survivor)
-        return _restore(plan, survivor, progress)
+        with open_snapshot(file, stage) as snapshot:
+            yield EtcdSource(snapshot, plan.config)
+    else:
+        yield read_backup(file)
 
 
-def _restore(plan: RestorePlan, source: Source, progress: Progress) -> dict[str, Any]:
-    target = plan.config.data_dir
-    _validate(plan, source, target)
+@contextmanager
+def _new_directory(config: NodeConfig) -> Iterator[DataDirectory]:
+    """Yield a locked data directory with a temporary name, and remove it unless the block renames it."""
+    target = config.data_dir
     unfinished = target.with_name(f".{target.name}.restoring")
     try:
         target.parent.mkdir(parents=True, exist_ok=True)
         _remove_leftover(unfinished)
-        directory = DataDirectory.open(unfinished, cluster=plan.config.cluster.name, node_id=plan.config.node_id)
+        directory = DataDirectory.open(unfinished, cluster=config.cluster.name, node_id=config.node_id)
         try:
             with directory:     # stays locked until it has its final name
-                return _build_directory(plan, source, directory, target, progress)
+                yield directory
         except lmdb.Error as error:
             if is_io_error(error) and not can_grow(directory.store_path / DATA_FILE):
                 raise StoreFull(f"no space left for the store: {error}") from error     # a short write
@@ -170,7 +202,7 @@ def _restore(plan: RestorePlan, source: Source, progress: Progress) -> dict[str,
         raise
 
 
-def _validate(plan: RestorePlan, source: Source, target: Path) -> None:
+def _check_source(plan: RestorePlan, source: Source) -> None:
     old, new = source.cluster, plan.config.cluster.name
     what = "is a backup" if isinstance(source, Backup) else "has the data"
     if isinstance(source, SurvivingNode) and plan.archive is not None:
@@ -186,8 +218,11 @@ def _validate(plan: RestorePlan, source: Source, target: Path) -> None:
             f"{plan.file} {what} of cluster {old!r}, and the configuration gives the new cluster the same name: "
             "old nodes could connect to it. Set another cluster.name, or pass --keep-name if no old node is left"
         )
-    _check_empty(target)
-    check_not_nested(target)
+
+
+def _check_target(plan: RestorePlan) -> None:
+    _check_empty(plan.config.data_dir)
+    check_not_nested(plan.config.data_dir)
     if plan.target != RestoreTarget() and plan.archive is None:
         raise RestoreRefused(f"restoring to {plan.target} requires the log archive: pass --archive")
 
@@ -200,23 +235,27 @@ def _check_empty(target: Path) -> None:
         raise RestoreRefused(f"{target} is not empty: restore into a new directory")
 
 
-def _build_directory(
-    plan: RestorePlan, source: Source, directory: DataDirectory, target: Path, progress: Progress
-) -> dict[str, Any]:
-    config, store = plan.config, directory.store_path
-    cluster, node_id = config.cluster.name, config.node_id
+def _create_store(plan: RestorePlan, source: Source, store: Path, stage: Stage) -> None:
     if isinstance(source, Backup):
         assert isinstance(plan.file, Path)
-        _copy_store(plan.file, source, store, progress)
+        _copy_backup(plan.file, source, store, stage)
     else:
-        source.copy_store(store)
+        with stage("writing the store") as progress:
+            source.copy_store(store, progress)
+
+
+def _finish_directory(plan: RestorePlan, source: Source, directory: DataDirectory, stage: Stage) -> dict[str, Any]:
+    """Replay any log into the directory's store, make it the new cluster's, and give the directory its final name."""
+    config, store, target = plan.config, directory.store_path, plan.config.data_dir
+    cluster, node_id = config.cluster.name, config.node_id
+    details = source.describe() if isinstance(source, EtcdSource) else {}
     meta, _ = read_meta(store / DATA_FILE)
     _restored_membership(plan, meta)        # reject a newer protocol version before the replay loads its records
     set_meta(store, meta, encode_identity(cluster, node_id))
     if isinstance(source, SurvivingNode):
-        meta = _Replay(plan, store).run(source, meta.applied_index + 1, source.last_index, None, progress)
+        meta = _replay(plan, store, source.entries(meta.applied_index + 1, source.last_index), source.last_index, stage)
     elif isinstance(source, Backup) and plan.archive is not None:
-        meta = _replay(plan, source, meta, store, progress)
+        meta = _replay_archive(plan, source, meta, store, stage)
     from_postgres = isinstance(source, PostgresSource)
     disks = member_disks(meta) | ({source.disk} if isinstance(source, PostgresSource) else set())
     write_origin(directory.path, RestoreOrigin(meta.applied_index, meta.applied_term, sorted(disks), from_postgres))
@@ -253,6 +292,7 @@ def _build_directory(
         "first_revision": meta.revision + 1,
         "keys": keys,
         "state_hash": f"{meta.state_hash:016x}",
+        **details,
     }
 
 
@@ -296,28 +336,38 @@ def _fingerprint(cluster: str, meta: StoreMeta) -> str:
     return f"{xxh3_64_intdigest(repr(fields).encode()):016x}"
 
 
-def _copy_store(file: Path, backup: Backup, store: Path, progress: Progress) -> None:
+def _copy_backup(file: Path, backup: Backup, store: Path, stage: Stage) -> None:
     data = store / DATA_FILE
     copy = os.open(data, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
     try:
-        copy_state(file, copy, backup, progress)
-        sync_file(copy)
+        with stage("copying the backup") as progress:
+            copy_state(file, copy, backup, progress)
+            sync_file(copy)
     finally:
         os.close(copy)
-    verify_state(data, backup)
+    with stage("verifying the records"):
+        verify_state(data, backup)
 
 
 # -- point-in-time recovery --------------------------------------------------------------------------------------------
 
 
-def _replay(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: Path, progress: Progress) -> StoreMeta:
+def _replay_archive(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: Path, stage: Stage) -> StoreMeta:
     """Apply the archived entries after the backup, up to the target, and return the resulting meta record."""
     assert plan.archive is not None
-    archive = _choose_archive(plan.archive, backup, plan.target)
-    last = _last_index(archive, backup, plan.target)
-    if last == backup.index and plan.target.revision in (None, backup.revision):
-        return meta
-    return _Replay(plan, store).run(archive, backup.index + 1, last, plan.target.revision, progress)
+    with stage("reading the archive"):
+        archive = _choose_archive(plan.archive, backup, plan.target)
+    last, revision = _last_index(archive, backup, plan.target), plan.target.revision
+    if last > backup.index and revision != backup.revision:
+        meta = _replay(plan, store, archive.entries(backup.index + 1, last), last, stage)
+    if revision not in (None, meta.revision):
+        raise BadArchive(f"the archive in {archive.path} ends with revision {meta.revision}")
+    return meta
+
+
+def _replay(plan: RestorePlan, store: Path, segments: Iterator[Segment], last: int, stage: Stage) -> StoreMeta:
+    with stage("replaying the log") as progress, closing(Replay(store, plan.config)) as replay:
+        return replay.run(segments, last, plan.target.revision, progress)
 
 
 def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> ArchivedLog:
@@ -366,92 +416,3 @@ def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> 
     if last > archive.last:
         raise BadArchive(f"the archive in {archive.path} ends with entry {archive.last}, before {target}")
     return last
-
-
-class _Replay:
-    """Runs the state machine on a private store, without an event loop. Callbacks from threads wait in a queue."""
-
-    def __init__(self, plan: RestorePlan, path: Path) -> None:
-        config = plan.config
-        self._posted: queue.SimpleQueue[tuple[Callable[..., object], tuple[object, ...]]] = queue.SimpleQueue()
-        self._store = LmdbStore(
-            path,
-            cluster=config.cluster.name,
-            node_id=config.node_id,
-            map_bytes=config.storage.lmdb_map_bytes,
-            post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),
-            verify_bytes=0,
-        )
-        self._machine = StateMachine(
-            self._store,
-            memtable_bytes=config.storage.memtable_bytes,
-            checkpoint_log_bytes=config.storage.checkpoint_wal_bytes,
-            checkpoint_age_ticks=1 << 62,
-            retry_ticks=1 << 62,
-            max_views=1,
-            view_ttl_ticks=1,
-            first_view_id=1,
-        )
-
-    def run(
-        self, log: ArchivedLog | SurvivingNode, first: int, last: int, revision: int | None, progress: Progress
-    ) -> StoreMeta:
-        """Apply the entries, stopping at `revision` if it is given. Raises BadArchive if they end before it."""
-        machine = self._machine
-        try:
-            for segment in log.entries(first, last):
-                if revision is None:
-                    self._apply(segment)
-                else:
-                    self._apply_until(segment, revision)
-                self._maybe_checkpoint()
-                progress(machine.applied_index - first + 1, last - first + 1)
-                if machine.revision == revision:
-                    break
-            if revision is not None and machine.revision != revision:
-                raise BadArchive(f"the archive in {log.path} ends with revision {machine.revision}")
-            while machine.durable_applied_index < machine.applied_index:
-                machine.checkpoint_soon(_raise)
-                self._maybe_checkpoint()
-                self._run_next_callback()
-            return self._store.meta
-        finally:
-            machine.close()
-            self._store.close()
-
-    def _apply(self, segment: Segment) -> None:
-        at = segment.first_index
-        while at <= segment.last_index:
-            at = self._machine.apply(segment, at, segment.last_index, None) + 1
-
-    def _apply_until(self, segment: Segment, revision: int) -> None:
-        """Apply entries up to a revision. Raises RestoreRefused if it is in the middle of an entry."""
-        machine, at = self._machine, segment.first_index
-        # Only an entry of Redis commands can add more than one to the revision.
-        has_effects = any(entry.kind == Kind.ENTRY_EFFECTS for entry in segment.batch.entries())
-        while at <= segment.last_index and (before := machine.revision) != revision:
-            count = 1 if has_effects else revision - before
-            at = machine.apply(segment, at, min(segment.last_index, at + count - 1), None) + 1
-            if machine.revision > revision:
-                raise RestoreRefused(
-                    f"revision {revision} is one of several that Redis commands committed together in entry {at - 1}: "
-                    f"pass --to-revision {before} or {machine.revision}"
-                )
-
-    def _maybe_checkpoint(self) -> None:
-        if self._machine.checkpoint_due:
-            self._machine.start_checkpoint()
-        while self._machine.over_limit:
-            self._run_next_callback()
-
-    def _run_next_callback(self) -> None:
-        callback, arguments = self._posted.get()
-        callback(*arguments)
-        error = self._machine.checkpoint_error
-        if error is not None:
-            raise error
-
-
-def _raise(error: BaseException | None) -> None:
-    if error is not None:
-        raise error

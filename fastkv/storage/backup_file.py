@@ -27,6 +27,7 @@ from fastkv.storage.backup_format import (
     VERSION,
     Backup,
     Progress,
+    Stage,
     StreamInfo,
     check_kind,
     describe_state,
@@ -34,6 +35,7 @@ from fastkv.storage.backup_format import (
     no_progress,
     read_backup,
     rename_no_replace,
+    silent_stage,
 )
 from fastkv.storage.direct_io import CHUNK_BYTES, DirectWriter, open_for_reading
 from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
@@ -51,11 +53,13 @@ PART_SUFFIX = ".fkvpart"
 """The suffix of an unfinished backup."""
 
 
-def verify_backup(path: Path, progress: Progress = no_progress) -> Backup:
+def verify_backup(path: Path, stage: Stage = silent_stage) -> Backup:
     """Verify a backup's checksum and content, and return its description. Raises BadBackup or OSError."""
     backup = read_backup(path)
-    copy_state(path, -1, backup, progress)
-    verify_state(path, backup)
+    with stage("verifying the checksum") as progress:
+        copy_state(path, -1, backup, progress)
+    with stage("verifying the records"):
+        verify_state(path, backup)
     return backup
 
 

@@ -7,6 +7,7 @@ import json
 import os
 import struct
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -33,11 +34,18 @@ _NO_LINKS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.E
 """What Linux, macOS and Windows report for a file system without hard links."""
 
 Progress = Callable[[int, int], None]
-"""Called with the bytes done and the total bytes."""
+"""Called with the amount done and the total."""
+Stage = Callable[[str], AbstractContextManager[Progress]]
+"""Announces one step of a long command by its name, for the duration of a block."""
 
 
 def no_progress(done: int, total: int) -> None:
     """Report no progress."""
+
+
+def silent_stage(name: str) -> AbstractContextManager[Progress]:
+    """Announce nothing."""
+    return nullcontext(no_progress)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,11 +102,8 @@ def read_backup(path: Path) -> Backup:
         file.seek(max(0, nbytes - TRAILER_BYTES))
         page = file.read(TRAILER_BYTES)
     if len(page) < TRAILER_BYTES or page[:8] != MAGIC:
-        if (kind := identify(head)) and kind is not STORE:
-            raise BadBackup(f"{path} is not a fastkv backup; it is {kind.name}: {kind.advice}")
-        if head.startswith(_EXPORT_STARTS):
-            raise BadBackup(f"{path} is not a fastkv backup; it is an export: load it with `fastkv import`")
-        raise BadBackup(f"{path} is not a fastkv backup, or is truncated ({nbytes} bytes)")
+        truncated = f"{path} is not a fastkv backup, or is truncated ({nbytes} bytes)"
+        raise BadBackup(describe_other_file(str(path), head) or truncated)
     if xxh3_64_intdigest(page[:-_CHECKSUM_BYTES]).to_bytes(_CHECKSUM_BYTES, "little") != page[-_CHECKSUM_BYTES:]:
         raise BadBackup(f"{path} is corrupt: trailer checksum mismatch")
     _, version, length = _HEAD.unpack_from(page)
@@ -113,6 +118,17 @@ def read_backup(path: Path) -> Backup:
     if nbytes != backup.file_bytes:
         raise BadBackup(f"{path} is corrupt: it has {nbytes} bytes, expected {backup.file_bytes}")
     return backup
+
+
+def describe_other_file(name: str, head: bytes) -> str:
+    """Return the error message for a file that starts with `head`; empty unless it is of another known kind."""
+    kind = identify(head)
+    if kind is not None and kind is not STORE:
+        piped = f"decompress it, or use `{kind.decompressor} FILE | fastkv snapshot restore -`"
+        return f"{name} is not a fastkv backup; it is {kind.name}: {piped if kind.decompressor else kind.advice}"
+    if head.startswith(_EXPORT_STARTS):
+        return f"{name} is not a fastkv backup; it is an export: load it with `fastkv import`"
+    return ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,9 @@ import os
 import struct
 import tempfile
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO
 
 from xxhash import xxh3_64
 
@@ -43,6 +44,9 @@ _NODE = struct.Struct("<IHH")
 """Value length (in a branch: child page), flags (in a branch: its upper bits), key length."""
 _MAGIC = 0xBEEF_C0DE
 _OVERFLOW_FLAG = 0x01
+
+Read = Callable[[int, int], bytes]
+"""Takes an offset and a length. Raises ValueError if those bytes are missing."""
 
 
 class PortableBackupWriter:
@@ -78,7 +82,7 @@ class PortableBackupWriter:
         try:
             if self.nbytes != self._info.nbytes:
                 raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {self._info.nbytes}")
-            meta, keys, cluster, node = _read_meta(self._file, self._unfinished)
+            meta, keys, cluster, node = read_content(partial(read_exactly, self._file), self._unfinished)
             backup = describe_state(self._info, meta, keys, cluster, node, self._checksum.intdigest(), made_at)
             self._file.seek(0, os.SEEK_END)
             self._write(memoryview(encode_trailer(backup)))
@@ -110,18 +114,18 @@ class PortableBackupWriter:
             raise NoSpace(f"no space left for the backup in {self._directory}; nothing was kept") from error
 
 
-def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, int, str, str]:
+def read_content(read: Read, path: Path) -> tuple[StoreMeta, int, str, str]:
     """Read the meta record, key count, cluster name and node id from a compacted copy of a store. Raises BadBackup."""
     try:
-        magic, page_bytes, _, _ = _META_PAGE.unpack(_read(file, 0, _META_PAGE.size))
+        magic, page_bytes, _, _ = _META_PAGE.unpack(read(0, _META_PAGE.size))
         if magic != _MAGIC:
             raise ValueError("it is not an LMDB file")
-        pages = [_META_PAGE.unpack(_read(file, offset, _META_PAGE.size)) for offset in (0, page_bytes)]
+        pages = [_META_PAGE.unpack(read(offset, _META_PAGE.size)) for offset in (0, page_bytes)]
         _, _, main, _ = max(pages, key=lambda page: page[3])
-        trees = dict(_entries(file, page_bytes, *_TREE.unpack(main)))
-        records = dict(_entries(file, page_bytes, *_TREE.unpack(trees[b"meta"])))
+        trees = dict(_entries(read, page_bytes, *_TREE.unpack(main)))
+        records = dict(_entries(read, page_bytes, *_TREE.unpack(trees[b"meta"])))
         cluster, _, node = records[IDENTITY_KEY].decode(errors="replace").partition("\0")
-        system_records = _entries(file, page_bytes, *_TREE.unpack(trees[b"sessions"]))
+        system_records = _entries(read, page_bytes, *_TREE.unpack(trees[b"sessions"]))
         key, record = next((item for item in system_records if item[0] >= KEY_COUNTS_KEY), (b"", b""))
         meta = decode_meta(records[META_KEY], path)
         return meta, count_user_keys(meta, record if key == KEY_COUNTS_KEY else None), cluster, node
@@ -129,26 +133,27 @@ def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, int, str, str]:
         raise BadBackup(f"the received snapshot is corrupt: cannot read its meta record: {error}") from error
 
 
-def _entries(file: BinaryIO, page_bytes: int, depth: int, root: int) -> Iterator[tuple[bytes, bytes]]:
+def _entries(read: Read, page_bytes: int, depth: int, root: int) -> Iterator[tuple[bytes, bytes]]:
     """Yield the keys and values of a B+tree."""
     if not depth:
         return
-    page = _read(file, root * page_bytes, page_bytes)
+    page = read(root * page_bytes, page_bytes)
     (offsets_end,) = struct.unpack_from("<H", page, 12)
     for (offset,) in struct.iter_unpack("<H", page[_PAGE_HEADER_BYTES:offsets_end]):
         size, flags, key_bytes = _NODE.unpack_from(page, offset)
         value_at = offset + _NODE.size + key_bytes
         key = page[offset + _NODE.size : value_at]
         if depth > 1:
-            yield from _entries(file, page_bytes, depth - 1, size | flags << 32)
+            yield from _entries(read, page_bytes, depth - 1, size | flags << 32)
         elif flags & _OVERFLOW_FLAG:
             (first_page,) = struct.unpack_from("<Q", page, value_at)
-            yield key, _read(file, first_page * page_bytes + _PAGE_HEADER_BYTES, size)
+            yield key, read(first_page * page_bytes + _PAGE_HEADER_BYTES, size)
         else:
             yield key, page[value_at : value_at + size]
 
 
-def _read(file: BinaryIO, offset: int, nbytes: int) -> bytes:
+def read_exactly(file: IO[bytes], offset: int, nbytes: int) -> bytes:
+    """Return a part of a file. Raises ValueError if the file is too short."""
     if offset + nbytes > file.seek(0, os.SEEK_END):
         raise ValueError(f"it ends before byte {offset + nbytes}")
     file.seek(offset)

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 import fastkv
 from fastkv.cli import cli
 from fastkv.errors import BadBackup
-from fastkv.offline import etcd_snapshot, etcd_source
+from fastkv.offline import etcd_snapshot, new_store
 from fastkv.offline.etcd_snapshot import open_snapshot
 from tests.e2e.backup_helpers import new_cluster, restore, restored_cluster, snapshot
 from tests.e2e.cluster import Cluster, eventually
@@ -103,7 +103,7 @@ def test_the_keys_and_the_revision_are_those_of_etcd(saved, tmp_path, stage, has
 
 
 def test_three_nodes_continue_where_etcd_stopped(saved, tmp_path, monkeypatch):
-    monkeypatch.setattr(etcd_source, "COMMIT_BYTES", 20_000)
+    monkeypatch.setattr(new_store, "COMMIT_BYTES", 20_000)
     cluster, results = restored_cluster(saved.filled.path, tmp_path / "new")
     assert len({(result["state_hash"], result["restored"]) for result in results}) == 1
     assert CliRunner().invoke(cli, ["check", str(cluster.nodes["node-1"].data_path)]).exit_code == 0

@@ -1,9 +1,10 @@
-"""Builds small etcd databases, for states that are hard to get from a real etcd."""
+"""Builds etcd databases, for states that are hard to get from a real etcd."""
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Mapping
+from pathlib import Path
 
 from fastkv.api.etcd.schema import pb
 from fastkv.offline.bbolt import _fnv1a
@@ -16,10 +17,10 @@ def revision(number: int) -> bytes:
     return struct.pack(">QcQ", number, b"_", 0)
 
 
-def put(key: bytes, number: int, lease: int = 0) -> dict[bytes, bytes]:
+def put(key: bytes, number: int, lease: int = 0, value: bytes = b"v") -> dict[bytes, bytes]:
     """Return the item of the bucket `key` that creates a key."""
     fields = {"create_revision": number, "mod_revision": number, "version": 1, "lease": lease}
-    return {revision(number): pb.KeyValue(key=key, value=b"v", **fields).SerializeToString()}
+    return {revision(number): pb.KeyValue(key=key, value=value, **fields).SerializeToString()}
 
 
 def _leaf(number: int, items: Mapping[bytes, bytes], further: int = 0) -> bytes:
@@ -30,13 +31,16 @@ def _leaf(number: int, items: Mapping[bytes, bytes], further: int = 0) -> bytes:
     return struct.pack("<QHHI", number, 2, len(items), further) + table + data
 
 
+def _meta_page(root: int, pages: int) -> bytes:
+    meta = struct.pack("<III4xQ16xQQ", 0xED0CDAED, 2, PAGE_BYTES, root, pages, 1)
+    return (bytes(16) + meta + struct.pack("<Q", _fnv1a(meta))).ljust(PAGE_BYTES, b"\0")
+
+
 def bbolt_file(**buckets: Mapping[bytes, bytes]) -> bytes:
     """Return a file with two meta pages and one root, in which all buckets are inline."""
     inline = {name.encode(): bytes(16) + _leaf(0, items) for name, items in buckets.items()}
     further = len(_leaf(2, inline)) // PAGE_BYTES
-    meta = struct.pack("<III4xQ16xQQ", 0xED0CDAED, 2, PAGE_BYTES, 2, 3 + further, 1)
-    page = (bytes(16) + meta + struct.pack("<Q", _fnv1a(meta))).ljust(PAGE_BYTES, b"\0")
-    return 2 * page + _leaf(2, inline, further).ljust((1 + further) * PAGE_BYTES, b"\0")
+    return 2 * _meta_page(2, 3 + further) + _leaf(2, inline, further).ljust((1 + further) * PAGE_BYTES, b"\0")
 
 
 UNUSUAL = bbolt_file(
@@ -46,3 +50,25 @@ UNUSUAL = bbolt_file(
     auth={b"authEnabled": b"\1"},
     alarm={b"\x08\x01\x10\x02": b""},
 )
+
+
+def write_large_snapshot(path: Path, keys: int, value: bytes) -> None:
+    """Write a database in which each key has its own leaf, below one branch page."""
+
+    def pages(data: bytes) -> bytes:
+        return data.ljust(-(-len(data) // PAGE_BYTES) * PAGE_BYTES, b"\0")
+
+    def write_leaf(items: Mapping[bytes, bytes]) -> int:
+        number = file.tell() // PAGE_BYTES
+        file.write(pages(_leaf(number, items, (len(_leaf(number, items)) - 1) // PAGE_BYTES)))
+        return number
+
+    with path.open("wb") as file:
+        file.seek(2 * PAGE_BYTES)
+        children = [write_leaf(put(b"key %d" % number, number, value=value)) for number in range(2, keys + 2)]
+        branch, table = file.tell() // PAGE_BYTES, b"".join(struct.pack("<IIQ", 0, 0, child) for child in children)
+        file.write(pages(struct.pack("<QHHI", branch, 1, keys, (15 + len(table)) // PAGE_BYTES) + table))
+        root = write_leaf({b"key": struct.pack("<Q8x", branch), b"meta": bytes(16) + _leaf(0, {})})
+        meta_page = _meta_page(root, file.tell() // PAGE_BYTES)
+        file.seek(0)
+        file.write(2 * meta_page)
