@@ -99,6 +99,6 @@ def test_commands_for_a_running_node(shell: Shell) -> None:
         ("lease grant 60", ""),
         ("lock job -- echo locked", "locked"),
         ("import - --format csv --encoding shift_jis < table.csv", ""),
-        ("export -", "東京"),
+        ("export", "東京"),
     ):
         assert expected in shell(f"docker exec -i kv fastkv {command}"), command

@@ -153,8 +153,9 @@ def test_an_etcd_snapshot(new: Cluster) -> None:
 def test_postgresql(server: Server, new: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
     (new.directory / "old").mkdir()
+    extra = storage(server, memtable_bytes=1024 * MIB, segment_bytes=SIZES["segment_bytes"])
     try:
-        with running_cluster(new.directory / "old", 1, extra=storage(server, memtable_bytes=1024 * MIB)) as old:
+        with running_cluster(new.directory / "old", 1, extra=extra) as old:
             (node,) = old
             state = write_data(old)
             stored = "SELECT applied_index FROM node_1.about"
