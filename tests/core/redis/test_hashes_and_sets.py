@@ -8,7 +8,7 @@ import pytest
 
 from tests.core.redis.arguments import INT64_MAX, disturb, element, elements, integer, key, keys, options
 from tests.core.redis.differential import installed, kind_only, parse, unordered, unordered_pairs
-from tests.core.redis.local import LocalEngine
+from tests.core.redis.local import LocalEngine, words
 from tests.seeds import seeds
 
 
@@ -89,6 +89,21 @@ def test_sets_behave_as_in_redis(compare, seed):
 
     normalise = dict.fromkeys(["smembers", "sinter", "sunion", "sdiff", "spop"], unordered)
     compare(generate, seed, events=True, normalise={**normalise, "srandmember": shape, "sscan": scanned(unordered)})
+
+
+@installed
+@pytest.mark.parametrize("size", [3, 200, 512])
+def test_a_small_set_of_integers_has_the_order_of_redis(real_redis, size):
+    local, members = LocalEngine(), [INT64_MAX, -INT64_MAX - 1, *range(100, 102 - size, -1)]
+    commands = [
+        ["sadd", "s", *members], ["sadd", "t", *members[::2]], "smembers s", "sscan s 0",
+        "sscan s 0 match *1* count 1", "sscan s 0 count", "sinter s t", "sunion t s", "sdiff s t",
+        "srandmember s 1000", "spop s 1000",
+    ]  # fmt: skip
+    real_redis(b"flushall")
+    for command in commands:
+        arguments = words([command] if isinstance(command, str) else command)
+        assert local(*arguments) == real_redis(*arguments), command
 
 
 @pytest.fixture

@@ -229,6 +229,13 @@ def test_random_members_are_distinct_unless_the_count_is_negative():
     assert local("zrandmember", "z", -(2**62)).startswith(b"-ERR a random sample is limited")
 
 
+@pytest.mark.parametrize("size", [5, 128])
+def test_a_scan_returns_a_small_sorted_set_by_score(size):
+    local = LocalEngine()
+    local("zadd", "z", *[word for number in range(size) for word in (2 - number // 2, f"m{number}")])
+    assert local("zscan z 0") == b"*2\r\n$1\r\n0\r\n" + local("zrange z 0 -1 withscores")
+
+
 def test_a_scan_returns_every_member_that_stays():
     local = LocalEngine()
     fill(local, "z", 0, 1000)

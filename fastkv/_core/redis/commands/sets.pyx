@@ -1,13 +1,14 @@
 """Set commands."""
 
 cimport cython
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
+from fastkv._core.decimal cimport read_strict_decimal
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_integer
 from fastkv._core.redis.collection cimport (
-    Collection, create_collection, hashed, open_collection, open_or_create, read_hashed,
+    Collection, HASH_BYTES, create_collection, hashed, open_collection, open_or_create, read_hashed,
 )
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
@@ -21,6 +22,9 @@ from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.command_table import ALL_KEYS, NO_KEYS, ONE_KEY, TWO_KEYS
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 
+cdef enum:
+    MAX_INTSET_MEMBERS = 512        # Redis returns a set of up to this many integers in ascending order
+
 
 cdef inline Tree read_set(Context c, bytes key):
     cdef Collection found = open_collection(c, key, KeyType.TYPE_SET)
@@ -33,6 +37,50 @@ cdef inline Py_ssize_t size_of(Tree members) noexcept:
 
 cdef inline bint contains(Tree members, bytes key) except -1:
     return members is not None and members.find(key) >= 0
+
+
+cdef inline bint read_member(bytes key, int64_t* number) noexcept:
+    """Return whether a hashed member is an integer, and set `number` to it."""
+    cdef const uint8_t* at = key
+    return len(key) > HASH_BYTES and read_strict_decimal(at + HASH_BYTES, len(key) - HASH_BYTES, number)
+
+
+cdef list sort_integers(object keys):
+    """Return hashed members in ascending order if Redis would keep them in an intset, or else None."""
+    cdef int64_t number = 0
+    cdef dict by_number = {}
+    if len(keys) > MAX_INTSET_MEMBERS:
+        return None
+    for key in keys:
+        if not read_member(key, &number):
+            return None
+        by_number[number] = key
+    return [by_number[each] for each in sorted(by_number)]
+
+
+cdef list read_intset(Tree members):
+    """Return `sort_integers` of a set. It stops reading at the first other member, which may be very long."""
+    cdef int64_t number = 0
+    cdef Py_ssize_t start
+    cdef list keys = []
+    if not 0 < size_of(members) <= MAX_INTSET_MEMBERS or not read_member(members.key_at(0), &number):
+        return None
+    for start in range(0, members.count, PART):
+        for key in members.keys(start, min(start + PART, members.count)):
+            if not read_member(key, &number):
+                return None
+            keys.append(key)
+    return sort_integers(keys)
+
+
+cdef int write_members(Context c, Tree members) except -1:
+    cdef list keys = read_intset(members)
+    if keys is None:
+        return write_names(c, members)
+    c.workspace.spend(2 * len(keys))
+    for key in keys:
+        write_name(c, key)
+    return 0
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
@@ -88,7 +136,7 @@ cdef int spop(Context c, list arguments) except -1:
         c.reply.set(min(count, source.items.count))
     c.notify(source.key, EVENT_SPOP)
     if count >= source.items.count:
-        write_names(c, source.items)
+        write_members(c, source.items)
         c.delete(source.key)
         return c.notify(source.key, EVENT_DEL)
     for _ in range(count):
@@ -120,7 +168,7 @@ cdef int smismember(Context c, list arguments) except -1:
 cdef int smembers(Context c, list arguments) except -1:
     cdef Tree members = read_set(c, arguments[1])
     c.reply.set(size_of(members))
-    return 0 if members is None else write_names(c, members)
+    return 0 if members is None else write_members(c, members)
 
 
 cdef int srandmember(Context c, list arguments) except -1:
@@ -137,6 +185,8 @@ cdef int srandmember(Context c, list arguments) except -1:
         c.reply.array(len(positions))
     elif members is None:
         c.reply.null()
+    if positions and count >= members.count:
+        return write_members(c, members)
     for position in positions:
         write_name(c, members.key_at(position))
     return 0
@@ -144,7 +194,12 @@ cdef int srandmember(Context c, list arguments) except -1:
 
 cdef int sscan(Context c, list arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
-    cdef list found = scan_page(c, read_set(c, arguments[1]), arguments, &cursor)[::2]
+    cdef Tree members = read_set(c, arguments[1])
+    cdef bint is_intset = len(arguments) % 2 and read_intset(members) is not None
+    cdef list whole = [b"count", b"%d" % MAX_INTSET_MEMBERS] if is_intset else []
+    cdef list found = scan_page(c, members, arguments + whole, &cursor)[::2]
+    if is_intset:
+        found.sort(key=int)
     begin_scan_reply(c, cursor, len(found))
     return c.reply.bulks(found)
 
@@ -227,7 +282,7 @@ cdef int write_result(Context c, list arguments, Operation operation) except -1:
     result.members = {}
     operation(read_sets(c, arguments[1:]), result)
     c.reply.set(len(result.members))
-    for key in result.members:
+    for key in sort_integers(result.members) or result.members:
         write_name(c, key)
     return 0
 

@@ -20,6 +20,9 @@ from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 
+cdef enum:
+    MAX_LISTPACK_MEMBERS = 128      # Redis scans a sorted set up to this size by score, and applications rely on it
+
 # The options of ZADD.
 cdef enum:
     NX = 0x01
@@ -283,12 +286,15 @@ cdef int zscan(Context c, list arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
     cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
     cdef list found = scan_page(c, None if zset is None else zset.tree(SCORES), arguments, &cursor)
-    cdef Py_ssize_t i
+    cdef list entries = list(zip(found[1::2], found[::2]))
+    cdef bytes score, member
+    if entries and zset.items.count <= MAX_LISTPACK_MEMBERS:
+        entries.sort()
     begin_scan_reply(c, cursor, len(found))
-    for i in range(0, len(found), 2):
+    for score, member in entries:
         c.workspace.spend(2)
-        c.reply.bulk(found[i])
-        c.reply.bulk(format_double(decode_score(<bytes>found[i + 1])))
+        c.reply.bulk(member)
+        c.reply.bulk(format_double(decode_score(score)))
     return 0
 
 
