@@ -2,6 +2,7 @@
 
 Commands run only when the whole log is applied, and their entry is appended next. So the entry needs no comparisons,
 and is never retried. While commands wait for that moment, other writes are held back, and they follow the entry.
+If the log stalls, the held writes go first, and the commands keep waiting.
 
 A batch gets outcomes through the log, or a *refusal*, which proves that the rest of it will never be executed.
 `command_path` is the other side.
@@ -92,6 +93,7 @@ class CommandLeader:
         self._stamps: set[int] = set()
         """The stamps of the new jobs, whose permissions may be outdated."""
         self._auth_version = self._ticket = self._now = self._ran_at = self._recheck_at = self._entry_index = 0
+        self._held_since = 0
         self._has_foreign_entries = False
         self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
 
@@ -261,13 +263,14 @@ class CommandLeader:
     def tick(self, now: int) -> None:
         """Refuse the jobs that cannot run, and those that their node has abandoned."""
         self._now = now
+        self._limit_hold(now)
         if not self._origins:
             return
         executor, parameters = self._executor, self._parameters
         if executor.queued_bytes:
             if self._ingress.refuse_writes:
                 self._refuse_jobs(lambda job: not job.is_blocked, self._ingress.refuse_writes)
-            elif now - self._ran_at > parameters.leader_wait_ticks // 2:
+            elif now - self._ran_at > self._max_wait_ticks:
                 self._refuse_jobs(lambda job: not job.is_blocked, Status.OVERLOADED)
         if now < self._recheck_at:
             return
@@ -283,6 +286,23 @@ class CommandLeader:
         if executor.blocked_count and (self._has_foreign_entries or self._machine.applied_index > self._entry_index):
             self._has_foreign_entries, self._entry_index = False, self._raft.log.last_index
             executor.wake_all()     # FLUSHALL, an expiry or another API may have deleted a stream
+
+    def _limit_hold(self, now: int) -> None:
+        """Let the held writes into a stalled log. They would otherwise fail as if there were no leader."""
+        if not self._writes.held:
+            self._held_since = now
+        elif now - max(self._held_since, self._ran_at) > self._parameters.leader_wait_ticks // 2:
+            self._held_since = now
+            self._writes.release()
+            self._ingress.request_wake()
+
+    @property
+    def _max_wait_ticks(self) -> int:
+        """How long queued jobs wait. They are refused before their nodes would report an unknown outcome."""
+        parameters = self._parameters
+        if self._machine.over_limit:        # like other writes; see `write_path`
+            return min(parameters.leader_wait_ticks, parameters.request_timeout_ticks) // 2
+        return parameters.request_timeout_ticks // 2
 
     def _is_gone(self, origin: _Origin, now: int) -> bool:
         if origin.node_id == self._raft.node_id or now - origin.heard_at <= self._parameters.status_expiry_ticks:

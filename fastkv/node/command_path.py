@@ -203,15 +203,19 @@ class CommandPath:
             elif pending.stamp != self._guard.stamp:
                 self._fail(pending, Status.OVERLOADED)
             elif now >= pending.deadline or not self._start_attempt(pending):
-                if now >= min(pending.leader_deadline, pending.deadline):
+                if now >= pending.deadline or (now >= pending.leader_deadline and not self._is_backing_off(pending)):
                     self._fail(pending, Status.NO_LEADER)
                 else:
                     self._unsent.append(pending)
 
+    def _is_backing_off(self, pending: PendingBatch) -> bool:
+        """Return whether the current leader has just refused a batch, as it does when this node has been silent."""
+        return self._raft.leader == pending.leader and self._now < pending.repeat_at
+
     def _start_attempt(self, pending: PendingBatch) -> bool:
         """Send a batch with a new ID. Return False if it has to wait for a leader."""
         raft = self._raft
-        if not raft.leader or (raft.leader == pending.leader and self._now < pending.repeat_at):
+        if not raft.leader or self._is_backing_off(pending):
             return False
         self._origin = self._origin or raft.rng.getrandbits(63) + 1
         self._last_id += 1
@@ -326,7 +330,8 @@ class CommandPath:
         elif status == Status.TIMEOUT:      # cancelled, by the client or after a gap
             self._retry(pending, 0)
         elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
-            self._retry(pending, self._now + self._parameters.read_retry_ticks)
+            parameters = self._parameters
+            self._retry(pending, self._now + min(parameters.read_retry_ticks, parameters.leader_wait_ticks // 2))
         else:
             self._fail(pending, status)
 

@@ -1,0 +1,77 @@
+"""Redis commands on a simulated cluster whose followers stall, or whose leader changes. All times are virtual."""
+
+from __future__ import annotations
+
+from fastkv._core.codes import Status
+from tests.sim.lab import ORDERLY, Lab
+from tests.sim.machine import Machine
+from tests.sim.redis_clients import RedisClient, RedisRequest
+
+PATIENCE = 2
+"""A request then waits 4 election timeouts for a leader, and 8 in all."""
+
+
+def submit(lab: Lab, machine: Machine, command: str) -> RedisRequest:
+    client = RedisClient(0, lab)
+    client.stopped = True
+    assert machine.process is not None
+    client.send(machine.process, [command.encode().split()])
+    lab.wait(lambda: bool(client.requests), "the node to receive the command")
+    return client.requests[0]
+
+
+def stall_followers(elections: float) -> tuple[Lab, Machine]:
+    """Return a cluster and its leader, which has an entry that it cannot commit for this long."""
+    lab = Lab(1, max_disk_lag_ticks=10_000, patience=PATIENCE, **ORDERLY)
+    leader = lab.ready()
+    lab.pass_time(2)
+    for follower in lab.others(leader):
+        follower.stall_until = lab.events.now + round(elections * lab.plan.election_us)
+    submit(lab, leader, "INCR first")
+    lab.pass_time(0.2)
+    return lab, leader
+
+
+def test_a_short_stall_only_delays_commands() -> None:
+    lab, leader = stall_followers(3.2)
+    requests = [submit(lab, machine, "INCR n") for machine in lab.all]
+    lab.pass_time(2.5)
+    assert [request.status for request in requests] == [None] * 3
+    lab.wait(lambda: all(request.status is not None for request in requests), "the replies")
+    assert sorted(request.payload for request in requests) == [b":1\r\n", b":2\r\n", b":3\r\n"]
+    assert leader.leads
+
+
+def test_a_stall_of_the_followers_only_delays_held_writes() -> None:
+    lab, leader = stall_followers(6)
+    puts = []
+    for _ in range(2):      # the second command arrives just before the first is refused
+        submit(lab, leader, "INCR n")
+        puts += [lab.put(machine) for machine in lab.all]
+        lab.pass_time(3.9)
+    lab.wait(lambda: all(put.status is not None for put in puts), "the results")
+    assert [put.status for put in puts] == [Status.OK] * 6
+
+
+def test_a_long_stall_refuses_commands_before_their_outcome_is_unknown() -> None:
+    lab, _ = stall_followers(12)
+    requests = [submit(lab, machine, "INCR n") for machine in lab.all]
+    lab.wait(lambda: all(request.status is not None for request in requests), "the replies")
+    assert [request.status for request in requests] == [Status.OVERLOADED] * 3
+
+
+def test_a_blocked_command_survives_a_long_pause_of_its_node() -> None:
+    lab = Lab(1, patience=0.25, **ORDERLY)      # it waits less for a leader than an election takes
+    leader = lab.ready()
+    lab.pass_time(2)
+    follower = lab.others(leader)[0]
+    assert follower.process is not None
+    blocked = submit(lab, follower, "BLPOP jobs 0")
+    lab.pass_time(0.5)
+    follower.process.pause()
+    lab.pass_time(25)
+    follower.process.resume()
+    lab.pass_time(3)
+    submit(lab, leader, "RPUSH jobs first")
+    lab.wait(lambda: blocked.status is not None, "the element")
+    assert blocked.payload.endswith(b"first\r\n")
