@@ -8,9 +8,10 @@
 #                       three real nodes with a killed leader. Installs no system package and needs no root
 #   --quick             the short tier without type checks, coverage and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
-#                       the executed documentation, and a sample of crash points on the debug build. Installs missing
-#                       programs as root on Debian or Ubuntu, and otherwise names them. Installs Kubernetes with
-#                       micromamba into ~/.cache/fastkv, unless FASTKV_KUBERNETES_BIN is a directory with its programs
+#                       the executed documentation, and samples of crash points and boundary arguments on the debug build.
+#                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs
+#                       Kubernetes with micromamba into ~/.cache/fastkv, unless FASTKV_KUBERNETES_BIN is a directory
+#                       with its programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including packaging, Docker, the fault sweeps and the benchmarks' tests
 set -euo pipefail
@@ -204,6 +205,7 @@ background_steps() {
     if selected integration; then
         step "debug build" build_for_debugging
         step "simulations on the debug build" on_debug_build python -m tests.sim --seed 900000 --count 3 --quiet
+        step "boundary arguments on the debug build" on_debug_build run_pytest tests/boundaries
         step "crash points on the debug build" on_debug_build run_pytest --tier=long tests/faults/test_crash_points.py
     fi
 }

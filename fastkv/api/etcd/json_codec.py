@@ -101,7 +101,7 @@ def _parse_scalar(field: Any, value: Any) -> Any:
     elif field.type == Field.TYPE_ENUM:
         names = field.enum_type.values_by_name
         expected = "one of " + ", ".join(names)
-        if isinstance(value, str) and value in names:
+        if isinstance(value, str) and value.isascii() and value in names:   # the lookup fails on a lone surrogate
             return names[value].number
         if type(value) is int and -(2**31) <= value < 2**31:
             return value

@@ -12,7 +12,7 @@ from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked, has_status, resolve
 from fastkv.api.etcd.schema import pb
-from fastkv.api.etcd.wait_queue import LEASE_NOT_FOUND, Entry, WaitQueue, created_at, lease_or_default
+from fastkv.api.etcd.wait_queue import LEASE_NOT_FOUND, Entry, WaitQueue, checked_key, created_at, lease_or_default
 from fastkv.service.results import Event, TxnResult
 from fastkv.wire.requests import Delete, Expiry, Put, Txn, Watch
 
@@ -46,7 +46,7 @@ async def _lock(requests: Requests, message: Any) -> None:
 
 
 async def _unlock(requests: Requests, message: Any) -> None:
-    result = await requests.once(partial(requests.kv.write, requests.caller, Delete(message.key)))
+    result = await requests.once(partial(requests.kv.write, requests.caller, Delete(checked_key(message.key))))
     _respond(requests, checked(result).revision)
 
 
@@ -60,6 +60,7 @@ async def _campaign(requests: Requests, message: Any) -> None:
 def _leader_key(message: Any) -> Any:
     if not message.HasField("leader"):
         raise CallError(MISSING_LEADER_KEY)
+    checked_key(message.leader.key)
     return message.leader
 
 

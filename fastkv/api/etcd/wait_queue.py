@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from fastkv._core.codes import CompareTarget, Relation, Status
+from fastkv._core.codes import MAX_KEY_BYTES, CompareTarget, Relation, Status
 from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.retries import RETRY_DELAY_S, CallError, Requests, checked, has_status, resolve
@@ -55,6 +55,13 @@ class View:
     predecessor: Entry | None = None
 
 
+def checked_key(key: bytes) -> bytes:
+    """Return a key that a request names. Raise CallError if its length is invalid."""
+    if not 0 < len(key) <= MAX_KEY_BYTES:
+        raise CallError(errors.error_of(Status.KEY_TOO_LARGE if key else Status.INVALID_KEY))
+    return key
+
+
 def created_at(key: bytes, revision: int) -> Compare:
     """Return the condition that a key has this create revision."""
     return Compare(key, CompareTarget.CREATE_REVISION_OF, Relation.EQUAL, revision)
@@ -75,7 +82,7 @@ class WaitQueue:
 
     def __init__(self, requests: Requests, name: bytes) -> None:
         self._requests = requests
-        self.start, self.end = name + b"/", name + b"0"
+        self.start, self.end = checked_key(name + b"/"), name + b"0"
 
     async def read(
         self, *, with_values: bool = False, own_key: bytes = b"", before: int = 0, cleanup_s: float = 0
@@ -134,7 +141,7 @@ class WaitQueue:
         Raise CallError with `lost` if the key is deleted meanwhile. On any error, or if the call ends, leave the queue.
         """
         requests = self._requests
-        key = b"%b%x" % (self.start, lease_id)
+        key = checked_key(b"%b%x" % (self.start, lease_id))
         # Rewriting an existing key keeps its place, and stops an abandoned earlier call from deleting it.
         put = Put(key, value, Expiry(lease_id))
         result = await requests.once(partial(requests.kv.write, requests.caller, put))

@@ -187,7 +187,7 @@ cdef int struct_unpack(State L) noexcept nogil:
             f.size = end - (data + offset) + 1
             lua.pushlstring(L, data + offset, f.size - 1)
         offset += f.size
-    lua.pushnumber(L, <double>(<int64_t>offset + 1))
+    lua.pushnumber(L, <double><int64_t>(offset + 1))
     return lua.gettop(L) - top
 
 
