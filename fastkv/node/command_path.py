@@ -19,7 +19,7 @@ from typing import Final
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.command_ingress import CommandIngress
-from fastkv._core.redis.requests import CommandBatch, split_outcomes
+from fastkv._core.redis.requests import CommandBatch, first_command, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.command_leader import CommandLeader
@@ -67,6 +67,11 @@ class BlockingRequest:
     def is_blocked(self) -> bool:
         """Whether the leader has confirmed that it waits."""
         return self._pending.is_blocked and not self._pending.is_done
+
+    @property
+    def arguments(self) -> list[bytes]:
+        """The command as it would be executed next. The leader rewrites it when it blocks."""
+        return first_command(self._pending.data)
 
     def cancel(self) -> None:
         """Stop waiting. The leader decides between this and an element, so the real reply may still arrive."""

@@ -243,6 +243,17 @@ def count_requests(bytes data not None):
     return count
 
 
+def first_command(bytes data not None):
+    """Return the arguments of the command with which a batch starts. Raises ValueError if there is none."""
+    cdef Cursor cursor
+    cdef Client client
+    cdef bint has_client = False
+    cursor_init(&cursor, data, len(data))
+    if read_kind(&cursor, &client, &has_client) != RECORD_COMMAND:
+        raise ValueError("invalid Redis requests: expected a command, but found a transaction")
+    return read_arguments(&cursor)
+
+
 def decode_list(bytes data not None):
     """Return the elements of an encoded list, such as the replies of a transaction."""
     cdef Cursor cursor
