@@ -17,6 +17,7 @@ class TimeLimit:
     def __init__(self, when: float | None) -> None:
         self._timeout = asyncio.timeout_at(when)
         self._cancellations = 0
+        self.when = self._timeout.when
         self.reschedule = self._timeout.reschedule
         self.expired = self._timeout.expired
 
