@@ -47,6 +47,11 @@ COMPOSE = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 # -- all of them -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("name", ["Dockerfile", "docker-compose.postgres.yml", "docs/deployment.md"])
+def test_the_image_s_tag_is_the_release_number(name: str) -> None:
+    assert set(re.findall(r"\bfastkv:\d+\.[\w.]+", (ROOT / name).read_text())) == {IMAGE}
+
+
 def test_each_deployment_uses_tls_and_authentication(tmp_path: Path) -> None:
     files = [*(ROOT / "deploy").glob("docker/*.yaml"), UNIT.parent / "cluster.yaml", tmp_path / "configmap"]
     files[-1].write_text(resource("ConfigMap")["data"]["cluster.yaml"])
