@@ -1,0 +1,82 @@
+"""The copy of a peer's subscriber counts is bounded, and is repaired after lost frames."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from fastkv._core.codes import Opcode
+from fastkv._core.frontend.frames import FrameReader
+from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.subscriber_counts import PeerCounts, SubscriberCounts
+from fastkv.service import peer_requests
+from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.principal import UNRESTRICTED
+
+
+@pytest.mark.parametrize(("by_pattern", "limit"), [(False, MAX_PEER_CHANNELS_BYTES), (True, MAX_PEER_PATTERNS_BYTES)])
+def test_names_beyond_the_limit_are_not_stored(by_pattern: bool, limit: int, caplog: pytest.LogCaptureFixture) -> None:
+    counts = PeerCounts("node-2")
+    stored = counts.patterns if by_pattern else counts.channels
+    names = [bytes([number]) * (limit // 4 - SUBSCRIPTION_BYTES) for number in range(6)]
+    for name in names:
+        counts.update(name, 1, by_pattern=by_pattern)
+    assert [name[0] for name in stored] == [0, 1, 2, 3]
+    assert caplog.text.count("not counting all subscribers of node-2") == 1
+    for name, subscribers in (names[0], 0), (names[1], 7), (names[5], 2):
+        counts.update(name, subscribers, by_pattern=by_pattern)
+    assert {name[0]: subscribers for name, subscribers in stored.items()} == {1: 7, 2: 1, 3: 1, 5: 2}
+
+
+class Side:
+    """One of two nodes, with a link that loses frames while `loses` is set. It is also its own only subscriber."""
+
+    protocol, caller = 2, UNRESTRICTED
+    other: Side
+
+    def __init__(self) -> None:
+        self.loses = False
+        self.requests, self.local = PeerRequests(self, lambda: None), PubSubRegistry()
+        self.counts = SubscriberCounts(self.requests, self.local)
+
+    def send(self, node_id: str, frame: bytes) -> bool:
+        for opcode, _, code, request_id, body in () if self.loses else FrameReader(1 << 20).feed(frame):
+            peer = self.other.requests
+            receive = peer.receive_request if opcode == Opcode.CLIENTS else peer.receive_reply
+            asyncio.get_running_loop().call_soon(receive, "other", code, request_id, body)
+        return True
+
+    def linked_with(self, version: int) -> list[str]:
+        return ["other"]
+
+    def is_responsive(self, node_id: str) -> bool:
+        return True
+
+
+@pytest.mark.parametrize("fault", ["lost update", "lost reply", "new link"])
+def test_the_copy_is_repaired(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(peer_requests, "WAIT_STEP_S", 0.001)
+
+    async def run() -> None:
+        here, there = Side(), Side()
+        here.other, there.other = there, here
+        for side in here, there:
+            side.requests.on_link_changed("other")
+        for name in b"kept", b"left":
+            here.local.subscribe(here, name, by_pattern=False)
+        await here.counts.share()
+
+        here.loses, there.loses = fault == "lost update", fault != "lost update"
+        if fault == "new link":
+            there.requests.on_link_changed("other")
+        here.local.unsubscribe(here, b"left", by_pattern=False)
+        here.local.subscribe(here, b"n*", by_pattern=True)
+        await here.counts.share()       # gives up
+
+        here.loses = there.loses = False
+        while [there.counts.receiver_count(name) for name in (b"kept", b"left", b"new")] != [1, 0, 1]:  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+
+    asyncio.run(asyncio.wait_for(run(), 60))
