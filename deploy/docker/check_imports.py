@@ -16,7 +16,7 @@ EXTRAS = {"matplotlib", "opentelemetry", "psycopg", "pytest", "redis"}
 def find_modules(package: Path) -> set[str]:
     """Return the names of the package's modules, and those in its import statements."""
     names = set()
-    for path in (*package.rglob("*.py"), *package.rglob("*.so")):
+    for path in (*package.rglob("*.py"), *package.glob("_core/**/*.so")):     # the other extensions have sources
         parts = (*path.relative_to(package.parent).parent.parts, path.name.partition(".")[0])
         if not parts[-1].startswith("__"):
             names.add(".".join(parts))
