@@ -155,6 +155,7 @@ class EtcdServer:
         self._listener = await listen(
             detector, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=detector if encryption is not None and encryption.allow_plaintext else probes,
+            keepalive_s=self._service.config.server.tcp_keepalive_s,
         )  # fmt: skip
 
     def on_leadership_change(self, term: int, *, has_leader: bool) -> None:

@@ -72,6 +72,7 @@ class HttpServer:
             lambda: HttpProtocol(self), bind_addresses(host), port,
             certificates=encryption.ports if encryption else None,
             plaintext=lambda: HttpProtocol(self, probes_only=encryption is not None and not encryption.allow_plaintext),
+            keepalive_s=self._context.service.config.server.tcp_keepalive_s,
         )  # fmt: skip
         self.start_ticking()
 
