@@ -423,7 +423,7 @@ class HistorySettings:
     bytes: int = integer(
         64 * MIB, "bytes", 0, 64 * GIB,
         "The maximum size of the history, including previous values. One large revision may exceed it. With "
-        "`server.etcd_port`, the default is 512 MiB.",
+        "`server.etcd_port`, the default is a quarter of the node's memory limit, from 64 to 512 MiB.",
     )
     age_s: int = integer(
         600, "s", 1, 86_400 * 30,

@@ -6,6 +6,7 @@ import dataclasses
 import ipaddress
 
 from fastkv.config.fields import OFF
+from fastkv.config.memory_limit import usable_bytes
 from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
@@ -16,6 +17,8 @@ ELECTION_HEARTBEATS = 3
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
 ETCD_HISTORY_BYTES = 512 << 20
+HISTORY_SHARE = 4
+"""That default takes at most one part in this many of the memory."""
 ETCD_HISTORY_AGE_S = 900
 """Every five minutes, Kubernetes compacts to the revision of five minutes earlier, so it uses ten minutes."""
 MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
@@ -64,7 +67,8 @@ def fit_default_history(config: NodeConfig, origins: Origins) -> NodeConfig:
     """Raise the history limits that are not set if the etcd port is enabled."""
     history = config.history
     if config.server.etcd_port and "history.bytes" not in origins:
-        history = dataclasses.replace(history, bytes=ETCD_HISTORY_BYTES)
+        fitting_bytes = min(ETCD_HISTORY_BYTES, usable_bytes() // HISTORY_SHARE)
+        history = dataclasses.replace(history, bytes=max(history.bytes, fitting_bytes))
     if config.server.etcd_port and "history.age_s" not in origins:
         history = dataclasses.replace(history, age_s=ETCD_HISTORY_AGE_S)
     return dataclasses.replace(config, history=history)

@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Any
 
 from fastkv.config import OFF, NodeConfig
+from fastkv.config.memory_limit import usable_bytes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
 from fastkv.node.members import initial_membership
 from fastkv.node.versions import check_version_supported
 from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
-from fastkv.server.memory_limit import usable_bytes
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.lmdb.snapshot import pending_install

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from fastkv.server.memory_limit import usable_bytes
+from fastkv.config.memory_limit import usable_bytes
 
 MACHINE_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
@@ -30,3 +32,14 @@ def test_the_least_limit_counts(tmp_path: Path, limits: dict[str, str], expected
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(said + "\n")
     assert usable_bytes(tmp_path, own) == expected
+
+
+@pytest.mark.parametrize(("heap_mib", "history_mib"), [(200, 64), (1024, 256), (4096, 512)])
+def test_the_default_history_for_etcd_fits_the_heap(heap_mib: int, history_mib: int) -> None:
+    code = f"""
+import resource
+from fastkv.config import load_config
+resource.setrlimit(resource.RLIMIT_DATA, ({heap_mib} << 20, resource.getrlimit(resource.RLIMIT_DATA)[1]))
+print(load_config(None, {{"KV_ETCD_PORT": "2379"}}, {{}}).history.bytes >> 20)
+"""
+    assert int(subprocess.check_output([sys.executable, "-c", code])) == history_mib
