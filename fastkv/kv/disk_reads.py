@@ -32,12 +32,16 @@ class DiskReader:
         self._reads: deque[tuple[int, Callable[[], object], Callable[[int], object]]] = deque()
         table.defer = self.defer
 
-    def defer(self, wanted: bytes | Span, serve: Callable[[], object], fail: Callable[[int], object]) -> None:
-        """Queue `wanted` and call `serve()` once it is fetched, or `fail(status)` if the read is refused."""
+    def defer(self, wanted: bytes | Span | None, serve: Callable[[], object], fail: Callable[[int], object]) -> None:
+        """Queue `wanted` and call `serve()` once it is fetched, or `fail(status)` if the read is refused.
+
+        With None, the read only lets the event loop run first.
+        """
         if len(self._reads) >= MAX_DEFERRED_READS:
             fail(Status.OVERLOADED)
             return
-        self._table.fetch_queue.append(wanted)
+        if wanted is not None:
+            self._table.fetch_queue.append(wanted)
         self._reads.append((self.request_fetch(), serve, fail))
 
     def fail_deferred(self, status: int) -> None:
@@ -59,7 +63,7 @@ class DiskReader:
 
     def _finished(self) -> None:
         self.done = self._started
-        if self._table.fetch_queue:
+        if self._table.fetch_queue or (self._reads and self._reads[-1][0] > self.done):
             self._begin()
         while self._reads and self._reads[0][0] <= self.done:
             _, serve, _ = self._reads.popleft()

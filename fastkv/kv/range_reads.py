@@ -93,8 +93,8 @@ class RangeReader:
     def _read_span(self, span: Span, max_keys: int) -> Steps[tuple[bytes, int, bytes]]:
         fetched: list[Span] = []
         while True:
-            if self.view.caught_up < self._table.history.compacted:
-                raise Compacted(revision=self._table.history.compacted)
+            if self.view.caught_up < self._table.history.oldest_readable:
+                raise Compacted(revision=self._table.history.oldest_readable)
             if not self.view.catch_up():
                 yield None
                 continue
@@ -153,8 +153,8 @@ class RangeReaders:
             reader.position = start
         else:
             reader = RangeReader(self._store, table, RangeView(table, start, end, revision))
-        if revision < table.compact_revision or reader.view.caught_up < table.history.compacted:
-            raise Compacted(revision=max(table.compact_revision, table.history.compacted))
+        if revision < table.compact_revision or reader.view.caught_up < table.history.oldest_readable:
+            raise Compacted(revision=max(table.compact_revision, table.history.oldest_readable))
         self._open_count += 1
         return reader
 

@@ -16,7 +16,7 @@ from typing import Protocol
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import MAX_BYTES_PER_ENTRY
 from fastkv._core.internal_key import internal_key, internal_range, split_key
-from fastkv._core.state.apply import Table
+from fastkv._core.state.apply import SLICE_WORK, Table
 from fastkv._core.state.read_view import TableView
 from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv.errors import Compacted, FutureRevision
@@ -98,6 +98,7 @@ class StateMachine:
         history_bytes: int = 64 << 20,
         history_age_ticks: int = 1 << 40,
         cache_bytes: int = 0,
+        slice_work: int = SLICE_WORK,
         has_mirror: bool = False,
         mirror_delay_ticks: int = 1 << 40,
     ) -> None:
@@ -126,6 +127,7 @@ class StateMachine:
             store_peek=store.peek,
             store_is_warm=store.is_warm,
             cache_bytes=cache_bytes,
+            slice_work=slice_work,
         )
         self.disk_reader = DiskReader(store, self.table)
         self.ticket = 0
@@ -148,7 +150,7 @@ class StateMachine:
         self._log_bytes = 0
         self._age = 0
         self._frozen: Checkpoint | None = None
-        self._writing = False
+        self._writing = self._awaits_rotation = False
         self._writing_ticks = 0
         self._retry_in = 0
         self._waiters: deque[tuple[int, Callable[[BaseException | None], None]]] = deque()
@@ -173,9 +175,10 @@ class StateMachine:
     def apply(self, segment: Segment, first: int, last: int, results: WriteBuffer | None) -> int:
         """Apply the committed entries `first` to `last`, appending their results to `results` if given.
 
-        Returns the index of the last entry applied. It is less than `last` in two cases. If the results have grown
-        large, the caller delivers them and then applies the rest. If the next entry needs a record from disk, possibly
-        nothing is applied: `waiting_for_fetch` is true, and the caller applies the rest later.
+        Returns the index of the last entry applied. It is less than `last` in two cases. If the results or the work
+        have grown large, the caller delivers the results, and applies the rest unless `is_paused`. If the next entry
+        needs a record from disk, possibly nothing is applied: `waiting_for_fetch` is true, and the caller applies the
+        rest later.
 
         Raises AssertionError if the entries are out of order or corrupt. The node must then stop.
         """
@@ -204,6 +207,30 @@ class StateMachine:
     def waiting_for_fetch(self) -> bool:
         """Whether the next entry waits for a record that is being fetched."""
         return self.ticket > self.disk_reader.done
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether further entries must wait: for the next iteration, or for a checkpoint to free memory."""
+        if self.table.needs_pause or self.memory_is_full:
+            return True
+        return self._awaits_rotation and self.checkpoint_error is None
+
+    def end_iteration(self) -> bool:
+        """Begin a new slice of work, once the watchers have all changes. Return whether the last one was used up.
+
+        A leader's admission cannot foresee how much small entries write. After a full slice, the memtable's limit
+        therefore holds back the entries themselves.
+        """
+        was_used_up, self.table.work = self.table.needs_pause, 0
+        if was_used_up:
+            self._awaits_rotation = self.over_limit
+            self._trim_history()
+        return was_used_up
+
+    def _trim_history(self) -> None:
+        history = self.table.history
+        limit_bytes = self._history_bytes + self.ranges.history_margin_bytes
+        history.trim(limit_bytes, max(0, history.now - self._history_age_ticks))
 
     def open_view(self) -> TableView:
         """Open a view of the current state. The caller must close it."""
@@ -261,8 +288,8 @@ class StateMachine:
         history = self.table.history
         if revision > self.revision:
             raise FutureRevision(revision=self.revision)
-        if revision < history.compacted:
-            raise Compacted(revision=history.compacted)
+        if revision < history.oldest_readable:
+            raise Compacted(revision=history.oldest_readable)
         past = history.range_at(start, end, revision)
         return TableView(past, None, self.open_view(), revision, lambda revision: None)
 
@@ -370,10 +397,8 @@ class StateMachine:
         self.scan_views.tick(passed)
         self.ranges.tick(passed)
         self.table.warm_cache(CACHE_WARM_KEYS_PER_TICK)
-        history = self.table.history
-        history.now += passed
-        limit_bytes = self._history_bytes + self.ranges.history_margin_bytes
-        history.trim(limit_bytes, max(0, history.now - self._history_age_ticks))
+        self.table.history.now += passed
+        self._trim_history()
         self._retry_in -= passed
         self._writing_ticks += passed
         self._age = self._age + passed if self.applied_index != self.durable_applied_index else 0
@@ -392,7 +417,7 @@ class StateMachine:
             self._frozen = Checkpoint(self.table.rotate(), self.table.take_system_changes(), meta, self._fullness)
             self.scan_views.on_memtable_rotated()
             self._log_bytes = self._age = 0
-            self._mirror_due = False
+            self._mirror_due = self._awaits_rotation = False
         self._writing, self._writing_ticks = True, 0
         self._store.checkpoint(self._frozen.changes, self._frozen.meta, self._checkpoint_done)
 
@@ -447,7 +472,7 @@ class StateMachine:
         self.membership = meta.membership
         self.checkpoint_error = None
         self._frozen = None
-        self.ticket = 0
+        self.ticket, self._awaits_rotation = 0, False
         self._mirror_due = self._has_mirror
         self._log_bytes = self._age = self._retry_in = 0
         self._notify_waiters(None)

@@ -1,7 +1,7 @@
 """Applies committed entries to the state machine, in order.
 
 An entry that needs a record from the disk waits until the record is read, and so do all later entries. Consensus
-continues meanwhile.
+continues meanwhile. So it does after a slice of work: small entries can touch large values or many keys.
 """
 
 from __future__ import annotations
@@ -43,10 +43,16 @@ class Applier:
         self.committed.extend(segments)
         self.apply_pending()
 
+    @property
+    def can_apply(self) -> bool:
+        """Whether an entry is queued, and has nothing to wait for."""
+        machine = self._machine
+        return bool(self.committed) and not (machine.ticket and machine.waiting_for_fetch) and not machine.is_paused
+
     def apply_pending(self) -> None:
-        """Apply queued entries until none is left or one has to wait for the disk."""
+        """Apply queued entries until none is left or the next one has to wait."""
         committed, machine = self.committed, self._machine
-        while committed and not (machine.ticket and machine.waiting_for_fetch):
+        while self.can_apply:
             segment = committed[0]
             if self._writes.apply(segment):
                 committed.popleft()

@@ -235,7 +235,7 @@ class Node:
             self._wake()
         elif (
             self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry
-            or self.watches.has_backlog or has_commands
+            or self.watches.has_backlog or has_commands or self._applier.can_apply
         ):  # fmt: skip
             self._wake()
         self.transport.flush()
@@ -404,6 +404,7 @@ class Node:
         if self._admin.busy:
             self._admin.poll()
         self.watches.advance()
+        more_work = self.machine.end_iteration() or more_work
         self._broadcast_status()
         more_work = self.time.expire_due() or self.watches.has_backlog or more_work
         more_work = self._persistence.request_notification() or more_work

@@ -5,7 +5,8 @@ they are applied, in a group with all watches that have the same filter. The cha
 together. A slow watcher never blocks the node: its watch is terminated, with the revision after which to resume.
 
 Notifications wait in a queue, and each pump sends a limited number. Events for a group are merged while they wait, so
-the queue keeps up with any rate of writes.
+the queue keeps up with any rate of writes. Each group has its own copy of an event. If the copies would take too much
+memory, the remaining groups catch up from the history again, one watch at a time.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ MERGED_BYTES = 256 << 10
 """Waiting events are merged up to this size."""
 MAX_QUEUED_BYTES = 32 << 20
 """Above this size, the queue is drained regardless of the limit per pump."""
+MAX_COLLECTED_BYTES = 64 << 20
+"""The events that one pump encodes for all groups together."""
 
 WatchCallback = Callable[[int, int, bytes], None]
 """`notify(status, revision, events)`. OK delivers all changes up to `revision`; any other status ends the watch."""
@@ -164,7 +167,10 @@ class WatchRegistry:
         self._all.remove(watch)
         if watch in self._catching_up:
             del self._catching_up[watch]
-            return
+        else:
+            self._leave(watch)
+
+    def _leave(self, watch: Watch) -> None:
         group = self._groups[watch.watch_filter]
         del group.watches[watch]
         if not group.watches:
@@ -204,8 +210,13 @@ class WatchRegistry:
             self._catch_up_all()
 
     def _queue_events(self, revision: int) -> None:
-        for group in self._index.collect(self._machine.table.history, self._synced_revision):
+        groups = self._index.collect(self._machine.table.history, self._synced_revision, MAX_COLLECTED_BYTES)
+        if any(group.stopped_at for group in groups):
+            self._dissolve([group for group in groups if group.stopped_at])
+        for group in groups:
             events = group.take()
+            if not group.watches:
+                continue
             delivery = self._mergeable.get(group)
             if delivery is not None and len(delivery.events) + len(events) <= MERGED_BYTES:
                 delivery.revision, delivery.events = revision, delivery.events + events
@@ -214,6 +225,15 @@ class WatchRegistry:
                 delivery = Delivery(group, list(group.watches), self._synced_revision, revision, events)
                 self._mergeable[group] = delivery
                 self._enqueue(delivery)
+
+    def _dissolve(self, groups: list[WatchGroup]) -> None:
+        """Let the watches of these groups catch up from the synced revision."""
+        while self._queue:      # catching up must not overtake it
+            self._send_queued()
+        for watch in [watch for group in groups for watch in group.watches]:
+            self._leave(watch)
+            watch.delivered_revision = max(watch.delivered_revision, self._synced_revision)
+            self._catching_up[watch] = None
 
     def _enqueue(self, delivery: Delivery) -> None:
         self._queue.append(delivery)
@@ -262,30 +282,33 @@ class WatchRegistry:
         chunks = CATCH_UP_CHUNKS_PER_PUMP
         for watch in list(self._catching_up):
             while watch in self._catching_up and watch.unread() <= CATCH_UP_CHUNK_BYTES:  # let the client drain first
-                if not chunks:
+                if chunks <= 0:
                     self.has_backlog = True
                     return
                 chunks -= self._catch_up(watch)
 
-    def _catch_up(self, watch: Watch) -> bool:
-        """Deliver the next chunk of history. Return False if the watch is now synced, or its history is compacted."""
+    def _catch_up(self, watch: Watch) -> int:
+        """Deliver the next chunk of history, or sync or end the watch. Return how many chunks that counts as."""
         history, watch_filter = self._machine.table.history, watch.watch_filter
         if watch.delivered_revision < history.compacted:
             self._terminate(watch, Status.COMPACTED, history.compacted)
-            return False
+            return 0
         if watch.delivered_revision == self._synced_revision:
             del self._catching_up[watch]
             self._join(watch)
-            return False
+            return 0
         past = watch_filter.new_group()
         revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
-        if revision == watch.delivered_revision:        # the remaining revisions have no events
+        if revision == watch.delivered_revision and not past.stopped_at:        # the remaining revisions have no events
             revision = self._synced_revision
         if events := past.take():
             self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
         else:
             watch.delivered_revision = revision
-        return True
+        if past.stopped_at:     # the history has omitted a previous value that the watch wants
+            self._terminate(watch, Status.COMPACTED, past.stopped_at)
+            return CATCH_UP_CHUNKS_PER_PUMP
+        return 1 + len(events) // (2 * CATCH_UP_CHUNK_BYTES)
 
     def _join(self, watch: Watch) -> None:
         group = self._groups.get(watch.watch_filter)

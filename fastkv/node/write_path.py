@@ -178,7 +178,7 @@ class WritePath:
     def apply(self, segment: Segment) -> bool:
         """Apply a committed segment, and deliver the results of the entries that this node proposed.
 
-        Returns False if the state machine is waiting for its disk. A later call then applies the rest.
+        Returns False if the state machine is paused or waiting for its disk. A later call then applies the rest.
         """
         machine = self._machine
         index, last = max(segment.first_index, machine.applied_index + 1), segment.last_index
@@ -192,7 +192,7 @@ class WritePath:
                 if applied >= index:
                     proposal.receiver.deliver(self._results.take(), index - proposal.first_index)
                 index = applied + 1
-            if machine.ticket:
+            if machine.ticket or (index <= last and machine.is_paused):
                 break
         self._proposals.next_from(index)        # drop completed proposals, so a shutdown need not wait for them
         return index > last

@@ -55,6 +55,7 @@ class Node:
             self.index += 1
             waiters.deliver(results.take(), 0)
         if reads := self.ingress.take_reads():
+            self.table.work = 0
             reads.serve(self.table)
         outbox.flush()
 

@@ -12,6 +12,7 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import encode_command
+from fastkv._core.state.apply import SLICE_WORK
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
 from fastkv.node.interfaces import Addresses
@@ -84,6 +85,8 @@ class Bench:
         memtable_bytes: int = 1 << 20,
         prompt_watches: bool = False,
         loaded_ticks: int = 1,
+        slice_work: int = SLICE_WORK,
+        history_bytes: int = 64 << 20,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -98,6 +101,8 @@ class Bench:
             max_views=4,
             view_ttl_ticks=100,
             first_view_id=1,
+            slice_work=slice_work,
+            history_bytes=history_bytes,
         )
         raft = Raft(
             RaftParameters(

@@ -6,14 +6,16 @@ from collections import Counter
 
 import pytest
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Status
+from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.requests import CommandBatch
+from fastkv.kv.store import StoreFull
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY
 from fastkv.raft_log_types import Segment
 from tests.node.conftest import Bench
+from tests.reference.txn_codec import Transaction, scan
 
 VALUE = b"v" * 80
 ITERATION_BYTES = 1000
@@ -92,6 +94,89 @@ def test_a_long_read_and_a_long_write_never_share_an_iteration(first: str) -> No
     for _ in range(10):
         bench.sync()
     assert statuses == [Status.OK, Status.OK]
+
+
+def with_large_values(count: int, **options: int) -> Bench:
+    """Return a single node whose store has values of 1 MiB under the keys 0, 1, …."""
+    bench = Bench(
+        ("node-1",), protocol_version=EFFECTS_MIN_VERSION, value_limit_bytes=2 << 20, open_limit_bytes=4 << 20,
+        max_uncommitted_bytes=4 << 20, **options,
+    )  # fmt: skip
+    bench.lead()
+    for _ in range(5):
+        bench.ticks(1)
+        bench.sync()
+    for number in range(count):
+        answers = bench.put(b"%d" % number, bytes(1 << 20))
+        bench.node.pump()
+        bench.sync()
+        assert answers[0][0] == Status.OK
+        checkpoint(bench)
+    return bench
+
+
+def checkpoint(bench: Bench) -> None:
+    bench.machine.start_checkpoint()
+    bench.store.complete()
+    bench.machine.tick()
+
+
+def append_to(bench: Bench, key: bytes) -> list:
+    return bench.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, key, bytes(4) + b"x"))
+
+
+def test_small_entries_on_large_values_are_applied_in_slices() -> None:
+    bench = with_large_values(1, slice_work=4 << 20, history_bytes=4 << 20, memtable_bytes=1 << 28)
+    answers = [append_to(bench, b"0") for _ in range(60)]
+    bench.node.pump()
+    while not answers[-1]:
+        before, wakes = bench.machine.applied_index, bench.wakes
+        bench.sync()
+        assert 0 < bench.machine.applied_index - before <= 8
+        assert bench.wakes > wakes or answers[-1], "it continues by itself"
+        assert bench.machine.table.history.nbytes < 16 << 20
+    assert len(bench.machine.table.get(b"0")) == 32 + (1 << 20) + 60
+
+
+def test_small_entries_wait_for_a_checkpoint_once_they_have_filled_the_memtable() -> None:
+    bench = with_large_values(20, slice_work=1 << 20, memtable_bytes=2 << 20)
+    answers = [append_to(bench, b"%d" % number) for number in range(20)]
+    for _ in range(30):
+        bench.sync()
+    assert 0 < sum(map(len, answers)) < 8
+    while not answers[-1]:
+        assert bench.machine.table.active_bytes < 8 << 20
+        checkpoint(bench)
+        wakes = bench.wakes
+        bench.node.tick()
+        assert bench.wakes > wakes
+        for _ in range(10):
+            bench.sync()
+    assert {answer[0] for (answer,) in answers} == {Status.OK}
+
+
+def test_small_entries_cannot_exhaust_memory_while_checkpoints_fail(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.kv.state_machine.IN_FLIGHT_MARGIN_BYTES", 6 << 20)
+    bench = with_large_values(20, slice_work=1 << 20, memtable_bytes=2 << 20)
+    bench.machine.checkpoint_error = StoreFull("no space left")
+    answers = [append_to(bench, b"%d" % number) for number in range(20)]
+    for _ in range(30):
+        bench.sync()
+    assert 8 < sum(map(len, answers)) < 12
+
+
+def test_long_read_only_transactions_are_served_in_slices() -> None:
+    bench = with_large_values(2, slice_work=4 << 20, memtable_bytes=1 << 28)
+    body = encode_command(Kind.ENTRY_TXN, b"", Transaction([], [scan(b"0", b"9")]).encode())
+    answers = [bench.ask(Opcode.TXN, body) for _ in range(12)]
+    served = 0
+    while served < len(answers):
+        if served:
+            bench.store.jobs.pop()()        # the empty fetch after which deferred reads continue
+        bench.node.pump()
+        before, served = served, sum(map(len, answers))
+        assert 0 < served - before <= 2
+    assert {answer[0] for (answer,) in answers} == {Status.OK}
 
 
 @pytest.mark.parametrize(("pumps", "expected"), [(0, [1, 2, 3, 4, 5, 6]), (2, [0, 0, 3, 3, 3, 6])])

@@ -348,3 +348,51 @@ def test_an_isolated_node_ends_its_watches_so_that_clients_move(three: Bench) ->
     three.ticks(1000)
     assert told[-1][0] == Status.WATCH_ENDED
     assert len(three.node.watches) == 0
+
+
+# -- large revisions ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_synced", [True, False])
+def test_an_omitted_previous_value_ends_only_the_watches_that_want_it(is_synced: bool) -> None:
+    node = Node()
+    node.machine.table.max_prev_bytes = 1
+    filters = [ALL, WatchFilter(b"a", with_prev=True), WatchFilter(b"", b"", with_prev=True)]
+    watchers = [Watcher(node, wanted) for wanted in filters] if is_synced else []
+    node.watches.advance()
+    node.put(b"a", b"b", value=b"first")
+    node.put(b"a", b"b", value=b"second")       # the history keeps the previous value of only `a`
+    node.put(b"a", value=b"third")
+    without_prev, of_kept_key, of_omitted_key = watchers or [Watcher(node, wanted, 0) for wanted in filters]
+    for _ in range(3):
+        node.watches.advance()
+    for watcher in (without_prev, of_kept_key):
+        assert (watcher.status, watcher.revision) == (Status.OK, 3)
+        watcher.check()
+    assert of_omitted_key.answers[-1] == (Status.COMPACTED, 2)
+    assert [event.revision for event in of_omitted_key.events] == [1, 1], "no part of that revision is delivered"
+    resumed = Watcher(node, filters[2], 2)
+    node.watches.advance()
+    assert [event.key for event in resumed.events] == [b"a"]
+
+
+def test_many_filters_do_not_each_hold_a_copy_of_a_large_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "MAX_COLLECTED_BYTES", 3 << 20)
+    node = Node(unread_limit=1 << 30)
+    watchers = [Watcher(node, WatchFilter(b"", b"z%d" % number)) for number in range(60)]
+    node.watches.advance()
+    node.put(b"before")
+    node.watches.advance()
+    node.put(b"large", value=bytes(1 << 20))
+    node.put(b"after")
+    served = 0
+    while served < len(watchers):
+        node.watches.advance()
+        before, served = served, sum(len(watcher.events) >= 2 for watcher in watchers)
+        assert 0 < served - before < 12
+    node.put(b"last")
+    for _ in range(10):
+        node.watches.advance()
+    for watcher in watchers:
+        assert (watcher.status, watcher.revision) == (Status.OK, 4)
+        watcher.check()

@@ -22,6 +22,7 @@ from tests.reference.entry import (
     KEEP_LEASE,
     KEEP_VALUE,
     LARGE_RESULTS,
+    STRICT,
     Command,
     User,
     decode_as_user,
@@ -108,6 +109,8 @@ class State:
         self.deletions = DeleteRevisions()
         self.result_limit = OLD_RESULT_LIMIT
         """The result limit of the entry that is being applied."""
+        self.is_strict = False
+        """Whether that entry has STRICT. The limits that it sets on a transaction are not modelled."""
         self.path: list[bool] | None = None
         """Under etcd's rules, whether the comparisons hold in each transaction that is still to execute."""
 
@@ -152,6 +155,7 @@ class State:
         assert status == Status.OK
         assert command is not None
         self.result_limit = RESULT_LIMIT if body[2] & LARGE_RESULTS else OLD_RESULT_LIMIT
+        self.is_strict = bool(body[2] & STRICT)
         return self.apply_once(command, user).encode()
 
     def apply_once(self, command: Command, user: User | None) -> Result:
@@ -401,6 +405,8 @@ class State:
         if lease_id not in self.leases:
             return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
         lease = self.leases[lease_id]
+        if op == LeaseOp.KEEP_ALIVE and self.is_strict and 0 < lease.deadline <= self.time_ms:
+            return Result(Status.LEASE_NOT_FOUND, 0, self.revision + self.end(lease_id, Cause.EXPIRED))
         if op == LeaseOp.KEEP_ALIVE:
             self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
             return Result(Status.OK, 0, self.revision, lease.ttl_ms.to_bytes(8, "little"))

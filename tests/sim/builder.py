@@ -91,7 +91,10 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         first_view_id=rng.getrandbits(64),
         history_bytes=plan.history_bytes,
         cache_bytes=machine.disk_number % 2 << 15,      # no cache, or a few slabs that soon fill up
+        slice_work=(1 << 25, 20_000, 1 << 25)[disk % 3],
     )
+    if disk % 4 == 2:
+        state.table.max_prev_bytes = 1      # the history omits all previous values of an entry but the first
     state.observe(machine.node_id, world.oracle)
     log = ObservedLog(machine.disk, machine.node_id, world.oracle, keep_above=state.applied_index)
     recovered = log.recovered

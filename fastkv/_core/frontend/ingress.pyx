@@ -16,12 +16,12 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, Kind, LARGE_RESULTS_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
     MAX_KEY_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES,
-    ScanFlag, Status,
+    STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
-from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, write_command
+from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, required_version
 from fastkv._core.operations cimport Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
@@ -151,7 +151,9 @@ cdef class Ingress:
             return 0
         memcpy(entry, body, nbytes)
         entry[3] = command.db
-        if operation.opcode == Opcode.TXN and self.protocol_version >= LARGE_RESULTS_MIN_VERSION:
+        if self.protocol_version >= STRICT_APPLY_MIN_VERSION:
+            entry[2] |= node_flags(operation.kind)
+        elif operation.opcode == Opcode.TXN and self.protocol_version >= LARGE_RESULTS_MIN_VERSION:
             entry[2] |= <uint8_t>CommandFlag.LARGE_RESULTS
         complete_command(operation, &command, entry + nbytes, self.value_limit_bytes)
         batch.entries.needs_time = batch.entries.needs_time or needs.time

@@ -17,6 +17,7 @@ from fastkv._core.codes cimport (
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.denials cimport entry_denied
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
+from fastkv._core.state.transaction cimport MAX_KEYS_COMPARED_PER_TXN, MAX_MIB_READ_PER_TXN, MAX_MIB_REWRITTEN_PER_TXN
 
 
 cdef enum:
@@ -251,8 +252,11 @@ cdef bytes TOO_MANY_KEYS_MESSAGE = (
     b"too many keys: a range or lease is limited to %d keys, and a deleted range to %d MiB; nothing was changed,"
     b" split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
-    b"transaction too large: the limits are %d comparisons and steps, %d nesting levels and %d MiB of results;"
-    b" nothing was changed" % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20))
+    b"transaction too large: the limits are %d comparisons and steps, %d nesting levels, %d MiB of results,"
+    b" %d keys in compared ranges, %d MiB of stored values that are compared, overwritten or deleted, and %d MiB that"
+    b" are appended to or kept; nothing was changed, split it"
+    % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20, MAX_KEYS_COMPARED_PER_TXN, MAX_MIB_READ_PER_TXN,
+       MAX_MIB_REWRITTEN_PER_TXN))
 
 
 # The default message for each error status. Validation errors are included, so that all protocols use the same text.

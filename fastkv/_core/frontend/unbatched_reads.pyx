@@ -36,6 +36,9 @@ cdef class UnbatchedRead:
         if getattr(self.sink, "congested", False):      # only connections have this attribute
             self.fail(Status.OVERLOADED)
             return
+        if self.table.needs_pause:
+            self.table.defer(None, partial(self.serve, blocking), self.fail)
+            return
         self.table.blocking = blocking
         try:
             if self.opcode == Opcode.GET:
@@ -47,7 +50,7 @@ cdef class UnbatchedRead:
             return
         finally:
             self.table.blocking = True
-        store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
+        store_u64(head, self.table.history.oldest_readable if status == Status.COMPACTED else self.table.revision)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.write_reply(
                 self.request_id, self.opcode, status, 0, self.received_us, head, 0 if self.opcode == Opcode.GET else 8,

@@ -2,11 +2,19 @@
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
+from fastkv._core.codes cimport CommandFlag, Kind
 from fastkv._core.operations cimport Command, Operation
 
 
 cdef enum:
     KEEP_FLAGS = 0xC0                   # CommandFlag.KEEP_VALUE and KEEP_LEASE
+
+
+# Return the flags that a node adds to a client's command, to select the newest rules for applying it.
+cdef inline uint8_t node_flags(uint8_t kind) noexcept nogil:
+    if kind == Kind.ENTRY_TXN:
+        return <int>CommandFlag.LARGE_RESULTS | <int>CommandFlag.STRICT
+    return <int>CommandFlag.STRICT if kind == Kind.ENTRY_LEASE else 0
 
 
 # Parse a command body. Returns a Status: OK, INVALID_KEY, KEY_TOO_LARGE, VALUE_TOO_LARGE or INVALID_REQUEST. Needs no

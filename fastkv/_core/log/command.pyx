@@ -74,9 +74,9 @@ cdef inline uint8_t allowed_flags(const Operation* operation) noexcept nogil:
         return COMMON_FLAGS | <int>CommandFlag.TYPED | <int>KEEP_FLAGS
     if operation.kind == Kind.ENTRY_GET_AND_SET:
         return COMMON_FLAGS | <int>KEEP_FLAGS
-    if operation.argument == Argument.STEPS:
-        return COMMON_FLAGS | <int>CommandFlag.LARGE_RESULTS
-    return COMMON_FLAGS | (<int>CommandFlag.STRICT if operation.argument == Argument.NUMBER else 0)
+    if operation.argument == Argument.NUMBER:
+        return COMMON_FLAGS | <int>CommandFlag.STRICT
+    return COMMON_FLAGS | node_flags(operation.kind)
 
 
 cdef int parse_command(

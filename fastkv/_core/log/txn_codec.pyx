@@ -24,7 +24,7 @@ from fastkv._core.codes cimport (
 from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u16, store_u32,
 )
-from fastkv._core.log.command cimport KEEP_FLAGS, parse_command
+from fastkv._core.log.command cimport KEEP_FLAGS, node_flags, parse_command
 from fastkv._core.operations cimport Argument, Command, Operation, operation_by_opcode
 from fastkv._core.state.leases cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
 from fastkv._core.state.memtable cimport compare_keys, hash_key
@@ -200,7 +200,7 @@ cdef uint8_t required_version(const Operation* operation, const Command* command
     if command.key_len > MAX_SHORT_KEY_BYTES or (
             operation.argument == Argument.RANGE_END and command.value_len > MAX_SHORT_KEY_BYTES):
         return LONG_KEY_MIN_VERSION
-    if command.flags & CommandFlag.STRICT:
+    if command.flags & CommandFlag.STRICT and operation.argument == Argument.NUMBER:
         return STRICT_INCR_MIN_VERSION
     return LEASE_MIN_VERSION if command.flags & CommandFlag.WITH_LEASE else operation.since
 
@@ -327,7 +327,9 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
     cdef uint8_t lease_op
     if operation.argument == Argument.LEASE_REQUEST:
         lease_op = command.value[0]
-        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseOp.GRANT <= lease_op <= LeaseOp.GRANT_WITH_ID:
+        if command.flags & ~(<int>CommandFlag.WITH_SESSION | node_flags(command.kind)):
+            return Status.INVALID_REQUEST
+        if not LeaseOp.GRANT <= lease_op <= LeaseOp.GRANT_WITH_ID:
             return Status.INVALID_REQUEST
         if lease_op == LeaseOp.GRANT_WITH_ID and not 0 < load_u64(command.value + 8) < TTL_FLAG:
             return Status.INVALID_REQUEST
@@ -350,7 +352,7 @@ cdef int check_request(
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)
     if status != Status.OK:
         return status
-    if out.db or out.flags & CommandFlag.LARGE_RESULTS:
+    if out.db or out.flags & node_flags(out.kind):
         return Status.INVALID_REQUEST
     out.db = 0 if operation.argument > Argument.STEPS else db       # leases and revisions belong to no database
     return check_command(operation, out, value_limit, needs)

@@ -72,8 +72,7 @@ cdef bint run_plain(Context c, Cursor* cursor) except -1:
         c.reply.null()
     else:
         c.reply.bulk_span(record + RECORD_HEADER_BYTES, nbytes - RECORD_HEADER_BYTES)
-        c.workspace.work += nbytes // BYTES_PER_WORK
-    c.workspace.work += COMMAND_WORK
+    c.workspace.work += COMMAND_WORK + (nbytes // BYTES_PER_WORK if record != NULL else 0)
     cursor[0] = rest
     return True
 

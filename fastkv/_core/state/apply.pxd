@@ -41,6 +41,7 @@ cdef class Table(Keyspace):
     cdef WriteBuffer txn_payload          # payload of the last transaction
     cdef readonly EffectsReader effects   # applies ENTRY_EFFECTS, and keeps their replies and messages
     cdef readonly uint64_t expired_count  # keys expired since this object was created
+    cdef readonly Py_ssize_t slice_work   # the `work` after which the event loop should run
 
     # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.
     cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil
@@ -60,7 +61,7 @@ cdef class Table(Keyspace):
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1
     cdef int apply_range(self, const Command* command, Result* result) except -1
-    cdef int apply_lease(self, const uint8_t* request, uint64_t owner, uint64_t index, Result* result) except -1
+    cdef int apply_lease(self, const Command* command, uint64_t owner, uint64_t index, Result* result) except -1
     cdef int apply_revision(self, uint8_t kind, uint64_t revision, Result* result) except -1
     cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1
     cdef int remove_lease(self, Lease* lease, Cause cause) except -1

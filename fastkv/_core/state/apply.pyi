@@ -10,10 +10,13 @@ from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.read_view import TableView
 from fastkv._core.state.store_lookup import Span
 
+SLICE_WORK: int
+
 class CorruptEntry(AssertionError): ...
 
 class Table(Keyspace):
     expired_count: int
+    slice_work: int
     auth: AuthState
     effects: EffectsReader
     def __init__(
@@ -29,6 +32,7 @@ class Table(Keyspace):
         store_peek: Callable[[bytes], bytes | None] | None = None,
         store_is_warm: Callable[[Span], bool] | None = None,
         cache_bytes: int = 0,
+        slice_work: int = ...,
     ) -> None: ...
     def restart(
         self, revision: int, key_count: int, state_hash: int, system_records: Iterable[tuple[bytes, bytes]]
@@ -44,6 +48,8 @@ class Table(Keyspace):
         results: WriteBuffer | None = None,
         blocking: bool = True,
     ) -> int: ...
+    @property
+    def needs_pause(self) -> bool: ...
     @property
     def state_hash(self) -> int: ...
     @property

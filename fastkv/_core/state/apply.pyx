@@ -16,13 +16,12 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_LEASES, MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES,
-    RESULT_BYTES, Status,
+    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_BYTES_PER_ENTRY, MAX_LEASES, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User, unwrap
-from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
+from fastkv._core.log.command cimport is_idempotency_key, node_flags, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
 from fastkv._core.record cimport visible_bytes
@@ -38,7 +37,7 @@ from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
 from fastkv._core.state.sessions cimport TOO_OLD, NEW, SequenceState, Session
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
-from fastkv._core.state.transaction cimport TxnUsage, delete_range, apply_txn
+from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
 
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
@@ -49,6 +48,9 @@ cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
 cdef uint64_t LEASE_ID_STRIDE = <uint64_t>1 << 42
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
+
+SLICE_WORK = 16 << 20
+"""The default of `Table.slice_work`. It takes about 10 ms."""
 
 
 class CorruptEntry(AssertionError):
@@ -68,11 +70,12 @@ cdef class Table(Keyspace):
     def __init__(
         self, store_get, uint64_t revision=0, uint64_t key_count=0, uint64_t state_hash=0, system_records=(), *,
         store_view=EmptyView, store_leased=tuple, store_peek=None, store_is_warm=None, size_t cache_bytes=0,
+        Py_ssize_t slice_work=SLICE_WORK,
     ):
         self.store_get, self.store_view, self.store_leased = store_get, store_view, store_leased
         self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
         self.store_lookup = store_get if isinstance(store_get, StoreLookup) else None
-        self.cache_bytes = cache_bytes
+        self.cache_bytes, self.slice_work, self.max_prev_bytes = cache_bytes, slice_work, MAX_BYTES_PER_ENTRY
         self.blocking = True
         self.fetch_queue = []
         self.txn_payload = WriteBuffer()
@@ -115,7 +118,7 @@ cdef class Table(Keyspace):
         """Return (status, record) for an internal key at `revision`. The record is empty unless the status is OK."""
         if revision > self.revision:
             return Status.FUTURE_REVISION, b""
-        if revision < self.history.compacted:
+        if revision < self.history.oldest_readable:
             return Status.COMPACTED, b""
         changed, record = self.history.record_at(key, revision)
         if not changed:
@@ -129,9 +132,10 @@ cdef class Table(Keyspace):
         cdef Result result = Result(0, NULL, 0, Status.OK, 0)
         cdef Command txn
         txn.value, txn.value_len, txn.db = <const uint8_t*>PyBytes_AS_STRING(steps), <uint32_t>len(steps), db
+        txn.flags = node_flags(Kind.ENTRY_TXN)
         self.blocking, blocking = blocking, self.blocking
         try:
-            if apply_txn(self, &txn, MAX_TXN_RESULT_BYTES, self.txn_payload, &result):
+            if apply_txn(self, &txn, self.txn_payload, &result):
                 raise AssertionError("a read-only transaction modified the state")
         finally:
             self.blocking = blocking
@@ -146,7 +150,7 @@ cdef class Table(Keyspace):
         """Apply entries `start` to `stop - 1` of a committed batch, appending their results to `results` if given.
 
         `first_index` is the log index of entry `start`. Returns the position after the last entry applied. That is less
-        than `stop` if the payloads exceed MAX_PAYLOAD_BYTES_PER_CALL.
+        than `stop` if the payloads exceed MAX_PAYLOAD_BYTES_PER_CALL, or once it has done `slice_work`.
 
         Unless `blocking`, it also stops at an entry that needs a record from disk. `fetch_queue` then contains that key
         and the cold keys of the following entries.
@@ -155,7 +159,7 @@ cdef class Table(Keyspace):
         """
         cdef Result result
         cdef const uint8_t* at
-        cdef Py_ssize_t payload_bytes = 0
+        cdef Py_ssize_t payload_bytes = 0, work_limit = self.work + self.slice_work
         cdef uint64_t index = first_index
         cdef Py_ssize_t i = start
         if not 0 <= start <= stop <= batch.count:
@@ -168,6 +172,7 @@ cdef class Table(Keyspace):
                     self.prefetch_entries(batch, i, min(stop, i + PREFETCH_BATCH))
                 at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
                 result = Result(0, NULL, 0, Status.OK, 0)
+                self.replaced_bytes = 0
                 self.apply_entry(at[4], at + ENTRY_HEADER_BYTES, load_u32(at), index, &result)
                 if not index % FINEST_STEP:
                     self.points.record(index, self.hash_now())
@@ -175,8 +180,8 @@ cdef class Table(Keyspace):
                 if results is not None:
                     write_result(&result, results.extend(RESULT_BYTES + <Py_ssize_t>result.payload_len))
                     payload_bytes += result.payload_len
-                    if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL:
-                        return i + 1
+                if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL or self.work >= work_limit:
+                    return i + 1
         except WouldBlock as blocked:
             self.fetch_queue.append(blocked.args[0])       # readahead skips transactions, so queue this explicitly
             self.queue_cold_keys(batch, i, min(stop, i + READAHEAD_ENTRIES))
@@ -184,6 +189,12 @@ cdef class Table(Keyspace):
         finally:
             self.blocking = True
         return stop
+
+    @property
+    def needs_pause(self):
+        """Whether `work` has reached `slice_work`, so that entries and long reads should wait for the next iteration.
+        """
+        return self.work >= self.slice_work
 
     cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil:
         cdef const Operation* operation = operation_by_kind(entry[4])
@@ -297,35 +308,38 @@ cdef class Table(Keyspace):
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         cdef int changed
-        if user != NULL and not self.lease_access.allows(user, operation, command):
-            result.status, result.revision = Status.PERMISSION_DENIED, self.revision
-            return 0
+        cdef bint allowed
+        if user != NULL:
+            allowed = self.lease_access.allows(user, operation, command)
+            self.work += self.lease_access.work
+            if not allowed:
+                result.status, result.revision = Status.PERMISSION_DENIED, self.revision
+                return 0
         if operation.decide != NULL:
             changed = self.apply_command(operation, command, result)
         elif operation.argument == Argument.STEPS:
-            changed = apply_txn(
-                self, command,
-                MAX_TXN_RESULT_BYTES if command.flags & CommandFlag.LARGE_RESULTS else OLD_TXN_RESULT_BYTES,
-                self.txn_payload, result)
+            changed = apply_txn(self, command, self.txn_payload, result)
         elif operation.argument == Argument.RANGE_END:
             changed = self.apply_range(command, result)
         elif operation.argument == Argument.REVISION:
             changed = self.apply_revision(operation.kind, load_u64(command.value), result)
         else:
-            changed = self.apply_lease(command.value, user.user_id if user != NULL else 0, index, result)
+            changed = self.apply_lease(command, user.user_id if user != NULL else 0, index, result)
         return self.finish_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
-        cdef TxnUsage usage = TxnUsage(0, 0, 0, False, NULL, 0)
+        cdef TxnUsage usage = new_usage()
         result.status = delete_range(self, command, &usage)
         result.revision = self.revision + usage.changed
         if result.status == Status.OK:
             result.payload, result.payload_len = self.number_payload(usage.keys), 8
         return usage.changed
 
-    cdef int apply_lease(self, const uint8_t* request, uint64_t owner, uint64_t index, Result* result) except -1:
+    cdef int apply_lease(self, const Command* command, uint64_t owner, uint64_t index, Result* result) except -1:
         """Grant, renew or revoke a lease. Return whether any keys were deleted."""
+        cdef const uint8_t* request = command.value
         cdef Lease* lease
+        cdef Cause cause = Cause.DELETED
         cdef bint any_keys, blocking = self.blocking
         cdef uint64_t lease_id = index if request[0] == LeaseOp.GRANT else load_u64(request + 8)
         result.revision = self.revision
@@ -347,14 +361,19 @@ cdef class Table(Keyspace):
             result.status = Status.LEASE_NOT_FOUND
             return 0
         if request[0] == LeaseOp.KEEP_ALIVE:
-            self.leases.keep_alive(lease)
-            result.payload, result.payload_len = self.number_payload(lease.ttl_ms), 8
-            return 0
+            if not (command.flags & CommandFlag.STRICT and 0 < lease.expiry.deadline <= self.leases.time_ms):
+                self.leases.keep_alive(lease)
+                result.payload, result.payload_len = self.number_payload(lease.ttl_ms), 8
+                return 0
+            cause = Cause.EXPIRED        # it was only waiting for its turn in a backlog of expiries
         any_keys = lease.count > 0
         if not blocking:
             self.require_in_memory(self.leases.keys_of(lease))
+        if cause == Cause.EXPIRED:
+            result.status = Status.LEASE_NOT_FOUND
+            self.expired_count += lease.count
         self.blocking = True             # a partial revoke cannot be rolled back and retried
-        self.remove_lease(lease, Cause.DELETED)
+        self.remove_lease(lease, cause)
         self.blocking = blocking
         result.revision = self.revision + any_keys
         return any_keys

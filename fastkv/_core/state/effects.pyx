@@ -80,7 +80,8 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
             found = <Slot**>slots.extend(count * sizeof(Slot*))
             for i in range(count):
                 found[i] = keys.active.find_slot(some[i].at, some[i].nbytes)
-                if found[i] == NULL:
+                if found[i] == NULL or found[i].newest == NULL:
+                    found[i] = NULL
                     keys.queue_if_cold(some[i].at, some[i].nbytes)
             count = 0
     if len(keys.fetch_queue) > queued:
@@ -94,7 +95,8 @@ cdef int record_notification(Keyspace keys, const Effect* effect, HistoryPositio
     if not next_record(keys.history, &position, &event):
         if not effect.event:
             return 0
-        keys.history.add(<Cause>NOTIFICATION_ONLY, keys.revision + 1, effect.key.at, effect.key.nbytes, NULL, 0, 0)
+        keys.history.add(
+            <Cause>NOTIFICATION_ONLY, keys.revision + 1, effect.key.at, effect.key.nbytes, NULL, 0, 0, False)
         next_record(keys.history, &position, &event)
     notification_of(&event)[0] = effect.event or SILENT
     return 0

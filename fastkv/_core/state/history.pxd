@@ -4,6 +4,9 @@
 #
 # The history has three uses. Watches deliver its events. A historical read finds the key's first change after the
 # requested revision and returns that change's previous record. A transaction that fails partway uses it to roll back.
+#
+# A small entry can replace or delete gigabytes, so the history keeps only the first of its previous values. Of the
+# others it keeps the header, and marks them as *omitted*.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
@@ -22,7 +25,8 @@ cdef enum:
 
 
 # A decoded change. The stored form is:
-# `u8 cause | u8 0 | u16 key length | u32 record length | u32 prev length | u32 0 | u64 revision | key | prev | record`
+# `u8 cause | u8 0 | u16 key length | u32 record length | u32 prev length | u32 prev omitted | u64 revision | key |
+# prev | record`
 # Watchers receive the same, but with the database in the second byte, the user key, and the visible part of a record.
 cdef struct Event:
     uint64_t revision
@@ -33,6 +37,7 @@ cdef struct Event:
     uint32_t record_len
     uint16_t key_len
     uint8_t cause
+    bint prev_omitted             # `prev` is only the header of the previous record
 
 
 cdef struct Block:
@@ -57,12 +62,14 @@ cdef class History:
     cdef Block spare                  # the last discarded block, kept for reuse
     cdef readonly Py_ssize_t nbytes
     cdef readonly uint64_t compacted  # changes up to this revision may be missing; all later ones are kept
+    cdef uint64_t omitted             # the last revision with an omitted value, or 0
+    cdef uint64_t omitted_before      # the one before that, for `truncate`
     cdef public uint64_t now          # timestamp for new changes, in the units of the caller of `trim`
 
     # Append a change, and return the space for its new record, which the caller fills.
     cdef uint8_t* add(
         self, Cause cause, uint64_t revision, const uint8_t* key, Py_ssize_t key_len,
-        const uint8_t* prev, Py_ssize_t prev_len, Py_ssize_t record_len,
+        const uint8_t* prev, Py_ssize_t prev_len, Py_ssize_t record_len, bint omit_prev,
     ) except NULL
     # Return the position after all changes, or after all changes up to `revision`.
     cdef HistoryPosition end(self) noexcept nogil

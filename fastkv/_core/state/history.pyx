@@ -5,6 +5,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memmove
 
+from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u16, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, db_of, to_user
 from fastkv._core.record cimport visible_bytes
@@ -38,11 +39,16 @@ cdef class History:
 
     cdef uint8_t* add(
         self, Cause cause, uint64_t revision, const uint8_t* key, Py_ssize_t key_len,
-        const uint8_t* prev, Py_ssize_t prev_len, Py_ssize_t record_len,
+        const uint8_t* prev, Py_ssize_t prev_len, Py_ssize_t record_len, bint omit_prev,
     ) except NULL:
-        cdef Py_ssize_t nbytes = EVENT_HEADER_BYTES + key_len + prev_len + record_len
+        cdef Py_ssize_t nbytes
         cdef Block* block
         cdef uint8_t* at
+        if omit_prev:
+            prev_len = RECORD_HEADER_BYTES
+            if self.omitted != revision:
+                self.omitted_before, self.omitted = self.omitted, revision
+        nbytes = EVENT_HEADER_BYTES + key_len + prev_len + record_len
         if not self.count or self.blocks[self.count - 1].length + nbytes > self.blocks[self.count - 1].capacity:
             self.open_block(nbytes)
         block = &self.blocks[self.count - 1]
@@ -52,7 +58,7 @@ cdef class History:
         store_u16(at + 2, <uint16_t>key_len)
         store_u32(at + 4, <uint32_t>record_len)
         store_u32(at + 8, <uint32_t>prev_len)
-        store_u32(at + 12, 0)
+        store_u32(at + 12, omit_prev)
         store_u64(at + 16, revision)
         at += EVENT_HEADER_BYTES
         memcpy(at, key, key_len)
@@ -87,6 +93,8 @@ cdef class History:
 
     cdef void truncate(self, HistoryPosition position, uint64_t revision) noexcept nogil:
         cdef Block* block
+        if self.omitted > revision:
+            self.omitted = self.omitted_before
         while self.count and self.first_number + self.count - 1 > position.number:
             self.count -= 1
             block = &self.blocks[self.count]
@@ -129,6 +137,11 @@ cdef class History:
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
+    @property
+    def oldest_readable(self):
+        """The oldest revision whose state can be rebuilt from the previous records."""
+        return max(self.compacted, self.omitted)
+
     cdef HistoryPosition end(self) noexcept nogil:
         if not self.count:
             return HistoryPosition(self.first_number, 0)
@@ -159,7 +172,7 @@ cdef class History:
     def record_at(self, bytes key not None, uint64_t revision):
         """Return (True, record or None) for a key at `revision`, or (False, None) if it has not changed since.
 
-        `revision` must not be below `compacted`.
+        `revision` must not be below `oldest_readable`.
         """
         cdef HistoryPosition position = self.seek_after(revision)
         cdef const uint8_t* wanted = <const uint8_t*>PyBytes_AS_STRING(key)

@@ -34,6 +34,7 @@ cdef inline bint next_record(History history, HistoryPosition* position, Event* 
     out.key_len = load_u16(at + 2)
     out.record_len = load_u32(at + 4)
     out.prev_len = load_u32(at + 8)
+    out.prev_omitted = load_u32(at + 12)
     out.revision = load_u64(at + 16)
     out.key = at + EVENT_HEADER_BYTES
     out.prev = out.key + out.key_len

@@ -18,8 +18,8 @@ from libc.stdint cimport uint32_t, uint64_t, uint8_t
 from libc.stdlib cimport calloc, free
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport CommandFlag
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
+from fastkv._core.log.command cimport node_flags
 from fastkv._core.operations cimport Command
 from fastkv._core.state.digest cimport OF_COMMAND, OF_IDEMPOTENCY_KEY, digest_bytes, digest_numbers
 from fastkv._core.state.result cimport Result, free_result, restore_result, save_result, digest_payload
@@ -41,7 +41,7 @@ cdef inline uint64_t digest_of(const IdempotencyEntry* key) noexcept nogil:
 
 cdef inline uint64_t fingerprint_of(const Command* command) noexcept nogil:
     """Return a digest of a command, excluding its idempotency key."""
-    cdef uint64_t flags = command.flags & ~<int>CommandFlag.LARGE_RESULTS      # an upgrade may come between retries
+    cdef uint64_t flags = command.flags & ~node_flags(command.kind)      # an upgrade may come between retries
     cdef uint64_t form = command.kind | flags << 8 | <uint64_t>command.key_len << 16
     cdef uint64_t seed = digest_numbers(form, command.compare, command.lease, command.db, OF_COMMAND)
     return digest_bytes(command.value, command.value_len, digest_bytes(command.key, command.key_len, seed))

@@ -7,12 +7,17 @@ from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.operations cimport Change, Command, Operation
 from fastkv._core.state.delete_revisions cimport DeleteRevisions
 from fastkv._core.state.store_lookup cimport StoreLookup
-from fastkv._core.state.history cimport Cause, History
+from fastkv._core.state.history cimport Cause, Event, History
 from fastkv._core.state.key_counts cimport KeyCounts
 from fastkv._core.state.leases cimport Leases
 from fastkv._core.state.memtable cimport Memtable, Record, Slot
+from fastkv._core.state.read_view cimport Gaps, TableView
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result
+
+
+cdef enum:
+    KEY_WORK = 1024                 # visiting or deleting a key takes about as long as copying this many bytes
 
 
 # The current state of a key.
@@ -50,6 +55,12 @@ cdef class Keyspace:
     cdef WriteBuffer dropped         # the collections that the current entry has deleted or overwritten
     cdef bint applying_effects       # the leader has already marked such collections
     cdef public bint has_garbage     # whether a garbage marker may exist; see `pages.pxd`
+    # Work that depends on the stored data, not on the size of an entry (docs/adr/0068).
+    cdef public Py_ssize_t work      # in bytes copied or hashed; the node resets it in each iteration
+    cdef Py_ssize_t replaced_bytes   # of the records that the current entry has overwritten or deleted
+    cdef Py_ssize_t rewritten_bytes  # of the stored values that it has copied into new records
+    cdef public Py_ssize_t max_prev_bytes   # beyond this `replaced_bytes`, the history omits previous values
+    cdef Gaps gaps                   # found by the ranges of the current transaction; else None
 
     # Return the internal key for a user key, valid until the next call. All other methods take internal keys.
     cdef inline Key internal(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
@@ -66,9 +77,8 @@ cdef class Keyspace:
     ) except -1
     # Add a key to `fetch_queue` if its record is only on disk.
     cdef int queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1
-    # Do the same for the first records of a range, and return whether it was queued. `limit_bytes` 0 means no limit.
-    cdef bint queue_range_if_cold(
-        self, bytes start, bytes end, bint reverse, Py_ssize_t limit, Py_ssize_t limit_bytes) except -1
+    # Raise WouldBlock if a `Span` is only on disk, unless `blocking`.
+    cdef int require_span(self, span) except -1
     # Raise WouldBlock unless all these keys are in memory. Call this before an operation that cannot be rolled back.
     cdef int require_in_memory(self, list keys) except -1
     # Prefetch keys by hash in both memtables and the cache. See memtable.pxd.
@@ -80,11 +90,12 @@ cdef class Keyspace:
     cdef int apply_command(self, const Operation* operation, const Command* command, Result* result) except -1
     # Delete a key at `revision + 1`. Return whether it existed.
     cdef int remove(self, const uint8_t* key, Py_ssize_t key_len, Cause cause) except -1
-    # Scan a range, including the writes of the current entry. See TableView.scan.
+    # Open a view that includes the writes of the current entry. Close it before the next change.
+    cdef TableView open_now(self)
+    cdef int close_now(self, TableView view) except -1
+    # Scan a range with such a view, like TableView.scan. Raises WouldBlock like `require_span`.
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only)
-    # Like `scan_now`, but return a flat list of keys and records. See TableView.records.
-    cdef list records_now(self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes)
     # Delete a key whose current record is already known.
     cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1
     # Roll back all changes of the current entry.
@@ -99,9 +110,8 @@ cdef class Keyspace:
     cdef int store(
         self, Key key, uint8_t key_type, const Change* change, KeyState* old, uint64_t lease) except -1
     cdef void count_key(self, const uint8_t* key, Py_ssize_t key_len, int64_t delta) noexcept nogil
-    cdef int restore(
-        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1
-    cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1
+    cdef int restore(self, const Event* event) except -1
+    cdef int write_tombstone(self, Slot* slot, uint64_t revision, uint64_t kept_revision) except -1
     cdef int note_dropped(self, const KeyState* old) except -1
     # Write a record of the private key space, or delete it if `value` is NULL. No revision or history is involved.
     cdef int store_private(self, Key key, KeyState* old, const uint8_t* value, Py_ssize_t value_len) except -1

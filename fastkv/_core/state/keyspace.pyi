@@ -6,16 +6,19 @@ from fastkv._core.state.store_lookup import Span
 
 class EmptyView:
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...
+    def range_keys(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...
     def close(self) -> None: ...
 
 class Keyspace:
     revision: int
     key_count: int
     has_garbage: bool
+    work: int
+    max_prev_bytes: int
     history: History
     leases: Leases
     fetch_queue: list[bytes | Span]
-    defer: Callable[[bytes | Span, Callable[[], object], Callable[[int], object]], None]
+    defer: Callable[[bytes | Span | None, Callable[[], object], Callable[[int], object]], None]
     @property
     def keys_by_db(self) -> dict[int, int]: ...
     @property
@@ -23,4 +26,5 @@ class Keyspace:
     def get(self, key: bytes) -> bytes | None: ...
     def take_fetch_queue(self) -> list[bytes | Span]: ...
 
+def scan_span(start: bytes, end: bytes, limit: int, limit_bytes: int, reverse: bool, keys_only: bool) -> Span: ...
 def ignore_revision(revision: int) -> None: ...

@@ -11,7 +11,7 @@ advances the revision, so a transaction can change many keys at one revision.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
 from fastkv._core.codes cimport (
@@ -27,19 +27,41 @@ from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.leases cimport TTL_FLAG, ABSOLUTE_FLAG, Lease
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, hash_key, record_bytes
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
+from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.result cimport Result
 
 from fastkv._core.state.store_lookup import Span, WouldBlock
-from fastkv._core.state.read_view import TableView
 
 cdef enum:
     HEAD_ROOM_BYTES = 768               # a head or a page that outgrows its record gets room to grow in place
     PAGE_ROOM_BYTES = 2048
+    VIEW_KEYS = 32                      # opening a view takes about as long as visiting this many keys
 
 
 cdef inline Py_ssize_t room_for(Slot* slot, Py_ssize_t nbytes, Py_ssize_t grown_bytes) noexcept nogil:
     """Return how much to allocate for a record that is likely to grow again."""
     return max(nbytes, grown_bytes) if slot.newest != NULL and slot.newest.capacity < nbytes else nbytes
+
+
+cdef inline bint count_replaced(Keyspace keys, const KeyState* old) noexcept:
+    """Count a record that is about to be overwritten or deleted. Return whether the history omits its value."""
+    cdef bint omitted = keys.replaced_bytes >= keys.max_prev_bytes and old.nbytes > RECORD_HEADER_BYTES
+    keys.replaced_bytes += old.nbytes
+    keys.work += old.nbytes
+    return omitted
+
+
+cdef inline uint64_t kept_revision(Keyspace keys, bint omitted) noexcept:
+    """Return the newest revision that a write must leave in the memtable: for views, and to roll back without a copy.
+    """
+    return UINT64_MAX if omitted else keys.newest_view
+
+
+def scan_span(bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only):
+    """Return the `Span` that a scan reads. `limit_bytes` 0 means no limit."""
+    if keys_only:
+        return Span(start, end, reverse, limit, MAX_BYTES_PER_ENTRY, RECORD_HEADER_BYTES)
+    return Span(start, end, reverse, limit, limit_bytes or MAX_BYTES_PER_ENTRY)
 
 
 class EmptyView:
@@ -48,6 +70,8 @@ class EmptyView:
     def range(self, start, end, reverse):
         """Return an empty iterator."""
         return iter(())
+
+    range_keys = range
 
     def close(self):
         """Do nothing."""
@@ -98,16 +122,10 @@ cdef class Keyspace:
             self.fetch_queue.append(blocked.args[0])
         return 0
 
-    cdef bint queue_range_if_cold(
-        self, bytes start, bytes end, bint reverse, Py_ssize_t limit, Py_ssize_t limit_bytes,
-    ) except -1:
-        if self.blocking or self.store_is_warm is None:
-            return False
-        span = Span(start, end, reverse, limit, limit_bytes or MAX_BYTES_PER_ENTRY)
-        if self.store_is_warm(span):
-            return False
-        self.fetch_queue.append(span)
-        return True
+    cdef int require_span(self, span) except -1:
+        if not self.blocking and self.store_is_warm is not None and not self.store_is_warm(span):
+            raise WouldBlock(span)
+        return 0
 
     cdef int require_in_memory(self, list keys) except -1:
         cdef Py_ssize_t first, i, before = len(self.fetch_queue)
@@ -189,7 +207,9 @@ cdef class Keyspace:
         out.record = NULL
         out.nbytes = 0
         out.digest = 0
-        found = out.slot.newest if out.slot != NULL else self.find_frozen(key, key_len)
+        found = NULL if out.slot == NULL else out.slot.newest
+        if found == NULL:
+            found = self.find_frozen(key, key_len)
         if found == NULL:
             if self.fetch(key, key_len, &out.record, &out.nbytes):
                 out.digest = digest_record(key, key_len, out.record, out.nbytes)
@@ -240,6 +260,8 @@ cdef class Keyspace:
         if change.mutation == Mutation.REMOVE:
             self.erase(key.at, key.nbytes, &old, Cause.DELETED)
         else:
+            if old.record != NULL and change.value_len and change.value == old.record + RECORD_HEADER_BYTES:
+                self.rewritten_bytes += change.value_len
             self.store(key, command.key_type, &change, &old, lease)
         return 1
 
@@ -274,8 +296,9 @@ cdef class Keyspace:
         return 1
 
     cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, KeyState* old, Cause cause) except -1:
-        cdef bint old_lease = load_u64(old.record + 24) != 0
-        self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0)
+        cdef bint old_lease = load_u64(old.record + 24) != 0, omitted = count_replaced(self, old)
+        self.work += KEY_WORK
+        self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0, omitted)
         self.deletions.add_pending(key, key_len)
         if record_type(old.record):
             self.note_dropped(old)
@@ -283,13 +306,13 @@ cdef class Keyspace:
         self.count_key(key, key_len, -1)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key, key_len)
-        self.write_tombstone(old.slot, self.revision + 1)
+        self.write_tombstone(old.slot, self.revision + 1, kept_revision(self, omitted))
         if old_lease:                        # do this last: `key` may point into the entry that `detach` frees
             self.leases.detach(key, key_len)
         return 0
 
-    cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1:
-        cdef Record* record = self.active.put(slot, RECORD_HEADER_BYTES, True, self.newest_view)
+    cdef int write_tombstone(self, Slot* slot, uint64_t revision, uint64_t kept_revision) except -1:
+        cdef Record* record = self.active.put(slot, RECORD_HEADER_BYTES, True, kept_revision)
         cdef uint8_t* data = record_bytes(record)
         memset(data, 0, RECORD_HEADER_BYTES)
         store_u64(data, revision)
@@ -300,6 +323,7 @@ cdef class Keyspace:
         """Write a key's new record."""
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len)
         cdef uint64_t created = self.revision + 1, version = 1, old_lease = 0
+        cdef bint omitted = count_replaced(self, old)
         cdef uint8_t* history_copy
         cdef uint8_t* data
         cdef Record* record
@@ -313,11 +337,12 @@ cdef class Keyspace:
             self.count_key(key.at, key.nbytes, 1)
         # Copy the old record into the history first, because it may be overwritten in place.
         history_copy = self.history.add(
-            Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, old.nbytes, nbytes)
+            Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, old.nbytes, nbytes, omitted)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
         record = self.active.put(
-            old.slot, room_for(old.slot, nbytes, HEAD_ROOM_BYTES) if key_type else nbytes, False, self.newest_view)
+            old.slot, room_for(old.slot, nbytes, HEAD_ROOM_BYTES) if key_type else nbytes, False,
+            kept_revision(self, omitted))
         record.nbytes = <uint32_t>nbytes
         data = record_bytes(record)
         store_u64(data, self.revision + 1)
@@ -377,23 +402,28 @@ cdef class Keyspace:
 
     # -- ranges and rollback -------------------------------------------------------------------------------------------
 
+    cdef TableView open_now(self):
+        cdef TableView view = TableView(
+            self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision)
+        # The store's view may already have the next checkpoint, and the lookup not yet. But `flushing` then hides every
+        # key in which they differ.
+        view.store_lookup, view.gaps = self.store_lookup, self.gaps
+        return view
+
+    cdef int close_now(self, TableView view) except -1:
+        self.work += KEY_WORK * (VIEW_KEYS + view.examined_keys)
+        view.close()
+        return 0
+
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only,
     ):
-        if self.queue_range_if_cold(start, end, reverse, limit, 0 if keys_only else limit_bytes):
-            raise WouldBlock(self.fetch_queue.pop())
-        with TableView(
-            self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
-        ) as view:
+        self.require_span(scan_span(start, end, limit, limit_bytes, reverse, keys_only))
+        cdef TableView view = self.open_now()
+        try:
             return view.scan(start, end, limit, limit_bytes, reverse, keys_only)
-
-    cdef list records_now(self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes):
-        if self.queue_range_if_cold(start, end, False, limit, limit_bytes):
-            raise WouldBlock(self.fetch_queue.pop())
-        with TableView(
-            self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
-        ) as view:
-            return view.records(start, end, limit, limit_bytes)
+        finally:
+            self.close_now(view)
 
     cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1:
         cdef KeyState old
@@ -408,7 +438,7 @@ cdef class Keyspace:
         cdef HistoryPosition position = begin
         cdef Event event
         while self.history.next(&position, &event):
-            self.restore(event.key, event.key_len, event.prev, event.prev_len)
+            self.restore(&event)
         self.history.truncate(begin, self.revision)
         self.deletions.rollback()
         self.dropped.length = 0
@@ -423,27 +453,35 @@ cdef class Keyspace:
             mark_garbage(self)
         return 0
 
-    cdef int restore(
-        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes,
-    ) except -1:
-        """Restore a key's previous record, or delete the key if `nbytes` is 0."""
-        cdef KeyState now
+    cdef int restore(self, const Event* event) except -1:
+        """Restore the record that a key had before a change of the current entry, or delete a key that it created."""
+        cdef const uint8_t* key = event.key
+        cdef Py_ssize_t key_len = event.key_len
+        cdef KeyState state
         cdef Record* again
-        self.load_key_state(key, key_len, &now)
-        if now.record != NULL:
+        cdef bint blocking = self.blocking
+        self.load_key_state(key, key_len, &state)
+        if state.record != NULL:
             self.count_key(key, key_len, -1)
-            self.data_hash -= now.digest
-            if load_u64(now.record + 24):
+            self.data_hash -= state.digest
+            if load_u64(state.record + 24):
                 self.leases.detach(key, key_len)
-        if not nbytes:
-            return self.write_tombstone(now.slot, self.revision)    # visible at the current revision; hides the store
-        again = self.active.put(now.slot, nbytes, False, self.newest_view)
-        memcpy(record_bytes(again), record, nbytes)
-        again.digest = digest_record(key, key_len, record, nbytes)
+        if not event.prev_len:      # the tombstone is visible at the current revision, and hides the store
+            return self.write_tombstone(state.slot, self.revision, self.newest_view)
+        if event.prev_omitted:      # the previous record is still below the new one, in this memtable or further down
+            state.slot.newest = state.slot.newest.older
+            self.blocking = True
+            self.load_key_state(key, key_len, &state)
+            self.blocking = blocking
+            self.data_hash += state.digest
+        else:
+            again = self.active.put(state.slot, event.prev_len, False, self.newest_view)
+            memcpy(record_bytes(again), event.prev, event.prev_len)
+            again.digest = digest_record(key, key_len, event.prev, event.prev_len)
+            self.data_hash += again.digest
         self.count_key(key, key_len, 1)
-        self.data_hash += again.digest
-        if load_u64(record + 24):
-            self.leases.attach(key, key_len, load_u64(record + 24))
+        if load_u64(event.prev + 24):
+            self.leases.attach(key, key_len, load_u64(event.prev + 24))
         return 0
 
 

@@ -13,11 +13,15 @@ cdef class LeaseAccess:
     cdef uint64_t checked_lease
     cdef uint64_t checked_attachments
     cdef bytes checked_ranges
+    cdef set permitted                  # the IDs of the leases whose keys the current command has checked
+    cdef Py_ssize_t work                # of the last `allows`, like `Keyspace.work`
 
     # Return whether the user may use every lease in a valid command, including both branches of a transaction.
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1
     # Drop what is cached about an ID that now names a new lease.
     cdef void invalidate(self, uint64_t lease_id) noexcept
+    cdef bint allows_command(self, const User* user, const Operation* operation, const Command* command) except -1
     cdef bint allows_steps(self, const User* user, const Command* txn) except -1
     cdef bint controls(self, const User* user, Lease* lease) except -1
+    cdef bint may_write_any_key(self, const User* user, Lease* lease) noexcept
     cdef bint may_write_keys(self, const User* user, Lease* lease) except -1

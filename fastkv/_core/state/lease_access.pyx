@@ -22,21 +22,22 @@ from fastkv._core.operations cimport Argument, Command, Operation
 from fastkv._core.state.leases cimport TTL_FLAG, ExpiringKey, Lease, Leases, entry_key
 from fastkv._core.state.memtable cimport hash_key
 
-
-cdef bint may_write_any_key(const User* user, Lease* lease) noexcept nogil:
-    cdef ExpiringKey* entry = lease.first
-    while entry != NULL and not may_write(user, entry_key(entry), entry.key_len):
-        entry = entry.next
-    return entry != NULL
+cdef enum:
+    CHECK_WORK = 64                 # checking one key takes about as long as copying this many bytes
 
 
 cdef class LeaseAccess:
     """The permission checks for one set of leases. A missing lease passes: the command reports LEASE_NOT_FOUND."""
 
     def __init__(self, Leases leases not None):
-        self.leases = leases
+        self.leases, self.permitted = leases, set()
 
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1:
+        self.work = 0
+        self.permitted.clear()
+        return self.allows_command(user, operation, command)
+
+    cdef bint allows_command(self, const User* user, const Operation* operation, const Command* command) except -1:
         cdef Lease* lease
         cdef ExpiringKey* entry
         cdef KeyBuffer buffer
@@ -47,7 +48,7 @@ cdef class LeaseAccess:
             lease = self.leases.find(load_u64(command.value + 8))
             if lease == NULL or command.value[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
                 return True
-            if command.value[0] == LeaseOp.KEEP_ALIVE and not lease.owner and may_write_any_key(user, lease):
+            if command.value[0] == LeaseOp.KEEP_ALIVE and not lease.owner and self.may_write_any_key(user, lease):
                 return True
             return self.controls(user, lease)
         if not command.flags & CommandFlag.WITH_LEASE or command.lease & TTL_FLAG:
@@ -80,7 +81,7 @@ cdef class LeaseAccess:
         for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, txn.db, &step)
             operation = read_command_step(&step, &command)
-            if operation != NULL and not self.allows(user, operation, &command):
+            if operation != NULL and not self.allows_command(user, operation, &command):
                 return False
         return True
 
@@ -89,16 +90,27 @@ cdef class LeaseAccess:
             return True
         return self.may_write_keys(user, lease) if lease.count else not lease.owner
 
+    cdef bint may_write_any_key(self, const User* user, Lease* lease) noexcept:
+        cdef ExpiringKey* entry = lease.first
+        while entry != NULL and not may_write(user, entry_key(entry), entry.key_len):
+            entry = entry.next
+            self.work += CHECK_WORK + user.ranges_bytes
+        return entry != NULL
+
     cdef bint may_write_keys(self, const User* user, Lease* lease) except -1:
         """Check the lease's keys, skipping those already checked, so that attaching n keys does not cost O(n²)."""
         cdef bytes ranges = PyBytes_FromStringAndSize(<const char*>user.ranges, user.ranges_bytes)
         cdef uint64_t unchecked = lease.attachments
         cdef ExpiringKey* entry = lease.first       # newest first
+        if lease.lease_id in self.permitted:
+            return True
         if lease.lease_id == self.checked_lease and ranges == self.checked_ranges:
             unchecked -= self.checked_attachments
         while entry != NULL and unchecked:
+            self.work += CHECK_WORK + user.ranges_bytes
             if not may_write(user, entry_key(entry), entry.key_len):
                 return False
             entry, unchecked = entry.next, unchecked - 1
         self.checked_lease, self.checked_attachments, self.checked_ranges = lease.lease_id, lease.attachments, ranges
+        self.permitted.add(lease.lease_id)
         return True

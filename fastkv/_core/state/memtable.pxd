@@ -4,6 +4,7 @@
 #
 # It is an insert-only B+tree in an arena. Nothing is freed individually; the whole table is freed after it is flushed.
 # Slots are never removed, so a deletion is a tombstone record. Older records stay chained only while a view needs them.
+# A rollback can leave a slot *vacant*, without a record: the key is then looked up below, as if it had no slot.
 #
 # Each node has two bounds, set from its parent's keys when it is split. Every key within the bounds, including any
 # search key, shares the bounds' common prefix, so comparisons skip it. A node stores the next 8 bytes of each key as a
@@ -40,7 +41,7 @@ cdef inline uint64_t record_revision(Record* record) noexcept nogil:
 
 
 cdef struct Slot:
-    Record* newest
+    Record* newest              # NULL if the slot is vacant
     uint32_t hash
     uint16_t key_len            # the key follows the struct
 

@@ -390,6 +390,9 @@ cdef class MemtableItems:
 
     def __next__(self):
         cdef Slot* slot
+        while self.position.leaf != NULL and self.position.leaf.slots[self.position.at].newest == NULL:
+            step_forward(&self.position)
+            self.left -= 1
         if self.position.leaf == NULL:
             raise StopIteration
         if not self.position.at and self.position.leaf.next != NULL:      # a key's first record follows its slot

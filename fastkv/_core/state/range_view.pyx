@@ -46,7 +46,7 @@ cdef class RangeView:
         cdef HistoryPosition position
         cdef Event event
         cdef Py_ssize_t changes = 0, limit_bytes = self.nbytes + CATCH_UP_BYTES
-        if self.caught_up < history.compacted:
+        if self.caught_up < history.oldest_readable:
             raise AssertionError(f"the history no longer has the changes after revision {self.caught_up}")
         if self.caught_up == self.table.revision:
             return True

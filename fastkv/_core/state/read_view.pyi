@@ -3,6 +3,8 @@ from typing import Any
 
 from fastkv._core.state.memtable import Memtable
 
+class Gaps: ...
+
 class TableView:
     revision: int
     is_open: bool

@@ -1,15 +1,48 @@
 """A consistent view of a table, for scans that run while writes continue."""
 
+from bisect import bisect_left, bisect_right
+
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
-from fastkv._core.internal_key cimport Key, to_user
+from fastkv._core.internal_key cimport Key, key_bytes, to_user
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.memtable cimport (
-    Memtable, TreePosition, Record, Slot, compare_keys, record_bytes, slot_key, step_back, step_forward, visible,
+    Memtable, Record, Slot, compare_keys, record_bytes, slot_key, step_back, step_forward, visible,
 )
+
+cdef enum:
+    MIN_GAP_KEYS = 32               # skipping a gap costs as much as reading this many deleted keys
+
+
+cdef class Gaps:
+    """Ranges that contain only deleted keys.
+
+    A deleted key stays in a memtable until the next checkpoint, so nodes differ in how many they have, and no limit on
+    a transaction can count them. Instead, all ranges of a transaction share the gaps, and pass each of them only once.
+    """
+
+    def __cinit__(self):
+        self.bounds = []
+
+    cdef tuple add(self, bytes start, bytes end):
+        cdef Py_ssize_t low = bisect_left(self.bounds, start), high = bisect_right(self.bounds, end)
+        if low % 2:
+            low -= 1
+            start = self.bounds[low]
+        if high % 2:
+            end = self.bounds[high]
+            high += 1
+        self.bounds[low:high] = start, end
+        return start, end
+
+    cdef int exclude(self, bytes key) except -1:
+        cdef Py_ssize_t at = bisect_right(self.bounds, key)
+        if at % 2:
+            self.bounds[at:at] = key, key + b"\0"
+        return 0
 
 
 cdef class TableView:
@@ -19,13 +52,6 @@ cdef class TableView:
     A memtable that has since been flushed stays referenced, because the store view does not include its data.
     `on_close(revision)` is called when the view is closed. All keys are internal keys, except in encoded items.
     """
-
-    cdef Memtable newer
-    cdef Memtable older
-    cdef object store_view
-    cdef object on_close
-    cdef public uint64_t revision
-    cdef readonly bint is_open
 
     def __init__(self, Memtable newer not None, Memtable older, store_view, uint64_t revision, on_close):
         self.newer = newer
@@ -83,18 +109,18 @@ cdef class TableView:
         cdef Py_ssize_t nbytes = 0
         cdef list found = []
         while merge.advance():
-            nbytes += len(merge.record)
+            nbytes += merge.record.nbytes
             if len(found) == 2 * limit or (found and nbytes > limit_bytes):
                 return None
             found.append(merge.key)
-            found.append(merge.record)
+            found.append(key_bytes(merge.record))
         return found
 
     def range(self, bytes start not None, bytes end not None, bint reverse):
         """Yield (key, record) like `StoreView.range`. The table must not change between two items."""
         cdef Merge merge = Merge(self, self.revision, start, end, reverse)
         while merge.advance():
-            yield merge.key, merge.record
+            yield merge.key, key_bytes(merge.record)
 
     def items(self):
         """Iterate over all (key, record) pairs in order."""
@@ -117,80 +143,105 @@ cdef bint precedes(bytes a, bytes b, bint reverse):
     return a > b if reverse else a < b
 
 
-cdef int encode_item(WriteBuffer out, bytes key, bytes record, bint keys_only) except -1:
-    cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(record)
-    cdef Py_ssize_t value_len = 0 if keys_only else visible_bytes(at, PyBytes_GET_SIZE(record)) - RECORD_HEADER_BYTES
+cdef int encode_item(WriteBuffer out, bytes key, Key record, bint keys_only) except -1:
+    cdef Py_ssize_t value_len = 0 if keys_only else visible_bytes(record.at, record.nbytes) - RECORD_HEADER_BYTES
     cdef Key user_key = to_user(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
     out.put_u16(<uint16_t>user_key.nbytes)
     out.put_u16(0)
     out.put_u32(<uint32_t>value_len)
-    out.put(at, RECORD_HEADER_BYTES)
+    out.put(record.at, RECORD_HEADER_BYTES)
     out.put(user_key.at, user_key.nbytes)
-    out.put(at + RECORD_HEADER_BYTES, value_len)
+    out.put(record.at + RECORD_HEADER_BYTES, value_len)
     return 0
 
 
 cdef class Merge:
     """A merging iterator over the live keys of a range. `advance` sets `key` and `record`."""
 
-    cdef Overlay newer
-    cdef Overlay older
-    cdef object stored
-    cdef object below               # the store's next (key, record)
-    cdef bint reverse
-    cdef bytes key
-    cdef bytes record
-
     def __init__(self, TableView view, uint64_t revision, bytes start, bytes end, bint reverse):
-        self.newer = Overlay(view.newer, revision, start, end, reverse)
-        self.older = Overlay(view.older, revision, start, end, reverse)
-        self.stored = iter(view.store_view.range(start, end, reverse))
+        self.view, self.revision, self.start, self.end, self.reverse = view, revision, start, end, reverse
+        self.seek()
+
+    cdef int seek(self) except -1:
+        """Move before the first key of the range."""
+        cdef TableView view = self.view
+        read = view.store_view.range if view.store_lookup is None else view.store_view.range_keys
+        self.newer = Overlay(view.newer, self.revision, self.start, self.end, self.reverse)
+        self.older = Overlay(view.older, self.revision, self.start, self.end, self.reverse)
+        self.stored = iter(read(self.start, self.end, self.reverse))
         self.below = next(self.stored, None)
-        self.reverse = reverse
+        return 0
 
     cdef bint advance(self) except -1:
-        """Move to the next key. Return False at the end."""
-        cdef object key, record
-        while True:
-            key = self.newer.key
-            if self.older.key is not None and (key is None or precedes(self.older.key, key, self.reverse)):
-                key = self.older.key
-            if self.below is not None and (key is None or precedes(self.below[0], key, self.reverse)):
-                key = self.below[0]
-            if key is None:
-                return False
-            record = None
-            if self.below is not None and self.below[0] == key:
-                record = self.below[1]
-                self.below = next(self.stored, None)
-            if self.older.key == key:
-                record = self.older.record
-                self.older.advance()
-            if self.newer.key == key:
-                record = self.newer.record
-                self.newer.advance()
-            if record is not None:      # skip tombstones
-                self.key, self.record = key, record
+        cdef Py_ssize_t deleted = 0
+        cdef bytes first = None
+        while self.step():
+            if self.record.at != NULL:
                 return True
+            first, deleted = first or self.key, deleted + 1
+            if deleted % MIN_GAP_KEYS == 0 and self.view.gaps is not None and not self.skip_gap(first):
+                break
+        return False
+
+    cdef bint step(self) except -1:
+        """Move to the next key of any layer. Its record is NULL if it is deleted. Return False at the end."""
+        cdef Record* found = NULL
+        key = self.newer.key
+        if self.older.key is not None and (key is None or precedes(self.older.key, key, self.reverse)):
+            key = self.older.key
+        if self.below is not None and (key is None or precedes(self.below[0], key, self.reverse)):
+            key = self.below[0]
+        if key is None:
+            return False
+        self.key = key
+        self.view.examined_keys += 1
+        if self.older.key == key:
+            found = self.older.record
+            self.older.advance()
+        if self.newer.key == key:
+            found = self.newer.record
+            self.newer.advance()
+        if found == NULL:
+            self.load_stored()
+        else:
+            self.record = Key(NULL, 0) if found.deleted else Key(record_bytes(found), found.nbytes)
+        if self.below is not None and self.below[0] == key:
+            self.below = next(self.stored, None)
+        return True
+
+    cdef int load_stored(self) except -1:
+        cdef bytes record
+        if self.view.store_lookup is None:
+            self.borrowed = record = self.below[1]
+            self.record = Key(record, len(record))
+        elif not self.view.store_lookup.find(self.key, len(self.key), &self.record.at, &self.record.nbytes, True):
+            raise AssertionError(f"the store lists a key of {len(self.key)} bytes, but has no record for it")
+        return 0
+
+    cdef bint skip_gap(self, bytes first) except -1:
+        """Note that the keys from `first` to here are deleted, and skip the known gap. Return False at the end."""
+        cdef bytes low = min(first, self.key), high = max(first, self.key) + b"\0", start, end
+        start, end = self.view.gaps.add(low, high)
+        if self.reverse and start < low:
+            self.end = start
+        elif not self.reverse and end > high:
+            self.start = end
+        else:
+            return True
+        if self.end and self.start >= self.end:
+            return False
+        self.seek()
+        return True
 
 
 cdef class Overlay:
-    """An iterator over one memtable at a revision. `key` is None at the end, and `record` is None for a tombstone."""
-
-    cdef Memtable table
-    cdef uint64_t revision
-    cdef TreePosition position
-    cdef bytes bound
-    cdef bint reverse
-    cdef object key
-    cdef object record
+    """An iterator over one memtable at a revision, including its tombstones. `key` is None at the end."""
 
     def __init__(self, Memtable table, uint64_t revision, bytes start, bytes end, bint reverse):
         self.table = table
         self.revision = revision
         self.reverse = reverse
         self.bound = start if reverse else end
-        self.key = self.record = None
         if table is None:
             self.position.leaf = NULL
         elif not reverse:
@@ -215,17 +266,14 @@ cdef class Overlay:
     cdef int load_visible(self) except -1:
         """Move to the first key from here that is visible at the revision, and load it."""
         cdef Slot* slot
-        cdef Record* record
-        self.key = self.record = None
+        self.key = None
         while self.position.leaf != NULL:
             slot = self.position.leaf.slots[self.position.at]
             if self.beyond(slot):
                 return 0
-            record = visible(slot, self.revision)
-            if record != NULL:
+            self.record = visible(slot, self.revision)
+            if self.record != NULL:
                 self.key = PyBytes_FromStringAndSize(<const char*>slot_key(slot), slot.key_len)
-                if not record.deleted:
-                    self.record = PyBytes_FromStringAndSize(<const char*>record_bytes(record), record.nbytes)
                 return 0
             self.step()
         return 0

@@ -227,6 +227,8 @@ cdef class RecordCache:
             self.prefetch_keys(hashes, count)
             for i in range(count):
                 slot, record = slots[i], slots[i].newest
+                if record == NULL:
+                    continue
                 if record.deleted:
                     self.remove(slot_key(slot), slot.key_len)
                 else:

@@ -11,16 +11,17 @@ numbers, and a key with its own TTL has lease 0. Each result has the revision of
 `u32 number of keys in the whole range` after its count, and is never shorter than requested.
 """
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CompareTarget, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN, MAX_STEPS, MAX_TXN_RESULT_BYTES,
-    Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation, ScanFlag, Status, TXN_ETCD_RULES,
+    CommandFlag, CompareTarget, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN, MAX_STEPS,
+    MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation, ScanFlag, Status,
+    TXN_ETCD_RULES,
 )
-from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, store_u32, store_u64
+from fastkv._core.cursor cimport Cursor, cursor_init, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end
 from fastkv._core.log.txn_codec cimport (
     Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
@@ -31,16 +32,14 @@ from fastkv._core.record cimport record_version, visible_bytes
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.leases cimport TTL_FLAG
+from fastkv._core.state.read_view cimport Gaps, Merge, TableView
 from fastkv._core.state.result cimport Result, write_result
 
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.keyspace import scan_span
+from fastkv._core.state.store_lookup import Span, WouldBlock
 
 cdef enum:
-    ITEM_HEADER_BYTES = 8
-
-
-cdef inline bytes as_bytes(const uint8_t* at, Py_ssize_t nbytes):
-    return PyBytes_FromStringAndSize(<const char*>at, nbytes)
+    MAX_CHECKED_SPANS = 256         # each check walks its range; further ranges read from the disk on the event loop
 
 
 cdef bytes internal_start(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
@@ -53,16 +52,17 @@ cdef bytes internal_end(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
     return key_bytes(to_internal_end(db, at, nbytes, &buffer))
 
 
-cdef int apply_txn(
-    Keyspace keys, const Command* txn, Py_ssize_t result_limit, WriteBuffer out, Result* result,
-) except -1:
-    cdef TxnUsage usage = TxnUsage(0, 0, result_limit, False, NULL, 0)
+cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* result) except -1:
+    cdef TxnUsage usage = new_usage()
     cdef uint8_t[MAX_STEPS + 1] path
     cdef int status = Status.OK
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cursor_init(&cursor, txn.value, txn.value_len)
     read_txn_header(&cursor, &txn_header)
+    usage.is_strict = txn.flags & CommandFlag.STRICT
+    usage.result_limit = MAX_TXN_RESULT_BYTES if txn.flags & CommandFlag.LARGE_RESULTS else OLD_TXN_RESULT_BYTES
+    keys.replaced_bytes = keys.rewritten_bytes = 0
     out.clear()
     try:
         if txn_header.flags & TXN_ETCD_RULES:
@@ -74,8 +74,12 @@ cdef int apply_txn(
     except WouldBlock:                   # retried from the start once its records are in memory
         if usage.changed:
             keys.rollback()
-        queue_txn_reads(keys, txn)
+        usage.spans = 0
+        queue_txn_reads(keys, txn, &usage)
         raise
+    finally:
+        keys.gaps = None
+        keys.work += usage.compared_bytes + out.length
     if status != Status.OK:
         if usage.changed:
             keys.rollback()
@@ -86,7 +90,13 @@ cdef int apply_txn(
     return usage.changed
 
 
-cdef int queue_txn_reads(Keyspace keys, const Command* txn) except -1:
+cdef inline bint exceeds_limits(Keyspace keys, const TxnUsage* usage) noexcept:
+    return usage.is_strict and (
+        keys.replaced_bytes + usage.compared_bytes > <Py_ssize_t>MAX_MIB_READ_PER_TXN << 20
+        or keys.rewritten_bytes > <Py_ssize_t>MAX_MIB_REWRITTEN_PER_TXN << 20)
+
+
+cdef int queue_txn_reads(Keyspace keys, const Command* txn, TxnUsage* usage) except -1:
     """Queue all cold keys and ranges in both branches of a transaction, so that they are fetched together."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
@@ -102,9 +112,7 @@ cdef int queue_txn_reads(Keyspace keys, const Command* txn) except -1:
     for _ in range(txn_header.compares):
         read_compare(&cursor, txn.db, &compare)
         if compare.is_range:
-            keys.queue_range_if_cold(
-                internal_start(compare.db, compare.key, compare.key_len),
-                internal_end(compare.db, compare.end, compare.end_len), False, MAX_KEYS_PER_ENTRY, 0)
+            queue_span(keys, span_of_compare(&compare), usage)
         else:
             queue_key(keys, compare.db, compare.key, compare.key_len)
     for _ in range(txn_header.then + <int>txn_header.otherwise):
@@ -114,18 +122,13 @@ cdef int queue_txn_reads(Keyspace keys, const Command* txn) except -1:
             queue_key(keys, step.db, key, key_len)
         elif step.opcode == Opcode.SCAN:
             read_scan_step(&step, &scan)
-            keys.queue_range_if_cold(
-                internal_start(step.db, scan.start, scan.start_len), internal_end(step.db, scan.end, scan.end_len),
-                scan.flags & ScanFlag.REVERSE, scan.limit or MAX_KEYS_PER_ENTRY,
-                0 if scan.flags & ScanFlag.KEYS_ONLY else MAX_TXN_RESULT_BYTES)
+            queue_span(keys, span_of_scan(step.db, &scan, usage), usage)
         else:
             read_command_step(&step, &command)
             if step.opcode == Opcode.TXN:
-                queue_txn_reads(keys, &command)
+                queue_txn_reads(keys, &command, usage)
             elif step.opcode == Opcode.DELETE_RANGE:
-                keys.queue_range_if_cold(
-                    internal_start(step.db, command.key, command.key_len),
-                    internal_end(step.db, command.value, command.value_len), False, MAX_KEYS_PER_ENTRY, 0)
+                queue_span(keys, span_of_delete(&command), usage)
             else:
                 queue_key(keys, step.db, command.key, command.key_len)
     return 0
@@ -134,6 +137,14 @@ cdef int queue_txn_reads(Keyspace keys, const Command* txn) except -1:
 cdef int queue_key(Keyspace keys, uint8_t db, const uint8_t* at, Py_ssize_t nbytes) except -1:
     cdef Key key = keys.internal(db, at, nbytes)
     return keys.queue_if_cold(key.at, key.nbytes)
+
+
+cdef int queue_span(Keyspace keys, span, TxnUsage* usage) except -1:
+    try:
+        require_span(keys, span, usage)
+    except WouldBlock:
+        keys.fetch_queue.append(span)
+    return 0
 
 
 cdef int choose_path(Keyspace keys, const Command* txn, TxnUsage* usage) except -1:
@@ -181,7 +192,7 @@ cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage*
         read_step(&cursor, txn.db, &step)
         if succeeded == (i < txn_header.then):
             status = run_step(keys, &step, out, usage)
-            if status == Status.OK and out.length > usage.result_limit:
+            if status == Status.OK and (out.length > usage.result_limit or exceeds_limits(keys, usage)):
                 status = Status.TRANSACTION_TOO_LARGE
             if status != Status.OK:
                 return status
@@ -225,6 +236,8 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
             result.payload, result.payload_len = number, 8
         elif keys.apply_command(operation, &command, &result):
             usage.changed = True
+            if keys.gaps is not None and result.flags & FrameFlag.CREATED:
+                keys.gaps.exclude(internal_start(command.db, command.key, command.key_len))
         elif result.status != Status.OK and result.status != Status.KEY_NOT_FOUND:
             return result.status
     if usage.path != NULL:
@@ -246,14 +259,14 @@ cdef int run_scan(Keyspace keys, const Step* step, TxnUsage* usage, WriteBuffer 
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef ScanStep scan
     cdef Py_ssize_t begin = out.length, result_limit = usage.result_limit, total = 0
-    cdef bytes start, end, items
+    cdef bytes items
     read_scan_step(step, &scan)
-    start, end = internal_start(step.db, scan.start, scan.start_len), internal_end(step.db, scan.end, scan.end_len)
-    items, count, _, more = keys.scan_now(
-        start, end, scan.limit or MAX_KEYS_PER_ENTRY, min(scan.limit_bytes or result_limit, result_limit),
-        bool(scan.flags & ScanFlag.REVERSE), bool(scan.flags & ScanFlag.KEYS_ONLY))
+    span = span_of_scan(step.db, &scan, usage)
+    items, count, _, more = scan_range(
+        keys, span, min(scan.limit_bytes or result_limit, result_limit), scan.flags & ScanFlag.KEYS_ONLY, usage)
     if usage.path != NULL:
-        total = keys.scan_now(start, end, MAX_KEYS_PER_ENTRY + 1, 0, False, True)[1] if more else count
+        span = scan_span(span.start, span.end, MAX_KEYS_PER_ENTRY + 1, 0, False, True)
+        total = scan_range(keys, span, 0, True, usage)[1] if more else count
         usage.keys_read += total
         if total > MAX_KEYS_PER_ENTRY or usage.keys_read > MAX_KEYS_READ_PER_TXN:
             return Status.TOO_MANY_KEYS
@@ -323,10 +336,8 @@ cdef int evaluate_compares(
 cdef int evaluate_compare(Keyspace keys, const Compare* compare, TxnUsage* usage, bint* succeeded) except -1:
     """Evaluate a comparison for a key, or for every key in a range. An empty range is treated as a missing key."""
     cdef const uint8_t* record = NULL
-    cdef const uint8_t* at
     cdef Py_ssize_t nbytes = 0
-    cdef bytes items, item
-    cdef bint etcd_rules = usage.path != NULL
+    cdef TableView view
     cdef Key key = keys.internal(compare.db, compare.key, compare.key_len)
     if compare.what == CompareTarget.DELETION_OF:
         succeeded[0] = holds_for(compare, keys.deletions.last(key.at, key.nbytes, keys.revision))
@@ -334,43 +345,97 @@ cdef int evaluate_compare(Keyspace keys, const Compare* compare, TxnUsage* usage
     if not compare.is_range:
         if not keys.lookup(key.at, key.nbytes, &record, &nbytes):
             record, nbytes = NULL, 0
-        succeeded[0] = holds(compare, record, visible_bytes(record, nbytes), etcd_rules)
+        succeeded[0] = holds(compare, record, visible_bytes(record, nbytes), usage.path != NULL)
         return Status.OK
-    items, count, _, more = keys.scan_now(
-        key_bytes(key), internal_end(compare.db, compare.end, compare.end_len), MAX_KEYS_PER_ENTRY, 0, False,
-        compare.what != CompareTarget.VALUE_OF)
+    span = span_of_compare(compare)
+    view = open_range(keys, span, usage)
+    try:
+        return compare_range(keys, Merge(view, view.revision, span.start, span.end, False), compare, usage, succeeded)
+    finally:
+        keys.close_now(view)
+
+
+cdef int compare_range(Keyspace keys, Merge found, const Compare* compare, TxnUsage* usage, bint* succeeded) except -1:
+    """Compare the records in place. All keys are counted, so that the limits do not depend on the outcome."""
+    cdef Py_ssize_t nbytes, count = 0
+    cdef bint etcd_rules = usage.path != NULL
+    while found.advance():
+        count += 1
+        if count > MAX_KEYS_PER_ENTRY:
+            return Status.TOO_MANY_KEYS
+        if succeeded[0]:
+            nbytes = visible_bytes(found.record.at, found.record.nbytes)
+            succeeded[0] = holds(compare, found.record.at, nbytes, etcd_rules)
+            if compare.what == CompareTarget.VALUE_OF:
+                usage.compared_bytes += min(nbytes - RECORD_HEADER_BYTES, <Py_ssize_t>compare.operand_len)
+                if exceeds_limits(keys, usage):
+                    return Status.TRANSACTION_TOO_LARGE
     usage.keys_read += count
-    if more or etcd_rules and usage.keys_read > MAX_KEYS_READ_PER_TXN:
+    if etcd_rules and usage.keys_read > MAX_KEYS_READ_PER_TXN:
         return Status.TOO_MANY_KEYS
+    if usage.is_strict and usage.keys_read > MAX_KEYS_COMPARED_PER_TXN:
+        return Status.TRANSACTION_TOO_LARGE
     if not count:
         succeeded[0] = holds(compare, NULL, 0, etcd_rules)
-    at = <const uint8_t*>PyBytes_AS_STRING(items)
-    for _ in range(count):
-        if succeeded[0]:
-            nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>load_u32(at + 4)
-            item = record_of(at)
-            succeeded[0] = holds(compare, <const uint8_t*>PyBytes_AS_STRING(item), nbytes, etcd_rules)
-        at += ITEM_HEADER_BYTES + RECORD_HEADER_BYTES + load_u16(at) + load_u32(at + 4)
     return Status.OK
-
-
-cdef bytes record_of(const uint8_t* item):
-    """Rebuild a record from a scan item, which has its key between the record header and the value."""
-    cdef const uint8_t* header = item + ITEM_HEADER_BYTES
-    cdef const uint8_t* value = header + RECORD_HEADER_BYTES + load_u16(item)
-    return as_bytes(header, RECORD_HEADER_BYTES) + as_bytes(value, load_u32(item + 4))
 
 
 # -- ranges ------------------------------------------------------------------------------------------------------------
 
 
+cdef object span_of_compare(const Compare* compare):
+    cdef Py_ssize_t value_bytes = compare.operand_len if compare.what == CompareTarget.VALUE_OF else 0
+    return Span(
+        internal_start(compare.db, compare.key, compare.key_len),
+        internal_end(compare.db, compare.end, compare.end_len),
+        False, MAX_KEYS_PER_ENTRY, <Py_ssize_t>MAX_MIB_READ_PER_TXN << 20, RECORD_HEADER_BYTES + value_bytes)
+
+
+cdef object span_of_scan(uint8_t db, const ScanStep* scan, const TxnUsage* usage):
+    return scan_span(
+        internal_start(db, scan.start, scan.start_len), internal_end(db, scan.end, scan.end_len),
+        scan.limit or MAX_KEYS_PER_ENTRY, min(scan.limit_bytes or usage.result_limit, usage.result_limit),
+        scan.flags & ScanFlag.REVERSE, scan.flags & ScanFlag.KEYS_ONLY)
+
+
+cdef object span_of_delete(const Command* command):
+    return Span(
+        internal_start(command.db, command.key, command.key_len),
+        internal_end(command.db, command.value, command.value_len), False, MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY)
+
+
+cdef int require_span(Keyspace keys, span, TxnUsage* usage) except -1:
+    usage.spans += 1
+    return keys.require_span(span) if usage.spans <= MAX_CHECKED_SPANS else 0
+
+
+cdef TableView open_range(Keyspace keys, span, TxnUsage* usage):
+    """Open a view for reading a span. Raises WouldBlock if its records are on disk."""
+    require_span(keys, span, usage)
+    if keys.gaps is None and usage.spans > 1:
+        keys.gaps = Gaps()
+    return keys.open_now()
+
+
+cdef tuple scan_range(Keyspace keys, span, Py_ssize_t limit_bytes, bint keys_only, TxnUsage* usage):
+    cdef TableView view = open_range(keys, span, usage)
+    try:
+        return view.scan(span.start, span.end, span.limit, limit_bytes, span.reverse, keys_only)
+    finally:
+        keys.close_now(view)
+
+
 cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) except -1:
     cdef Py_ssize_t i
-    cdef list found = keys.records_now(
-        internal_start(command.db, command.key, command.key_len),
-        internal_end(command.db, command.value, command.value_len),
-        MAX_KEYS_PER_ENTRY - usage.keys, MAX_BYTES_PER_ENTRY - usage.nbytes)
+    cdef list found
+    span = span_of_delete(command)
+    cdef TableView view = open_range(keys, span, usage)
+    try:
+        found = view.records(span.start, span.end, MAX_KEYS_PER_ENTRY - usage.keys, MAX_BYTES_PER_ENTRY - usage.nbytes)
+    finally:
+        keys.close_now(view)
     if found is None:
+        keys.work += MAX_BYTES_PER_ENTRY        # it may have copied that much
         return Status.TOO_MANY_KEYS
     for i in range(0, len(found), 2):
         keys.remove_found(found[i], found[i + 1], Cause.DELETED)

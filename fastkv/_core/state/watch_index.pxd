@@ -14,8 +14,11 @@ cdef class WatchGroup:
     cdef readonly uint64_t notifications    # bit mask of 1 << KeyEvent; if not 0, it replaces `causes`
     cdef WriteBuffer out
     cdef public object watches          # the group's watchers; opaque to this module
+    # 0, or the revision at which collecting has stopped: it lacks a previous value, or there were too many events.
+    cdef readonly uint64_t stopped_at
 
-    cdef int add_event(self, const Event* event, list touched) except -1
+    # Encode an event if the group wants it, and return its size.
+    cdef Py_ssize_t add_event(self, const Event* event) except -1
     cdef bint matches(self, const Event* event)
 
 
@@ -31,8 +34,10 @@ cdef class WatchIndex:
     cdef uint32_t slots[SLOTS]          # counting filter: watched keys and prefixes per digest % SLOTS
     cdef list ranges                    # groups that watch neither a key nor a prefix
     cdef readonly Py_ssize_t count
+    cdef Py_ssize_t left_bytes          # that the current `collect` may still encode
 
     cdef list group_list(self, WatchGroup group)
     cdef int update_filter(self, WatchGroup group, int delta) except -1
+    cdef int offer(self, WatchGroup group, const Event* event, list touched) except -1
     cdef bint may_match(self, const Event* event)
     cdef bint filter_contains(self, const uint8_t* start, Py_ssize_t nbytes) noexcept nogil

@@ -39,8 +39,9 @@ cdef class WatchGroup:
         self.out = WriteBuffer()
         self.watches = None
 
-    cdef int add_event(self, const Event* event, list touched) except -1:
+    cdef Py_ssize_t add_event(self, const Event* event) except -1:
         cdef Event notification
+        cdef Py_ssize_t nbytes
         if self.notifications:      # these have no records, and a KeyEvent in place of the cause
             notification = event[0]
             notification.cause, notification.record_len, notification.prev_len = key_event(event), 0, 0
@@ -49,26 +50,33 @@ cdef class WatchGroup:
             event = &notification
         elif event.cause == NOTIFICATION_ONLY or not self.causes & 1 << event.cause:
             return 0
-        if not self.out.length:
-            touched.append(self)
-        encode_event(event, self.with_prev, self.out.extend(event_bytes(event, self.with_prev)))
-        return 0
+        elif self.with_prev and event.prev_omitted:
+            self.stopped_at = event.revision
+            return 0
+        nbytes = event_bytes(event, self.with_prev)
+        encode_event(event, self.with_prev, self.out.extend(nbytes))
+        return nbytes
 
     def catch_up(self, History history not None, uint64_t after, Py_ssize_t limit_bytes):
         """Collect the matching events after revision `after`, and return the last revision covered.
 
-        That is the newest revision, or an earlier one if `limit_bytes` of history have been scanned.
+        That is the newest revision, or an earlier one if `limit_bytes` of history have been scanned. It is the
+        one before `stopped_at` if that gets set.
         """
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
-        cdef Py_ssize_t passed = 0
+        cdef Py_ssize_t passed = 0, complete_bytes = 0
         while next_record(history, &position, &event):
-            if event.revision != after and passed >= limit_bytes:
-                break
-            after = event.revision
+            if event.revision != after:
+                if passed >= limit_bytes:
+                    break
+                after, complete_bytes = event.revision, self.out.length
             passed += event_bytes(&event, True)
             if self.matches(&event):
-                self.add_event(&event, [])
+                self.add_event(&event)
+                if self.stopped_at:
+                    self.out.length = complete_bytes
+                    return after - 1
         return after
 
     cdef bint matches(self, const Event* event):
@@ -146,25 +154,41 @@ cdef class WatchIndex:
         """Return whether these bytes may be a watched key or prefix."""
         return self.slots[digest_bytes(start, nbytes, OF_KEY) % SLOTS] != 0
 
-    def collect(self, History history not None, uint64_t after):
-        """Append every event after revision `after` to the matching groups, and return the groups that got any."""
+    cdef int offer(self, WatchGroup group, const Event* event, list touched) except -1:
+        cdef bint is_new = not group.out.length
+        if group.stopped_at:
+            return 0
+        if self.left_bytes < 0:
+            group.stopped_at = event.revision
+        else:
+            self.left_bytes -= group.add_event(event)
+        if is_new and (group.out.length or group.stopped_at):
+            touched.append(group)
+        return 0
+
+    def collect(self, History history not None, uint64_t after, Py_ssize_t limit_bytes):
+        """Append every event after revision `after` to the matching groups, and return the groups that got any.
+
+        All groups together get about `limit_bytes`. One that lacks an event has `stopped_at` set, and must be removed.
+        """
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
         cdef WatchGroup group
         cdef list touched = []
         cdef Py_ssize_t length
         cdef bytes key
+        self.left_bytes = limit_bytes
         while next_record(history, &position, &event):
             if not self.may_match(&event):
                 continue
             key = PyBytes_FromStringAndSize(<const char*>event.key, event.key_len)
             for group in self.keys.get(key, ()):
-                group.add_event(&event, touched)
+                self.offer(group, &event, touched)
             for length in self.lengths:
                 if length <= event.key_len:
                     for group in self.prefixes.get(key[:length], ()):
-                        group.add_event(&event, touched)
+                        self.offer(group, &event, touched)
             for group in self.ranges:
                 if group.matches(&event):
-                    group.add_event(&event, touched)
+                    self.offer(group, &event, touched)
         return touched

@@ -126,8 +126,8 @@ class EtcdWatch:
     """One watch of a stream."""
 
     __slots__ = (
-        "attached", "filter", "fragment", "id", "id_field", "is_idle", "revision", "stream", "wants_progress",
-        "was_closed",
+        "attached", "compacted", "filter", "fragment", "id", "id_field", "is_idle", "revision", "stream",
+        "wants_progress", "was_closed",
     )  # fmt: skip
 
     def __init__(self, stream: WatchStream, watch_id: int, request: Any, revision: int) -> None:
@@ -142,6 +142,8 @@ class EtcdWatch:
         """Whether no event was sent since the last tick."""
         self.was_closed = False
         """Whether the registry has closed the watch since it last attached."""
+        self.compacted = 0
+        """The revision up to which the registry has reported the history as compacted for this watch."""
 
     def on_notification(self, status: int, revision: int, events: bytes) -> None:
         """Handle a notification of the registry. This runs during a pump, so it must not open a watch."""
@@ -149,6 +151,8 @@ class EtcdWatch:
         if status != Status.OK:
             if status == Status.WATCH_ENDED:
                 self.revision, self.was_closed = max(self.revision, revision), True
+            elif status == Status.COMPACTED:
+                self.compacted = revision
             stream.detach(self)
             return
         if events:
@@ -323,9 +327,10 @@ class WatchStream:
         return int(max(self._table.history.compacted + 1, self._table.compact_revision))
 
     def _cancel_compacted(self, watch: EtcdWatch) -> None:
-        revision = self._table.revision
-        self._cancel(watch, revision=0, compact_revision=self._oldest_start())      # as in etcd, the header has none
-        if self._table.history.compacted >= revision and watch.revision + 1 == revision:
+        revision, compacted = self._table.revision, max(self._table.history.compacted, watch.compacted)
+        oldest_start = max(self._oldest_start(), compacted + 1)
+        self._cancel(watch, revision=0, compact_revision=oldest_start)      # as in etcd, the header has none
+        if compacted >= revision and watch.revision + 1 == revision:
             self._shared.advance_revision(revision)
 
     def _cancel(self, watch: EtcdWatch, **fields: Any) -> None:
@@ -383,7 +388,7 @@ class WatchStream:
             self._detached.remove(watch)
             if not self._may_read(watch.filter):
                 self._cancel(watch, cancel_reason=PERMISSION_DENIED)
-            elif watch.revision >= self._table.history.compacted:
+            elif watch.revision >= max(self._table.history.compacted, watch.compacted):
                 self._attach(watch)
             elif watch.was_closed:      # a snapshot has skipped changes that other nodes probably have
                 self._interrupt(f"this node lacks the changes after revision {watch.revision}")

@@ -16,6 +16,7 @@ exists only while it has entries. `lmdb_search.pyx` has the compiled lookup.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import repeat
 
 import lmdb
 
@@ -29,22 +30,32 @@ Entries = Iterator[tuple[bytes, bytes]]
 
 
 def read_entries(
-    transaction: lmdb.Transaction[bytes], tree: lmdb._Database, start: bytes, end: bytes, reverse: bool
+    transaction: lmdb.Transaction[bytes],
+    tree: lmdb._Database,
+    start: bytes,
+    end: bytes,
+    reverse: bool,
+    keys_only: bool = False,
 ) -> Entries:
-    """Yield the entries of any tree in [start, end), ascending or descending. An empty `end` means no upper bound."""
+    """Yield the entries of any tree in [start, end), ascending or descending. An empty `end` means no upper bound.
+
+    With `keys_only`, the values are not read, and appear empty.
+    """
     cursor: lmdb.Cursor[bytes] = transaction.cursor(db=tree)
     with cursor:
         # The cursor's iterators are much faster than one call per step.
         if reverse:
             found = cursor.set_range(end) if end else False
             found = cursor.prev() if found else cursor.last()
-            for item in cursor.iterprev() if found else ():
+            items = zip(cursor.iterprev(values=False), repeat(b"")) if keys_only else cursor.iterprev()
+            for item in items if found else ():
                 if item[0] < start:
                     return
                 yield item
         else:
             found = cursor.set_range(start) if start else cursor.first()
-            for item in cursor.iternext() if found else ():
+            items = zip(cursor.iternext(values=False), repeat(b"")) if keys_only else cursor.iternext()
+            for item in items if found else ():
                 if end and item[0] >= end:
                     return
                 yield item
@@ -58,11 +69,12 @@ def entry_bounds(node: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
 
 
 class TrieReader:
-    """Reads the trie in one transaction."""
+    """Reads the trie in one transaction. With `keys_only`, the records appear empty."""
 
-    def __init__(self, transaction: lmdb.Transaction[bytes], tree: lmdb._Database) -> None:
+    def __init__(self, transaction: lmdb.Transaction[bytes], tree: lmdb._Database, keys_only: bool = False) -> None:
         self._transaction = transaction
         self._tree = tree
+        self._keys_only = keys_only
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Entries:
         """Yield (internal key, record) for [start, end), like `StoreView.range`."""
@@ -81,11 +93,13 @@ class TrieReader:
                     yield from self._walk(cursor.value(), entry_key[len(ROOT) : -1], b"", b"", reverse=False)
 
     def _walk(self, node: bytes, prefix: bytes, start: bytes, end: bytes, reverse: bool) -> Entries:
-        for entry_key, value in read_entries(self._transaction, self._tree, *entry_bounds(node, start, end), reverse):
+        low, high = entry_bounds(node, start, end)
+        for entry_key, value in read_entries(self._transaction, self._tree, low, high, reverse, self._keys_only):
             chunk = entry_key[len(node) :]
             if len(chunk) > CHUNK_BYTES:
                 chunk = chunk[:CHUNK_BYTES]
-                yield from self._walk(value, prefix + chunk, _after(start, chunk), _after(end, chunk), reverse)
+                child = value or self._transaction.get(entry_key, b"", db=self._tree)
+                yield from self._walk(child, prefix + chunk, _after(start, chunk), _after(end, chunk), reverse)
             elif chunk >= start:
                 yield prefix + chunk, value
 

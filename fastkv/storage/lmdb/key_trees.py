@@ -25,14 +25,15 @@ def read_keys(
     start: bytes,
     end: bytes,
     reverse: bool,
+    keys_only: bool = False,
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield (internal key, record) for [start, end), like `StoreView.range`."""
+    """Yield (internal key, record) for [start, end), like `StoreView.range`. With `keys_only`, records are empty."""
     bounds = db0_range(start, end)
-    entries = read_entries(transaction, data, *bounds, reverse) if bounds else ()
+    entries = read_entries(transaction, data, *bounds, reverse, keys_only) if bounds else ()
     short = (item if item[0] < b"\xff" else (internal_key(0, item[0]), item[1]) for item in entries)
     if extended is None:
         return short
-    others = TrieReader(transaction, extended).range(start, end, reverse)
+    others = TrieReader(transaction, extended, keys_only).range(start, end, reverse)
     if bounds is None:
         return others
     first = next(others, None)

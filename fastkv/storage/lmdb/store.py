@@ -101,6 +101,11 @@ class LmdbView:
         assert self._transaction is not None, "the view is closed"
         return read_keys(self._transaction, self._data, self._extended, start, end, reverse)
 
+    def range_keys(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the same as `range` with empty records, for a caller that finds the records in place."""
+        assert self._transaction is not None, "the view is closed"
+        return read_keys(self._transaction, self._data, self._extended, start, end, reverse, keys_only=True)
+
     def close(self) -> None:
         """End the transaction. Idempotent."""
         if self._transaction is not None:

@@ -91,7 +91,7 @@ cdef class Search:
             items, count, last, more = workspace.table.scan_now(position, end, min(limit, PAGE_KEYS), 0, False, True)
             self.add_applied(items)
             position, limit = last + b"\0", limit - count
-            workspace.check_time()  # a scan copies values, which may be long
+            workspace.check_time()  # a scan may pass many deleted keys
         self.add_changed(first, position if more else end)
         return key_bytes(to_user(last, len(last))) if more else None
 

@@ -1,0 +1,292 @@
+"""The memory and the work of an entry are bounded, however much stored data it names."""
+
+from __future__ import annotations
+
+import random
+import struct
+import tracemalloc
+from contextlib import contextmanager
+
+import pytest
+
+from fastkv._core.buffer import WriteBuffer
+from fastkv._core.codes import CommandFlag, CompareTarget, Kind, LeaseOp, Opcode, Relation, ScanFlag, Status
+from fastkv._core.log.as_user import encode_user, user_id_of
+from fastkv._core.log.command import encode_command
+from fastkv.errors import Compacted
+from fastkv.kv.auth import parse_key_range
+from fastkv.kv.state_machine import StateMachine
+from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, kind_of
+from tests.kv.machine import NEVER, ScanParameters, delete, put, segment
+from tests.reference.state_machine import State
+from tests.reference.txn_codec import Compare, Step, Transaction, scan
+from tests.seeds import seeds
+from tests.storage.stores import OpenStore
+
+MIB = 1 << 20
+LEASE = 7
+FAILS = Step(Opcode.PUT, encode_command(Kind.ENTRY_PUT, b"~", b"", lease=99))
+
+
+class Machine:
+    """A state machine on LMDB."""
+
+    def __init__(self, opened):
+        self.opened = opened
+        self.machine = StateMachine(
+            opened.store, memtable_bytes=NEVER, checkpoint_log_bytes=NEVER, checkpoint_age_ticks=NEVER, retry_ticks=1,
+            max_views=4, view_ttl_ticks=NEVER, first_view_id=1, cache_bytes=1 << 16,
+        )  # fmt: skip
+        self.table = self.machine.table
+
+    def apply(self, *entries):
+        results, run = WriteBuffer(), segment(self.machine.applied_index + 1, *entries)
+        while self.machine.applied_index < run.last_index:
+            self.machine.apply(run, self.machine.applied_index + 1, run.last_index, results)
+        return results.take()
+
+    def status(self, entry):
+        return struct.unpack_from("<H", self.apply(entry))[0]
+
+    def work_of(self, entry):
+        self.machine.end_iteration()
+        assert self.status(entry) == Status.OK
+        return self.table.work
+
+    def checkpoint(self):
+        self.machine.start_checkpoint()
+        self.finish_checkpoint()
+
+    def finish_checkpoint(self):
+        self.opened.run_one()
+        assert self.machine.checkpoint_error is None
+        while self.table.is_flushing:
+            self.machine.tick()
+
+
+@pytest.fixture
+def state(tmp_path):
+    with OpenStore(tmp_path, map_bytes=1 << 30) as opened:
+        yield Machine(opened)
+
+
+def write(opcode, key, argument=b"", **options):
+    return Step(opcode, encode_command(kind_of(opcode), key, argument, **options))
+
+
+def txn(compares=(), steps=(), *, strict=True, etcd_rules=False, db=0):
+    """Return an entry. Without `strict`, it is one that an earlier release has logged."""
+    body = bytearray(encode_command(Kind.ENTRY_TXN, b"", Transaction(compares, steps, (), etcd_rules).encode(), db=db))
+    body[2] |= CommandFlag.LARGE_RESULTS | (CommandFlag.STRICT if strict else 0)
+    return Kind.ENTRY_TXN, bytes(body)
+
+
+def lease(op, *, strict=True):
+    body = bytearray(encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(op, LEASE, 1000)))
+    body[2] |= CommandFlag.STRICT if strict else 0
+    return Kind.ENTRY_LEASE, bytes(body)
+
+
+def time(time_ms, limit=1000):
+    return Kind.ENTRY_TIME, struct.pack("<QI", time_ms, limit)
+
+
+def put_with(key, value, **options):
+    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, **options)
+
+
+@contextmanager
+def allocating_less_than(nbytes):
+    tracemalloc.start()
+    try:
+        yield
+        assert tracemalloc.get_traced_memory()[1] < nbytes
+    finally:
+        tracemalloc.stop()
+
+
+# -- comparisons and scans ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize(("prefix", "db"), [(b"a", 0), (b"a", 3), (b"a" * 1000, 0)], ids=["short", "database", "long"])
+def test_ranges_of_a_transaction_copy_no_values(state, is_stored, prefix, db):
+    state.apply(*(put_with(prefix + b"%d" % number, bytes(MIB), db=db) for number in range(5)))
+    if is_stored:
+        state.checkpoint()
+    compares = [Compare(CompareTarget.VALUE_OF, Relation.NOT_EQUAL, b"a", b"x", b"b")] * 64
+    compares += [Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"a", 1, b"b")] * 64
+    steps = [scan(b"a", b"b", flags=ScanFlag.KEYS_ONLY | flag) for flag in (0, ScanFlag.REVERSE)]
+    entry = txn(compares, [*steps, write(Opcode.PUT, b"done")], strict=False, etcd_rules=True, db=db)
+    with allocating_less_than(MIB // 2):
+        assert state.status(entry) == Status.OK
+    assert state.machine.revision == 6
+
+
+def test_a_transaction_passes_deleted_keys_once(state):
+    keys = [b"a%05d" % number for number in range(5000)]
+    state.apply(*map(put, keys))
+    state.checkpoint()
+    state.apply(*map(delete, keys))
+    compare = Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"a", 0, b"b")
+    steps = [scan(b"a", b"b", flags=flag) for flag in (0, ScanFlag.REVERSE)] * 25
+    assert state.work_of(txn([compare] * 50, steps)) < 5 * state.work_of(txn([compare]))
+
+
+def test_a_transaction_checks_the_keys_of_each_lease_once(state):
+    grants = [encode_lease_argument(LeaseOp.GRANT_WITH_ID, number, 1000) for number in (1, 2)]
+    state.apply(time(1), *((Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", grant)) for grant in grants))
+    state.apply(*(put_with(b"a/%d" % number, b"", lease=1 + number % 2) for number in range(2000)))
+    user = encode_user(user_id_of("user"), [parse_key_range("a/*")])
+
+    def work_of_attaching(count):
+        steps = [write(Opcode.PUT, b"a/new%d-%d" % (count, number), lease=1 + number % 2) for number in range(count)]
+        kind, body = txn([], steps)
+        return state.work_of((Kind.ENTRY_AS_USER, user + bytes([kind]) + body))
+
+    assert work_of_attaching(100) < 2 * work_of_attaching(2)
+
+
+# -- limits of new transactions ----------------------------------------------------------------------------------------
+
+
+def test_the_compared_keys_are_limited(state):
+    state.apply(*(put(b"a%d" % number) for number in range(20_000)))
+    compare = Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"a", 1, b"b")
+    assert state.status(txn([compare] * 50)) == Status.OK
+    assert state.status(txn([compare] * 51)) == Status.TRANSACTION_TOO_LARGE
+    assert state.status(txn([compare] * 51, strict=False)) == Status.OK
+    assert state.table.read_txn(Transaction([compare] * 51, []).encode())[0] == Status.TRANSACTION_TOO_LARGE
+
+
+def test_the_compared_bytes_are_limited(state):
+    state.apply(*(put(b"a%d" % number, bytes(MIB)) for number in range(64)))
+    compare = Compare(CompareTarget.VALUE_OF, Relation.LESS, b"a", b"\1" * MIB, b"b")
+    assert state.status(txn([compare] * 32)) == Status.OK
+    assert state.status(txn([compare] * 33)) == Status.TRANSACTION_TOO_LARGE
+    assert state.status(txn([compare] * 33, strict=False)) == Status.OK
+
+
+@pytest.mark.parametrize("is_append", [True, False])
+def test_the_rewritten_bytes_are_limited(state, is_append):
+    keys = [b"%d" % number for number in range(17)]
+    state.apply(*(put(key, bytes(4 * MIB)) for key in keys))
+    if is_append:
+        steps = [write(Opcode.APPEND_VALUE, key, (5 * MIB).to_bytes(4, "little") + b"x") for key in keys]
+    else:
+        steps = [write(Opcode.PUT, key, flags=CommandFlag.KEEP_VALUE) for key in keys]
+    state_hash = state.machine.state_hash
+    assert state.status(txn([], steps)) == Status.TRANSACTION_TOO_LARGE
+    assert state.machine.state_hash == state_hash
+    assert state.status(txn([], steps[:16])) == Status.OK
+    assert state.status(txn([], steps, strict=False)) == Status.OK
+
+
+# -- previous values ---------------------------------------------------------------------------------------------------
+
+KEYS = [b"k%02d" % number for number in range(20)]
+DELETES = [write(Opcode.DELETE, key) for key in KEYS]
+REPLACING_ALL = {
+    "deletes": (LEASE, txn([], DELETES)),
+    "puts": (LEASE, txn([], [write(Opcode.PUT, key) for key in KEYS])),
+    "ranges": (LEASE, txn([], [write(Opcode.DELETE_RANGE, key, key + b"\0") for key in KEYS])),
+    "revoke": (LEASE, lease(LeaseOp.REVOKE)),
+    "lease expiry": (LEASE, time(2000)),
+    "ttl expiry": (TTL_FLAG | 500, time(600)),
+}
+
+
+def fill(state, expiry):
+    state.table.max_prev_bytes = 3 * MIB
+    state.apply(time(1), lease(LeaseOp.GRANT_WITH_ID), *(put_with(key, key * 350_000, lease=expiry) for key in KEYS))
+    state.checkpoint()
+
+
+@pytest.mark.parametrize("name", REPLACING_ALL)
+def test_the_history_keeps_only_the_first_previous_values_of_an_entry(state, name):
+    expiry, entry = REPLACING_ALL[name]
+    fill(state, expiry)
+    history, revision = state.table.history, state.machine.revision
+    history_bytes = history.nbytes
+    assert state.status(entry) == Status.OK
+    assert state.machine.revision == revision + 1
+    assert history.nbytes - history_bytes < 4 * MIB
+    assert state.table.get_as_of(KEYS[-1], revision)[0] == Status.COMPACTED
+    with pytest.raises(Compacted):
+        state.machine.scan(ScanParameters(revision=revision), max_items=10, max_bytes=MIB)
+    with pytest.raises(Compacted):
+        state.machine.ranges.open(b"", b"", revision)
+    assert state.table.get_as_of(KEYS[-1], revision + 1)[0] != Status.COMPACTED
+
+
+def test_a_rollback_does_not_copy_the_omitted_values(state):
+    fill(state, LEASE)
+    revision, state_hash = state.machine.revision, state.machine.state_hash
+    assert state.status(txn([], [*DELETES, FAILS])) == Status.LEASE_NOT_FOUND
+    assert state.table.active_bytes < 4 * MIB
+    assert state.table.get_as_of(KEYS[0], revision - 1)[0] == Status.OK
+    for _ in range(2):
+        assert state.machine.state_hash == state_hash
+        assert [state.table.get(key)[32:] for key in KEYS] == [key * 350_000 for key in KEYS]
+        assert state.table.leases.describe_lease(LEASE)[2] == KEYS
+        state.checkpoint()
+
+
+def random_transaction(rng, keys):
+    """Return ranges over many deleted keys, among writes that often fail at the end."""
+
+    def bounds():
+        return sorted(rng.choice([b"\0", *rng.sample(keys, 2), b"z"]) for _ in range(2))
+
+    compares = [Compare(CompareTarget.VERSION_OF, Relation.LESS, low, 99, high) for low, high in (bounds(), bounds())]
+    steps = []
+    for key in rng.sample(keys, 6):
+        flags = rng.choice([0, ScanFlag.REVERSE]) | rng.choice([0, ScanFlag.KEYS_ONLY])
+        steps.append(scan(*bounds(), limit=rng.choice([0, 1, 3]), flags=flags))
+        value, expiry = rng.randbytes(rng.choice([0, 20, 3000])), rng.choice([None, LEASE])
+        steps.append(write(Opcode.DELETE, key) if rng.random() < 0.4 else write(Opcode.PUT, key, value, lease=expiry))
+    if rng.random() < 0.3:
+        steps = [step for step in steps if step.opcode == Opcode.SCAN]
+        steps.insert(3, write(Opcode.DELETE_RANGE, *bounds()))
+    return txn(compares, steps + [FAILS] * (rng.random() < 0.5))
+
+
+@pytest.mark.parametrize("seed", seeds(10, quick=3))
+def test_transactions_match_the_reference_across_all_layers(state, seed):
+    rng, reference = random.Random(seed), State()
+    keys = [b"k%03d" % number + b"-" * (600 if number % 7 == 0 else 0) for number in range(300)]
+    state.table.max_prev_bytes = rng.choice([0, 1, 100])
+
+    def apply(*entries):
+        assert state.apply(*entries) == reference.apply(entries)
+        assert state.machine.state_hash == reference.state_hash
+
+    apply(time(1), lease(LeaseOp.GRANT_WITH_ID))
+    for _ in range(12):
+        first = rng.randrange(200)
+        apply(*(put(key, key) for key in keys[first : first + 150]))
+        if not state.machine.writing and rng.random() < 0.5:
+            state.machine.start_checkpoint()
+        apply(*map(delete, keys[first + rng.randrange(40) : first + 120]))
+        for _ in range(4):
+            apply(random_transaction(rng, keys))
+        if state.machine.writing and rng.random() < 0.7:
+            state.finish_checkpoint()
+        with state.machine.open_view() as view:
+            assert list(view.items()) == reference.stored_records()
+
+
+# -- leases ------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_keep_alive_expires_an_overdue_lease_unless_an_earlier_release_logged_it(state, strict):
+    entries = [time(1), lease(LeaseOp.GRANT_WITH_ID), *(put_with(key, b"", lease=LEASE) for key in (b"a", b"b"))]
+    entries += [put_with(b"earlier", b"", lease=TTL_FLAG | 999), time(1001, limit=1)]
+    entries += [lease(LeaseOp.KEEP_ALIVE, strict=strict)]
+    reference = State()
+    results = state.apply(*entries)
+    assert results == reference.apply(entries)
+    assert state.machine.state_hash == reference.state_hash
+    assert (state.machine.key_count, state.table.leases.count) == ((0, 0) if strict else (2, 1))
+    assert state.table.expired_count == (3 if strict else 1)
