@@ -4,12 +4,10 @@ cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, Status
-from fastkv._core.cursor cimport load_u64
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport ESCAPE, KeyBuffer, key_bytes, to_internal
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.workspace cimport Value, Workspace, new_value
-from fastkv._core.state.leases cimport TTL_FLAG
+from fastkv._core.redis.workspace cimport Value, new_value
 
 import struct
 
@@ -43,20 +41,6 @@ cdef object invalid_key(bytes key):
     return Abort(
         b"ERR key length must be 1 to %d bytes, got %d" % (MAX_KEY_BYTES, len(key)),
         Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
-
-
-cdef bint is_full(Workspace workspace, uint64_t lease) except -1:
-    """Return whether a lease has as many keys as it may, counting the changes that are not applied yet."""
-    cdef Py_ssize_t nbytes = 0, count = workspace.table.leases.find(lease).count
-    cdef const uint8_t* record = NULL
-    cdef bytes key
-    if count + len(workspace.changes) < MAX_KEYS_PER_ENTRY:
-        return False
-    workspace.spend(2 * len(workspace.changes))
-    for key, value in workspace.changes.items():
-        count += type(value) is Value and (<Value>value).lease == lease
-        count -= workspace.table.lookup(key, len(key), &record, &nbytes) and load_u64(record + 24) == lease
-    return count >= MAX_KEYS_PER_ENTRY
 
 
 cdef int queue_cold_keys(Context c, Command command, list arguments) except -1:
@@ -114,17 +98,12 @@ cdef class Context:
 
     cdef int put(self, bytes key, uint8_t key_type, bytes data, uint64_t lease, bint edited=False) except -1:
         cdef bytes name = self.writable(key)
-        cdef Value old
         if not key_type:
             self.check_length(len(data))
         elif not self.has_collections:
             raise Abort(
                 b"ERR collections are not supported until all nodes of the cluster are upgraded; nothing was changed",
                 Status.UNSUPPORTED)
-        if lease and not lease & TTL_FLAG:
-            old = self.workspace.find(name, False)
-            if (old is None or old.lease != lease) and is_full(self.workspace, lease):
-                raise Abort(b"ERR a lease is limited to %d keys" % MAX_KEYS_PER_ENTRY, Status.TOO_MANY_KEYS)
         return self.workspace.replace(name, new_value(key_type, data, lease, edited))
 
     cdef bint delete(self, bytes key) except -1:

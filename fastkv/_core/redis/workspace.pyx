@@ -22,7 +22,7 @@ from fastkv._core.state.effects cimport (
     Effect, IS_PATCH, begin_effect, end_effect,
 )
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.leases cimport TTL_FLAG, Lease
+from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
 from fastkv._core.state.patch cimport write_patch
 from fastkv._core.state.prefetch cimport prefetch_span
@@ -141,9 +141,9 @@ cdef class Workspace(Pages):
             return None
         value = new_value(record_type(record), None, load_u64(record + 24), False)
         value.revision = load_u64(record)
+        self.work += nbytes // BYTES_PER_WORK       # also without its data: to replace a record, each node hashes it
         if with_data or value.key_type:
             value.data = (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
-            self.work += nbytes // BYTES_PER_WORK
             self.has_found_pages |= id_of(value) != 0
         if value.lease and self.is_expired(value.lease):
             self.on_expired_key(key, value)
@@ -151,13 +151,8 @@ cdef class Workspace(Pages):
         return value
 
     cdef bint is_expired(self, uint64_t lease) noexcept:
-        cdef Lease* granted
-        if self.on_expired == SHOW_EXPIRED:
-            return False
-        if lease & TTL_FLAG:
-            return (lease & ~TTL_FLAG) <= self.now_ms
-        granted = self.table.leases.find(lease) if self.on_expired == DELETE_EXPIRED else NULL
-        return granted != NULL and granted.expiry.deadline <= self.now_ms
+        # A key with a lease exists until the log removes the lease with all its keys. Until then, every API sees it.
+        return self.on_expired != SHOW_EXPIRED and lease & TTL_FLAG and (lease & ~TTL_FLAG) <= self.now_ms
 
     cdef int on_expired_key(self, bytes key, Value value) except -1:
         """Delete an expired key at a revision of its own, which no rollback undoes."""

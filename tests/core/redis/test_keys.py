@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv._core.codes import MAX_KEYS_PER_ENTRY, Kind, LeaseOp, Status
+from fastkv._core.codes import MAX_KEYS_PER_ENTRY, KeyType, Kind, LeaseOp, Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.commands.databases import cursor_for
@@ -122,7 +122,7 @@ def with_leased(keys):
         *((command, b"key", True) for command in ("incr key", "append key 1", "setbit key 0 1", "set key 2 keepttl")),
         *((command, b"key", False) for command in ("set key 2", "getset key 2", "persist key", "expire key 100")),
         ("rename key new", b"new", True),
-        ("copy key new", b"new", True),
+        ("copy key new", b"new", False),
     ],
 )
 def test_a_key_keeps_its_lease_where_redis_keeps_the_ttl(command, key, keeps):
@@ -132,11 +132,47 @@ def test_a_key_keeps_its_lease_where_redis_keeps_the_ttl(command, key, keeps):
     assert (int.from_bytes(redis.table.get(key)[24:32], "little") == 7) == keeps
 
 
-def test_copies_cannot_overfill_a_lease():
-    redis = with_leased([b"%d" % number for number in range(MAX_KEYS_PER_ENTRY - 1)])
-    assert redis.multi("copy 0 a", "copy 0 b") == b"-ERR a lease is limited to 25000 keys\r\n"
-    assert redis("copy 0 a") == b":1\r\n"
-    assert redis("rename a b") == OK
+def test_the_copy_of_a_collection_does_not_join_its_lease():
+    redis = with_leased([])
+    redis("rpush list a")
+    head = redis.table.get(b"list")[32:]
+    leased = Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"list", head, lease=7, key_type=KeyType.TYPE_LIST)
+    for table in (redis.table, redis.follower):
+        table.apply(batch_of([leased]), 0, 1, 10)
+    assert redis("copy list new") == b":1\r\n"
+    assert redis("lpop new") == b"$1\r\na\r\n"
+    assert redis("copy list new") == b":1\r\n"
+    assert redis.table.leases.describe_lease(7)[2] == [b"list"]
+
+
+def test_a_key_of_a_full_lease_can_be_renamed():
+    redis = with_leased([b"%d" % number for number in range(MAX_KEYS_PER_ENTRY)])
+    assert redis("rename 0 new") == OK
+    assert len(redis.table.leases.describe_lease(7)[2]) == MAX_KEYS_PER_ENTRY
+
+
+@pytest.mark.parametrize("command", ["set lock rival nx", "setnx lock rival", "get lock", "keys *", "renamenx a lock"])
+def test_no_command_expires_one_key_of_an_overdue_lease(command):
+    redis = with_leased([b"lock", b"other"])
+    redis("set a rival")
+    redis.now_ms = 100_000
+    redis.multi(command, "set b 1")
+    assert redis.table.get(b"lock")[32:] == b"1"
+    assert redis.table.leases.describe_lease(7)[2] == [b"lock", b"other"]
+
+
+@pytest.mark.parametrize("command", ["del {}", "set {} small"])
+def test_a_pipeline_that_replaces_large_values_takes_several_entries(command):
+    redis, value = LocalEngine(), bytes(1 << 20)
+    for number in range(60):
+        redis("set", f"k{number}", value)
+    before = redis.table.history.oldest_readable
+    redis.table.max_prev_bytes = 30 << 20
+    for number in range(60):
+        redis.submit([words([command.format(f"k{number}")])])
+    redis.run()
+    assert redis.table.get(b"k59") is None or redis.table.get(b"k59")[32:] == b"small"
+    assert redis.table.history.oldest_readable == before, "an entry has replaced more than 30 MiB"
 
 
 def is_permitted(command, reads, writes):

@@ -3,7 +3,7 @@
 A collection's pages do not depend on its key, so RENAME and MOVE only move the head.
 """
 
-from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint8_t
+from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint8_t, uint64_t
 
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport is_option, to_integer
@@ -14,6 +14,7 @@ from fastkv._core.redis.events cimport (
     EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
 )
 from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.leases cimport TTL_FLAG
 
 from fastkv._core.redis.command_table import ALL_KEYS, ONE_KEY, TWO_KEYS
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
@@ -112,10 +113,14 @@ cdef bint copy_key(Context c, bytes source, uint8_t target_db, bytes target, bin
     c.db = target_db
     if is_taken(c, target) and not replace:
         return False
+    # A copy gets the deadline, but not the lease: a user who may write a lease's keys may renew and revoke it.
+    cdef uint64_t expiry = value.lease if value.lease & TTL_FLAG else 0
     if collection is None:
-        c.put(target, value.key_type, value.data, value.lease)
+        c.put(target, value.key_type, value.data, expiry)
     else:
-        copy_collection(c, collection, target).save()
+        collection = copy_collection(c, collection, target)
+        collection.lease = expiry
+        collection.save()
     c.notify(target, EVENT_COPY_TO)
     return True
 
