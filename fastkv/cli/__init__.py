@@ -6,7 +6,7 @@ Shared by the commands:
 * `client_factory`: clients with TLS and credentials; `node_status`: queries every node; `backup_source`: selects the
   node for a backup
 * `output`: exit statuses, errors, JSON, tables and progress bars; `item_format`: keys and values; `json_codec`: JSON
-  with or without orjson
+  with or without orjson; `stages`: the progress of offline commands
 * `hints`: the hint for each error code; `error_handling`: usage, file and output errors
 * `subprocesses`: child processes; `lock_runner`: runs a child process while a lock is held
 * `installation`: rejects server commands in a client-only installation

@@ -141,6 +141,19 @@ def test_inspect_raft(lost: Lost) -> None:
     (oldest,), (newest,) = (json.loads(run_limited(*command, *more)[0])["logs"] for more in (("--first", "1"), ()))
     assert oldest["entries"][0]["index"] == 1
     assert newest["entries"][-1]["index"] == newest["last_index"] >= lost.state["applied_index"]
+    assert "reading the log" in run_limited(*command[:-1])[1]
+
+
+@pytest.mark.parametrize("segment_mib", [64, 256])
+def test_a_lack_of_memory_is_not_taken_for_corruption(tmp_path: Path, segment_mib: int) -> None:
+    with running_cluster(tmp_path, 1, extra=f"storage: {{segment_bytes: {segment_mib * MIB}}}") as cluster:
+        (node,) = cluster
+        with raw_redis(node) as call:
+            for number in range(100):
+                call("SET", number, bytes(MIB))
+    assert "out of memory while checking the log" in run_limited("repair", node.data_path, "--yes", status=1)[1]
+    assert examine(node.data_path)["whole"]
+    shutil.rmtree(tmp_path)
 
 
 def test_an_etcd_snapshot(new: Cluster) -> None:

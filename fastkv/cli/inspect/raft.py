@@ -11,6 +11,7 @@ from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, wat
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
+from fastkv.cli.stages import show_stages
 from fastkv.errors import FastKVError
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES
 
@@ -47,7 +48,9 @@ def raft(
     def show_once() -> Exit:
         with exit_on_error(as_json=as_json):
             start = first or 0
-            logs = _offline(data_dir, start, limit) if data_dir else _online(endpoints, timeout_s, start, limit)
+            logs = (
+                _offline(data_dir, start, limit, as_json) if data_dir else _online(endpoints, timeout_s, start, limit)
+            )
         if as_json:
             print_json({"logs": logs})
         else:
@@ -72,11 +75,11 @@ def _online(endpoints: str, timeout_s: float, first: int, limit: int) -> list[di
     ]
 
 
-def _offline(directory: Path, first: int, limit: int) -> list[dict[str, Any]]:
+def _offline(directory: Path, first: int, limit: int, as_json: bool) -> list[dict[str, Any]]:
     require_server("--data-dir")
     from fastkv.offline.wal_dump import read_log
 
-    return [read_log(directory, first, limit)]
+    return [read_log(directory, first, limit, show_stages(quiet=as_json))]
 
 
 def _show(log: dict[str, Any]) -> None:

@@ -7,6 +7,7 @@ write at the end of the log.
 
 from __future__ import annotations
 
+import errno
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -77,9 +78,17 @@ class LogReport:
 
 
 def check_log(directory: Path, identity: int | None) -> LogReport:
-    """Check all files of a log, without writing. `identity` is the node's log identity, if it is known."""
+    """Check all files of a log, without writing. `identity` is the node's log identity, if it is known.
+
+    Raises StorageError if there is too little memory.
+    """
     checker = _LogChecker(directory, identity)
-    checker.run()
+    try:
+        checker.run()
+    except MemoryError as error:
+        raise StorageError(
+            f"out of memory while checking the log in {directory}: allow at least three times the size of a segment"
+        ) from error
     return checker.result
 
 
@@ -226,6 +235,8 @@ class _LogChecker:
         try:
             found = scan(self._directory, self._identity if self._identity is not None else self._any_identity())
         except (StorageError, OSError) as error:
+            if isinstance(error, OSError) and error.errno == errno.ENOMEM:      # says nothing about the log
+                raise MemoryError from error
             if not result.corruptions:
                 what = str(error).partition(". Nothing was changed")[0]
                 self._report(self._directory, 0, what, "the node cannot start with this log")
