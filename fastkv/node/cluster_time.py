@@ -44,6 +44,8 @@ CATCH_UP_INTERVAL_MS = 100
 """The minimum interval between catch-up steps, because each step broadcasts a status."""
 CATCH_UP_LIMIT_MS = 5_000
 """The largest step by which the leader catches up."""
+MAX_HIDDEN_STEP_US = 1_000_000
+"""`next_unique_us` follows a larger step back, as after an estimate from a wrong wall clock, instead of stalling."""
 EXPIRY_BATCH_KEYS = 250
 """The maximum keys that one entry expires while there is an expiry backlog. Each such entry delays writes."""
 
@@ -95,13 +97,19 @@ class ClusterTime:
         """The index and time of the last time entry that this node proposed."""
         self._grants_index: int | None = 0
         """No entry after this index sets a deadline. None if not determined since the last time entry."""
-        self._caught_up_ns = 0
+        self._caught_up_ns = self._unique_us = 0
 
     @property
     def now_ms(self) -> int:
         """Cluster time, or an estimate from the wall clock while it is unknown. Never below the log's time."""
         guess = self._count_ns() // _MS if self._term else self._wall_ms() - self.recorded_lag_ms
         return max(guess, self._machine.table.leases.time_ms)
+
+    def next_unique_us(self) -> int:
+        """Return cluster time in microseconds, and more than the previous call did, unless the time was far ahead."""
+        now_us = max(self.now_ms * 1000, self._count_ns() // 1000 if self._term else 0)
+        self._unique_us = self._unique_us + 1 if 0 <= self._unique_us - now_us < MAX_HIDDEN_STEP_US else now_us
+        return self._unique_us
 
     @property
     def expiry_ms(self) -> int:

@@ -86,6 +86,7 @@ class CommandLeader:
         self._commands, self._ingress, self._engine = commands, commands.ingress, commands.engine
         self._time, self._guard, self._writes, self._gossip = time, guard, writes, gossip
         self._table = machine.table
+        self._engine.set_clock(time.next_unique_us)
         self._executor = Executor(self._engine, parameters.command_slice_bytes)
         self._origins: dict[int, _Origin] = {}
         self._term = 0

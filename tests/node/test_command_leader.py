@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from fastkv._core.codes import Status
 from tests.sim.lab import ORDERLY, Lab
 from tests.sim.machine import Machine
@@ -75,3 +77,19 @@ def test_a_blocked_command_survives_a_long_pause_of_its_node() -> None:
     submit(lab, leader, "RPUSH jobs first")
     lab.wait(lambda: blocked.status is not None, "the element")
     assert blocked.payload.endswith(b"first\r\n")
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_time_increases_across_leaders(seed: int) -> None:
+    lab, times = Lab(seed, **ORDERLY), []
+    for _ in range(3):
+        leader = lab.ready()
+        lab.pass_time(2)
+        requests = [submit(lab, machine, "EVAL return(redis.call('time')) 0") for machine in lab.all]
+        lab.wait(lambda sent=requests: all(request.status is not None for request in sent), "the replies")
+        times += sorted(tuple(map(int, request.payload.split()[2::2])) for request in requests)
+        lab.crash(leader)
+        lab.one_leader()
+        lab.start(leader)
+    assert times == sorted(set(times))
+    assert any(microseconds % 1000 for _, microseconds in times)

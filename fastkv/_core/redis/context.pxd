@@ -50,6 +50,7 @@ cdef class Context:
     cdef int access                 # the KeyAccess that `get` and `inspect` require; from the command's traits
     cdef object scripts             # the node's script cache and interpreter
     cdef object count_subscribers   # returns how many subscribers a channel has on this node
+    cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
     cdef uint64_t random_state
     cdef tuple blocked              # set by `block`: (internal keys, KeyType, timeout in ms, arguments)
 

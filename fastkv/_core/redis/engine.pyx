@@ -84,6 +84,10 @@ cdef class Engine:
     def count_subscribers(self, function):
         self.context.count_subscribers = function
 
+    def set_clock(self, clock):
+        """Set the function that returns the cluster time in microseconds, for TIME."""
+        self.context.clock = clock
+
     cdef bint execute(self, Position* position) except -1:
         cdef Position after = position[0]
         cdef Py_ssize_t start = self.reply.length

@@ -148,3 +148,17 @@ def test_time_returns_the_cluster_time(conn: Client) -> None:
     assert seconds * 1000 + microseconds // 1000 == conn.service.time_ms
     conn.pass_time(5)
     assert int(conn("time")[0]) in (seconds + 5, seconds + 6)
+
+
+def test_time_increases_with_each_call_and_counts_microseconds(conn: Client) -> None:
+    def microseconds(reply: list[bytes]) -> int:
+        return int(reply[0]) * 1_000_000 + int(reply[1])
+
+    script = ("eval", "return redis.call('time')", 0)
+    replies = [conn("time"), *conn.wait(*(conn.another().send(*script) for _ in range(3)))]
+    conn("multi"), conn("set k v"), conn("time"), conn("time")
+    replies += [*conn("exec")[1:], conn("time")]
+    start = microseconds(replies[0])
+    assert [microseconds(reply) - start for reply in replies] == list(range(7))     # the clock stands still
+    conn.bench.clock_ns += 250_000
+    assert microseconds(conn(*script)) == start + 250

@@ -1,5 +1,7 @@
 """Commands of a connection, as a transaction or script executes them. `api/redis` has their direct forms."""
 
+from libc.stdint cimport int64_t
+
 from fastkv._core.codes cimport Status
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.arguments cimport format_integer, wrong_arity
@@ -27,9 +29,12 @@ cdef int echo(Context c, list arguments) except -1:
 
 
 cdef int time(Context c, list arguments) except -1:
+    """Read the clock anew: all requests of an entry share `now_ms`, but scripts use TIME to tell requests apart."""
+    cdef int64_t now_us = c.workspace.now_ms * 1000 if c.clock is None else c.clock()
+    c.workspace.uses_time = True    # the entry carries the time, so that the next leader continues after it
     c.reply.array(2)
-    c.reply.bulk(format_integer(c.workspace.now_ms // 1000))
-    return c.reply.bulk(format_integer(c.workspace.now_ms % 1000 * 1000))
+    c.reply.bulk(format_integer(now_us // 1_000_000))
+    return c.reply.bulk(format_integer(now_us % 1_000_000))
 
 
 cdef int publish(Context c, list arguments) except -1:
