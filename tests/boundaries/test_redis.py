@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import re
 import select
@@ -13,7 +14,7 @@ import pytest
 
 from fastkv.api.redis.dispatch import COMMANDS
 from tests.api.redis.real_redis import end_of, request
-from tests.boundaries.redis_arguments import CONTENT, LUA_FUNCTIONS, command_line, encoded, lua_call
+from tests.boundaries.redis_arguments import CONTENT, LUA_FUNCTIONS, TEXTS, command_line, encoded, lua_call
 from tests.seeds import seeds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("Redis boundaries")]
@@ -114,6 +115,22 @@ def test_commands(node, form, seed):
         connection.close()
     on_keys = {command.name for command in COMMANDS.values() if command.in_engine}
     assert len(succeeded & on_keys) > 0.75 * len(on_keys), f"the arguments are rarely valid for {on_keys - succeeded}"
+
+
+@pytest.mark.long
+def test_each_odd_text_as_each_argument_of_a_session_command(node):
+    """Python parses these arguments, and each of its parsers has its own exceptions."""
+    for command in COMMANDS.values():
+        rng = random.Random(command.name)
+        for line in {tuple(command_line(rng, command)) for _ in range(3 if command.on_session else 0)}:
+            for at, text in itertools.product(range(1 + command.name.count("|"), len(line)), TEXTS):
+                with closing(Connection(node)) as connection:
+                    check(connection, [[*line[:at], text, *line[at + 1 :]]], command.name)
+
+
+def test_a_cursor_of_thousands_of_digits_is_invalid(node):
+    with closing(Connection(node)) as connection:
+        assert check(connection, [["scan", "9" * 5000]]) == b"-ERR invalid cursor\r\n"
 
 
 @pytest.mark.parametrize("seed", seeds(3, quick=1))

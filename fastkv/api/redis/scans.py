@@ -102,7 +102,8 @@ async def _pages(session: Session, request: Range) -> AsyncIterator[Sequence[byt
 
 async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: return the next cursor and a batch of keys."""
-    cursor = int(arguments[0]) if arguments[0].isdigit() else -1
+    is_number = arguments[0].isdigit() and len(arguments[0]) <= len(str(MAX_CURSOR))     # `int` refuses long ones
+    cursor = int(arguments[0]) if is_number else -1
     if not 0 <= cursor <= MAX_CURSOR:
         raise CommandError("ERR invalid cursor")
     pattern, count, type_name = _scan_options(arguments[1:])
