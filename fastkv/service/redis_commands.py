@@ -34,6 +34,10 @@ class BlockingRequest(Protocol):
     def is_blocked(self) -> bool:
         """Whether the leader has found nothing to reply yet."""
 
+    @property
+    def arguments(self) -> list[bytes]:
+        """The command as it would be executed next, also after a failure. The leader rewrites it when it blocks."""
+
     def cancel(self) -> None:
         """Stop waiting. The command then gets its reply, or fails with TIMEOUT if it was not executed."""
 

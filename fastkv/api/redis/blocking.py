@@ -66,7 +66,8 @@ async def _wait(session: Session, blocked: BlockedCommand, name: str, request: C
     """Return the command's reply, or None if it timed out or was cancelled."""
     service, began_s = session.service, time.monotonic()
     upgrade_s = optimistic_commands.RETRY_TIMEOUT_FRACTION * service.config.limits.request_timeout_ms / 1000
-    arguments: list[bytes] | None = request.commands[0]
+    original = request.commands[0]
+    arguments: list[bytes] | None = original
 
     def submit(done: Done) -> None:
         assert arguments is not None, "the loop has checked it"
@@ -81,13 +82,21 @@ async def _wait(session: Session, blocked: BlockedCommand, name: str, request: C
                     return None
                 if error.code != Status.OVERLOADED.name:        # as after a change of permissions
                     raise
+            if name == "xread" and blocked.request is not None:
+                original = _with_resolved_ids(original, blocked.request.arguments)
         elif time.monotonic() > began_s + upgrade_s:
             await session.confirm_state()       # this node may only be lagging
             if service.protocol_version < EFFECTS_MIN_VERSION:
                 raise error_for_status(Status.UNSUPPORTED)
         await asyncio.sleep(RETRY_S)
-        arguments = _with_remaining_time(name, request.commands[0], time.monotonic() - began_s)
+        arguments = _with_remaining_time(name, original, time.monotonic() - began_s)
     return None
+
+
+def _with_resolved_ids(arguments: list[bytes], rewritten: list[bytes]) -> list[bytes]:
+    """Return an XREAD with the ID that each `$` stood for when it blocked, so that a retry misses no entry."""
+    aligned = rewritten[-len(arguments) :]      # the leader inserts an option after the name
+    return [new if old == b"$" else old for old, new in zip(arguments, aligned, strict=True)]
 
 
 def _with_remaining_time(name: str, arguments: list[bytes], elapsed_s: float) -> list[bytes] | None:

@@ -11,7 +11,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis import push_back
 from fastkv.api.redis.replies import NO_REPLY, encode
-from fastkv.service.principal import Caller
+from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import Failure
 from tests.api.redis.conftest import Client
 from tests.api.redis.test_readonly import replies_to
@@ -160,6 +160,27 @@ def test_a_rejected_command_is_submitted_again_with_the_remaining_time(conn, mon
     monkeypatch.setattr(conn.service.commands, "block", reject_first)
     assert b"$1\r\nq\r\n" in encode(conn(command), 2)
     assert 0 < timeouts[1] < timeouts[0] == 100
+
+
+@pytest.mark.parametrize("changes", [1, 2])
+@pytest.mark.parametrize("timeout_ms", [0, 100_000])
+def test_a_read_of_new_entries_misses_none_when_permissions_change(conn, changes, timeout_ms):
+    conn.bench.node.guard.auth_required = True
+    writer = conn.another()
+    writer("XADD $ 1-0 old entry")
+
+    async def change_and_add():
+        for number in range(changes):
+            await writer.send("SET other key")      # the leader now notices an earlier change
+            await until_waiting(conn)
+            changed = asyncio.get_running_loop().create_future()
+            role = {"do": "rules", "set": "role", "name": f"role{number}", "read": ["*"]}
+            conn.service.admin(UNRESTRICTED, role, lambda status, reply, done=changed: done.set_result(status))
+            assert await changed == Status.OK
+        await writer.send("XADD $ 2-0 new entry")
+
+    reply, _ = conn.wait(conn.send(f"XREAD BLOCK {timeout_ms} STREAMS missing $ $ $"), change_and_add())
+    assert reply == [[b"$", [[b"2-0", [b"new", b"entry"]]]]]
 
 
 def test_a_blocked_command_times_out(conn):
