@@ -55,6 +55,7 @@ SANITIZER = ["-fsanitize=undefined"]
 DEBUG_FLAGS = [
     "-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow",
     "-Wno-misleading-indentation", "-Wno-unused-function",
+    "-fno-wrapv", "-fstrict-overflow",      # Python's own flags define signed overflow, and so hide it
 ]  # fmt: skip
 
 DIRECTIVES: dict[str, object] = {
