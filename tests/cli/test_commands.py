@@ -307,7 +307,7 @@ def test_every_help_has_an_example_that_is_itself_well_formed(command: tuple[str
     lines = [line.strip() for line in example.splitlines()]
     assert lines, "no example"
     for line in lines:
-        words = re.split(r" (?:[<>|]|--) ", line)[0].split()
+        words = re.split(r" (?:[<>|]|--) ", re.sub(r".* \| (?=fastkv )", "", line))[0].split()
         assert words[0] == "fastkv"
         known: click.Command = cli
         while isinstance(known, click.Group):
