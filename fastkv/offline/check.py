@@ -150,6 +150,8 @@ def _check_store_file(report: CheckReport, path: Path, part: str) -> StoreReport
     }[part]
     try:
         found = check_store(path, content_limit_bytes=NO_LIMIT)
+    except MemoryError as error:        # says nothing about the file
+        raise StorageError(f"out of memory while checking {path}: raise the memory limit") from error
     except (OSError, StorageError) as error:
         report.corruptions.append(Corruption(part, path, 0, str(error), means))
         return None

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import random
 import struct
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,8 +16,10 @@ import pytest
 
 from fastkv._core.state.lmdb_verify import PROBLEM_MESSAGES, PageWalk
 from fastkv._core.state.state_hash import hash_of
+from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.verify import NO_PAGE, MetaPage, Tree, read_metas
 from tests.reference import lmdb_pages as reference
+from tests.storage.stores import OpenStore
 
 PAGE = 4096
 
@@ -159,3 +163,16 @@ def test_errors_beyond_the_reporting_limit_are_counted(tmp_path: Path) -> None:
 def test_a_window_has_whole_pages() -> None:
     with pytest.raises(ValueError, match="not a multiple of the page size"):
         PageWalk(0, PAGE, 1, window_bytes=PAGE + 1)
+
+
+def test_a_lack_of_memory_is_not_reported_as_corruption(tmp_path: Path) -> None:
+    with OpenStore(tmp_path, map_bytes=1 << 28) as opened:
+        assert opened.checkpoint({b"key": bytes(64 << 20)}, StoreMeta(1, 1, 1)) is None
+    code = """
+import pathlib, resource, sys
+from fastkv.storage.lmdb.verify import check_store
+resource.setrlimit(resource.RLIMIT_DATA, (60 << 20, 60 << 20))
+print(check_store(pathlib.Path(sys.argv[1]), content_limit_bytes=1 << 30).corruptions)
+"""
+    done = subprocess.run([sys.executable, "-c", code, tmp_path / "data.mdb"], capture_output=True, text=True)
+    assert "MemoryError: out of memory reading" in done.stderr, done.stdout

@@ -102,7 +102,7 @@ cdef class PageWalk:
     cdef readonly uint64_t used_count
     # State of the current walk.
     cdef int depth
-    cdef bint numbers, content, trie
+    cdef bint numbers, content, trie, is_out_of_memory
     cdef object items
     cdef WriteBuffer leased
     cdef Key last
@@ -146,6 +146,8 @@ cdef class PageWalk:
         lease field, in the format that `each_leased` decodes.
 
         With `trie`, the tree is verified as the `extended` tree, and `leased` omits the keys below a link.
+
+        Raises MemoryError, which says nothing about the file.
         """
         cdef Key none = Key(NULL, 0)
         cdef uint64_t known_corruptions = self.corruption_count
@@ -158,6 +160,8 @@ cdef class PageWalk:
             return 0, 0, 0, 0, 0
         with nogil:
             self.visit(root, 0, none, none)
+        if self.is_out_of_memory:
+            raise MemoryError("out of memory reading a page or a value of the store")
         if self.link_balance and self.corruption_count == known_corruptions:
             self.report(root, BAD_LINKS, 0)
         self.items = self.leased = None
@@ -184,6 +188,7 @@ cdef class PageWalk:
     # -- pages ---------------------------------------------------------------------------------------------------------
 
     cdef int report(self, uint64_t page, Problem problem, uint64_t detail) noexcept nogil:
+        self.is_out_of_memory |= problem == UNREADABLE and detail == ENOMEM
         if self.corruption_count < MAX_REPORTED:
             self.kept[self.corruption_count] = Corruption(page, problem, detail)
         self.corruption_count += 1
