@@ -187,6 +187,8 @@ def test_the_cluster_survives_a_log_failure_on_one_node(
             assert victim.process is not None
             assert victim.process.returncode == EXIT_BROKEN
         else:
+            # A node may still accept a write just after its disk has filled up, so that alone shows no recovery.
+            eventually(lambda: len(injected(output)) == 20, within_s=DEADLINE_S, what="the last failed write")
             journal.check_and_write(victim)
             assert victim.stop() == 0
     victim.start()
