@@ -29,7 +29,7 @@ cdef int echo(Context c, list arguments) except -1:
 
 
 cdef int time(Context c, list arguments) except -1:
-    """Read the clock anew: all requests of an entry share `now_ms`, but scripts use TIME to tell requests apart."""
+    """Read the clock for each call: all requests of an entry share `now_ms`, but scripts use TIME as a unique ID."""
     cdef int64_t now_us = c.workspace.now_ms * 1000 if c.clock is None else c.clock()
     c.workspace.uses_time = True    # the entry carries the time, so that the next leader continues after it
     c.reply.array(2)
