@@ -100,6 +100,22 @@ def test_a_counted_subscriber_receives_the_message_after_its_confirmation(cluste
         assert take(subscriber, 1) == [7]
 
 
+def test_a_subscription_does_not_wait_for_the_confirmation_of_the_previous_one(cluster: Cluster) -> None:
+    """Celery sends SUBSCRIBE, and reads the result on another connection without waiting for the confirmation."""
+    follower, slow = cluster.followers()
+    with client(follower) as connection, connection.pubsub() as subscriber, client(follower) as publisher:
+        with paused(slow):
+            subscriber.subscribe("first")
+            eventually(lambda: publisher.publish("first", 1), within_s=60, what="a subscriber")
+            subscriber.subscribe("second")
+            assert all(publisher.ping() for _ in range(5))      # each takes an iteration of the node's event loop
+            assert publisher.publish("second", 2) == 1
+        received = [subscriber.get_message(timeout=60) for _ in range(4)]
+        assert [(each["type"], each["channel"]) for each in received] == [
+            ("subscribe", b"first"), ("message", b"first"), ("subscribe", b"second"), ("message", b"second"),
+        ]  # fmt: skip
+
+
 def test_clients_of_other_nodes_are_listed_unblocked_and_killed(cluster: Cluster) -> None:
     with ExitStack() as stack, ThreadPoolExecutor() as threads:
         first, second, third = clients = [stack.enter_context(client(node, node.node_id)) for node in cluster]

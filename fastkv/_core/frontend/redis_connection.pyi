@@ -1,4 +1,5 @@
 import asyncio
+from collections.abc import Callable
 from typing import Any, Protocol, final, type_check_only
 
 from fastkv._core.frontend.base_connection import BaseConnection
@@ -25,6 +26,7 @@ class RedisConnection(BaseConnection, asyncio.BufferedProtocol):
     ran_script: bool
     published: bool
     keeps_pops: bool
+    on_input: Callable[[], None] | None
     received_us: int
     used_db: bool
     client_id: int
@@ -52,6 +54,8 @@ class RedisConnection(BaseConnection, asyncio.BufferedProtocol):
         db: int = 0,
     ) -> None: ...
     def finish_command(self, data: bytes, last: bool = ...) -> None: ...
+    @property
+    def next_command(self) -> bytes | None: ...
     def tick(self, timeout_ticks: int) -> None: ...
     def push(self, message: bytes) -> None: ...
     def finish(self, rejection: bytes | None = None) -> None: ...

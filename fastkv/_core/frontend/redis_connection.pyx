@@ -98,6 +98,7 @@ cdef class RedisConnection(BaseConnection):
     cdef public bint ran_script         # since the last PUBLISH; see `Session.order_publish`
     cdef public bint published          # since the last script, so the next one goes to the owner
     cdef public bint keeps_pops         # list pops go to the owner, which follows their delivery
+    cdef public object on_input         # None, or called when further commands may have been received
     cdef uint8_t db                     # the selected database
     cdef bint pipelined                 # the client has sent several commands without waiting for a reply
     cdef Py_ssize_t burst_bytes         # received since the connection was last idle
@@ -223,6 +224,8 @@ cdef class RedisConnection(BaseConnection):
             self.set_reading(not self.closing and not self.is_backlog_full())
         if self.replied == self.dispatched:
             self.send_and_maybe_close()
+        elif self.on_input is not None:
+            self.on_input()
         return 0
 
     cdef int dispatch_backlog(self) except -1:
@@ -569,6 +572,13 @@ cdef class RedisConnection(BaseConnection):
             self.queue_reply(self.replied, data)
             self.send()
             self.process_commands()
+
+    @property
+    def next_command(self):
+        """The name of the command that `finish_command` would dispatch immediately, or None."""
+        if not self.reader.complete or self.reader.oversized or self.rejection is not None:
+            return None
+        return None if self.closing or self.output_full or self.yielded else self.reader.argument(0)
 
     def tick(self, int timeout_ticks):
         """Advance the timeout by one tick. Fast-path commands in flight for `timeout_ticks` ticks get an error."""

@@ -62,7 +62,7 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
             _after_failed_select(session, arguments)
     if skipped or session.replies_off:
         result = NO_REPLY
-    return await session.share_subscriptions(result) if session.subscriptions_changed else result
+    return await session.share_subscriptions(result, ends_command=True) if session.subscriptions_changed else result
 
 
 def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | None:

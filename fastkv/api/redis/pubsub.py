@@ -139,7 +139,7 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
     if count <= CHUNK_STEPS or session.in_exec or session.replies_off:
         return ReplySequence(changes)
     while session.id in session.clients.sessions and (chunk := ReplySequence(islice(changes, CHUNK_STEPS))):
-        session.connection.push(encode(await session.share_subscriptions(chunk), session.protocol))
+        session.connection.push(encode(await session.share_subscriptions(chunk, ends_command=False), session.protocol))
         await asyncio.sleep(0)
     return NO_REPLY
 

@@ -18,7 +18,7 @@ from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_
 from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
-from fastkv.api.redis.replies import CommandError, EncodedReply, Reply, ReplySequence
+from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.script_messages import ScriptMessages
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.subscriber_counts import SubscriberCounts
@@ -42,6 +42,8 @@ SessionHandler = Callable[["Session", Sequence[bytes]], Awaitable[Reply]]
 
 SHARING_MIN_VERSION = 6
 """Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
+SUBSCRIPTION_COMMANDS = frozenset({b"subscribe", b"psubscribe", b"unsubscribe", b"punsubscribe"})
+MAX_UNCONFIRMED_BYTES = 256 << 10
 CLIENT_ID_BITS = 52
 """A process counts its client IDs from a random number of this size, so that no other process has the same IDs.
 JavaScript and Lua represent such numbers exactly.
@@ -60,6 +62,12 @@ class Connection(Protocol):
     """Whether the client has run a script that may publish, and no PUBLISH since."""
     published: bool
     """Whether the client has sent PUBLISH, and no such script since."""
+    on_input: Callable[[], None] | None
+    """Called when `next_command` may have changed."""
+
+    @property
+    def next_command(self) -> bytes | None:
+        """The name of the command that would start as soon as the current one finishes, or None."""
 
     def get_extra_info(self, name: str) -> Any:
         """Return the transport's `get_extra_info(name)`, or None once the connection is closed."""
@@ -232,7 +240,7 @@ class Session:
         self.subscriptions_changed = False
         """Whether the peers may not know of a change yet; see `share_subscriptions`."""
         self._unconfirmed: bytearray | None = None
-        """The messages that wait while the peers learn of a change, because its confirmation must precede them."""
+        """The confirmations and later messages that wait while the peers learn of a change."""
         self.publish_after = 0
         """The log index that a node must have applied before it delivers this client's messages."""
         self.reset()
@@ -424,17 +432,33 @@ class Session:
             if (end := subscribed.pop(name)) is not None:
                 end()
 
-    async def share_subscriptions(self, confirmation: Reply) -> Reply:
+    async def share_subscriptions(self, confirmation: Reply, *, ends_command: bool) -> Reply:
         """Wait until the reachable nodes count the changed subscriptions.
 
         Return `confirmation`, followed by the messages that arrived meanwhile. The caller must send it immediately.
+
+        If the next command changes subscriptions too, leave the waiting and the output to it, and return NO_REPLY.
+        Clients such as Celery do not wait for a confirmation, so a subscription must not take effect late.
         """
-        self.subscriptions_changed = False
+        if self._unconfirmed:
+            confirmation = ReplySequence((EncodedReply(self._unconfirmed), confirmation))
         messages = self._unconfirmed = bytearray()
+        shared, woken = self.clients.counts.share(), asyncio.Event()
+        shared.add_done_callback(lambda _: woken.set())
+        self.connection.on_input = woken.set
         try:
-            await self.clients.counts.share()
+            while not shared.done():
+                if ends_command and (self.connection.next_command or b"").lower() in SUBSCRIPTION_COMMANDS:
+                    output = encode(confirmation, self.protocol)
+                    if len(output) < MAX_UNCONFIRMED_BYTES:
+                        messages[:0] = output
+                        return NO_REPLY
+                    ends_command = False
+                await woken.wait()
+                woken.clear()
         finally:
-            self._unconfirmed = None
+            self.connection.on_input = None
+        self.subscriptions_changed, self._unconfirmed = False, None
         return ReplySequence((confirmation, EncodedReply(messages))) if messages else confirmation
 
     def unsubscribe_all(self) -> None:

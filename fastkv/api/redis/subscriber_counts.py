@@ -197,10 +197,10 @@ class SubscriberCounts:
                 total += count
         return total
 
-    async def share(self) -> None:
-        """Wait until the reachable peers count this node's current subscriptions."""
+    def share(self) -> asyncio.Future[list[None]]:
+        """Return a future that is done once the reachable peers count this node's current subscriptions."""
         is_responsive = self._requests.is_responsive
-        await asyncio.gather(*(sender.wait() for peer, sender in self._senders.items() if is_responsive(peer)))
+        return asyncio.gather(*(sender.wait() for peer, sender in self._senders.items() if is_responsive(peer)))
 
     async def fetch(self) -> list[PeerCounts]:
         """Return the current counts of the reachable peers.

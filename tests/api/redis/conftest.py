@@ -26,6 +26,7 @@ class FakeConnection:
         self.pushed = b""
         self.closed = self.wrote = self.used_db = self.ran_script = self.published = False
         self.unread = 0
+        self.on_input = self.next_command = None
 
     def get_extra_info(self, name: str) -> Any:
         return {"peername": ("127.0.0.1", 50000), "sockname": ("127.0.0.1", 9001)}.get(name)
