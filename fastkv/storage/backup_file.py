@@ -137,9 +137,13 @@ class BackupWriter:
         remove_leftovers(directory)
         self._unfinished = directory / f".{secrets.token_hex(8)}{PART_SUFFIX}"
         self._checksum = xxh3_64()
-        self._fd = os.open(self._unfinished, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        fcntl.flock(self._fd, fcntl.LOCK_EX)
-        self._writer = DirectWriter(self._fd)
+        try:
+            self._fd = os.open(self._unfinished, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+            fcntl.flock(self._fd, fcntl.LOCK_EX)
+            self._writer = DirectWriter(self._fd)
+        except KeyboardInterrupt:       # the caller has no object to `abort` yet
+            self._unfinished.unlink(missing_ok=True)
+            raise
 
     @property
     def nbytes(self) -> int:
