@@ -18,7 +18,7 @@ def bench_collect(measure: Measure, watched: int) -> None:
     index = WatchIndex()
     for number in range(watched):
         index.add(WatchGroup(key(KEYS + number), None))
-    touched = measure.repeat(lambda: index.collect(table.history, KEYS - CHANGES), operations=CHANGES)
+    touched = measure.repeat(lambda: index.collect(table.history, KEYS - CHANGES, 1 << 30), operations=CHANGES)
     assert touched == []
 
 
@@ -29,7 +29,7 @@ def bench_collect_for_a_prefix(measure: Measure) -> None:
     index.add(everything)
 
     def collect() -> int:
-        index.collect(table.history, KEYS - CHANGES)
+        index.collect(table.history, KEYS - CHANGES, 1 << 30)
         return len(everything.take())
 
     assert measure.repeat(collect, operations=CHANGES) > CHANGES * 100
