@@ -98,6 +98,7 @@ HOLD_NEXT_PAGE = """{
 def test_a_change_that_overtakes_the_next_page_is_shown(node: Node, page: Page) -> None:
     store_many(node, "late/", 110)
     opened(page, node)
+    search(page, "late/000", "1 key")       # or the list could be the same before the search as after it
     search(page, "late/", "The first 100 keys")
     page.js(HOLD_NEXT_PAGE + "; true")
     page.click("#more")

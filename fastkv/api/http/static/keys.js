@@ -126,6 +126,7 @@ export class KeyBrowser {
     clearTimeout(this.#timer);
     this.#stopWatch();
     this.#prefix = parseKey($('prefix').value);
+    $('more').disabled = true; // the next page would follow the keys of the previous search
     const page = await this.#fetchKeys({ prefix: this.#prefix, limit: PAGE });
     if (!page) return;
     this.#keys.shown = page.keys;
@@ -184,6 +185,7 @@ export class KeyBrowser {
       return null;
     } finally {
       if (this.#pending === controller) this.#pending = null;
+      if (!this.#pending) $('more').disabled = false;
       this.#listedAt = performance.now();
     }
   }
