@@ -97,6 +97,7 @@ class StateMachine:
         first_view_id: int,
         history_bytes: int = 64 << 20,
         history_age_ticks: int = 1 << 40,
+        max_prev_bytes: int = MAX_BYTES_PER_ENTRY,
         cache_bytes: int = 0,
         slice_work: int = SLICE_WORK,
         has_mirror: bool = False,
@@ -129,6 +130,7 @@ class StateMachine:
             cache_bytes=cache_bytes,
             slice_work=slice_work,
         )
+        self.table.max_prev_bytes = max_prev_bytes
         self.disk_reader = DiskReader(store, self.table)
         self.ticket = 0
         """Ticket of the fetch that the next entry waits for, or 0."""

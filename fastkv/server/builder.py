@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from fastkv._core.codes import MAX_BYTES_PER_ENTRY
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_limit import usable_bytes
 from fastkv.kv.state_machine import StateMachine
@@ -40,8 +41,8 @@ IDLE_MS = 500
 """The interval at which an idle node runs its maintenance."""
 MIRROR_DELAY_MS = 500
 """How long a lightly loaded node batches changes before it writes them to PostgreSQL."""
-MEMTABLE_SHARE, CACHE_SHARE = 20, 8
-"""Each memtable may use 1/20 of the memory, and the cache 1/8."""
+MEMTABLE_SHARE, CACHE_SHARE, PREV_VALUES_SHARE = 20, 8, 16
+"""Each memtable may use 1/20 of the memory, the cache 1/8, and the previous values of one entry 1/16."""
 
 MAX_DISK_LAG_MS = 750
 """How long a leader's disk may lag behind its followers before it transfers leadership.
@@ -121,6 +122,7 @@ class NodeBuilder:
             view_ttl_ticks=self._ticks(limits.snapshot_ttl_s * 1000),
             first_view_id=int.from_bytes(os.urandom(8), "little"),
             history_bytes=config.history.bytes,
+            max_prev_bytes=max(MAX_BYTES_PER_ENTRY, memory_bytes // PREV_VALUES_SHARE),
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             has_mirror=copy is not None,
             mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
