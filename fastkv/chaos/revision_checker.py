@@ -20,23 +20,33 @@ from fastkv.chaos.operations import Operation
 
 def contradiction(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
     """Return two operations whose revisions contradict each other, in call order, or None."""
-    completed = (op for op in history if not op.failed and not op.open)
+    history = [op for op in history if not op.failed]
+    completed = (op for op in history if not op.open)
     ops = [op for op in completed if op.revision > 0 and (op.f != "del" or op.outcome is True)]
-    return _duplicate_revision(ops) or _revision_regression(ops) or find_torn_txn(ops)
+    return _duplicate_revision(ops, [op for op in history if op.open]) or _revision_regression(ops) or find_torn_txn(ops)
 
 
 def _writes(op: Operation) -> bool:
     return op.f != "get" and op.outcome is not False
 
 
-def _duplicate_revision(ops: list[Operation]) -> tuple[Operation, Operation] | None:
-    """Find a revision shared by two writes or two keys, unless they belong to the same transaction."""
+def _duplicate_revision(ops: list[Operation], open_ops: list[Operation]) -> tuple[Operation, Operation] | None:
+    """Find a revision shared by two writes or two keys, unless they may belong to the same transaction."""
+    open_ids: dict[str, set[int]] = defaultdict(set)
+    for op in open_ops:
+        if op.f == "put" and op.op_id:
+            open_ids[op.key].add(op.op_id)
     owners: dict[int, dict[str, Operation]] = defaultdict(dict)
     for op in sorted(ops, key=lambda op: not _writes(op)):
         keys = owners[op.revision]
         owner = keys.get(op.key) or next(iter(keys.values()), None)
-        together = owner is not None and owner.key != op.key and _writes(op) and op.op_id == owner.op_id > 0
-        if owner is not None and not together and (owner.key != op.key or _writes(op)):
+        if owner is None or owner.key == op.key:
+            is_explained = owner is None or not _writes(op)
+        elif _writes(owner):
+            is_explained = _writes(op) and op.op_id == owner.op_id > 0
+        else:       # a refused cas shows a revision, but not the value that would identify its transaction
+            is_explained = bool(open_ids[owner.key] & open_ids[op.key])
+        if owner is not None and not is_explained:
             first, second = sorted((owner, op), key=lambda op: op.called)
             return first, second
         keys.setdefault(op.key, op)

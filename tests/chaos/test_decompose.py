@@ -68,6 +68,14 @@ def transacts(recorder: Recorder, *, a: int = 5, b: int = 5, answered: bool = Tr
     read(recorder, "b", "x" if b == 5 else "old", b)
 
 
+def refuses(recorder: Recorder, *writes: dict[str, str]) -> None:
+    """Only refused swaps show that `a` and `b` have the same revision."""
+    for number, keys in enumerate(writes):
+        recorder.info(recorder.invoke(f"c{number}", "txn", "", keys))
+    for key in "ab":
+        recorder.ok(recorder.invoke("c", "cas", key, [1, "new"]), False, rev=5)
+
+
 @pytest.mark.parametrize(
     ("record", "verdict"),
     [
@@ -81,11 +89,14 @@ def transacts(recorder: Recorder, *, a: int = 5, b: int = 5, answered: bool = Tr
         (lambda recorder, clock: transacts(recorder, answered=False), Verdict.LINEARIZABLE),
         (lambda recorder, clock: transacts(recorder, answered=False, a=1, b=2), Verdict.LINEARIZABLE),
         (lambda recorder, clock: transacts(recorder, answered=False, b=2), Verdict.VIOLATION),
+        (lambda recorder, clock: refuses(recorder, {"a": "x", "b": "x"}), Verdict.LINEARIZABLE),
+        (lambda recorder, clock: refuses(recorder, {"a": "x"}, {"b": "y"}), Verdict.VIOLATION),
     ],
     ids=[
         "gone in time", "gone early", "back after it was gone", "gone although a plain put came later",
         "a transaction", "half of one", "a write between what it read and what it wrote",
         "without an answer", "never done", "half of one without an answer",
+        "seen only by refusals", "two at one revision",
     ],
 )  # fmt: skip
 def test_verdicts(record: Record, verdict: Verdict, tmp_path: Path) -> None:
