@@ -185,7 +185,8 @@ class Connection(asyncio.BufferedProtocol):
 
     def fileno(self) -> int | None:
         """Return the socket's file descriptor, or None if it is closed."""
-        return None if self._transport is None else self._transport.get_extra_info("socket").fileno()
+        own = None if self._transport is None else self._transport.get_extra_info("socket")
+        return None if own is None else own.fileno()      # the transport may be closed before it reports that
 
     @property
     def peer_address(self) -> tuple[str, int]:
