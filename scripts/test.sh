@@ -216,9 +216,10 @@ if [[ ${#paths[@]} -gt 0 ]]; then
 else
     ! selected short || lint
     in_background background_steps
-    step "tests" run_pytest "${parallel[@]}" -m "$chosen"
+    step "tests" run_pytest "${parallel[@]}" -m "$chosen and not alone"
     finish_background
     if selected long; then
+        step "tests that need a quiet machine" run_pytest -m alone
         step "core and storage on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage
     fi
 fi

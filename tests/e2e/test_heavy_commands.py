@@ -15,7 +15,7 @@ from redis.retry import Retry
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 from tests.e2e.test_stalls import metric
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 
 KEYS = 25_000
 TOO_LONG = r"ran for more than|aborted|exceed|memory"
