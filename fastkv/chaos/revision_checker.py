@@ -23,7 +23,8 @@ def contradiction(history: Iterable[Operation]) -> tuple[Operation, Operation] |
     history = [op for op in history if not op.failed]
     completed = (op for op in history if not op.open)
     ops = [op for op in completed if op.revision > 0 and (op.f != "del" or op.outcome is True)]
-    return _duplicate_revision(ops, [op for op in history if op.open]) or _revision_regression(ops) or find_torn_txn(ops)
+    open_ops = [op for op in history if op.open]
+    return _duplicate_revision(ops, open_ops) or _revision_regression(ops) or find_torn_txn(ops)
 
 
 def _writes(op: Operation) -> bool:
