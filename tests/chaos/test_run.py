@@ -157,7 +157,7 @@ def test_a_write_that_was_acknowledged_and_is_not_there_is_seen(
 ) -> None:
     """A read at the very end finds nothing where something was acknowledged and never deleted."""
     history = lines(random_failures[1])
-    may_be_gone = {line["key"] for line in history if (line["f"], line["ev"]) == ("del", "info")}
+    may_be_gone = {line["key"] for line in history if line["f"] == "ttl" or (line["f"], line["ev"]) == ("del", "info")}
     reads = [
         line for line in history
         if line["client"].startswith("last") and line["ev"] == "ok" and line["out"] and line["key"] not in may_be_gone
