@@ -751,6 +751,75 @@ paths:
         "409": {$ref: "#/components/responses/ChangeRefused"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
+  /cluster/quotas:
+    get:
+      tags: [cluster]
+      operationId: quotas
+      summary: List live bytes, quotas and eviction policies
+      responses:
+        "200": {$ref: "#/components/responses/Quotas"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      tags: [cluster]
+      operationId: quota_set
+      summary: Set the quota of the cluster, or the quota or eviction policy of a database
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              description: Without db, the cluster's quota is set. An omitted or null setting keeps its value
+              anyOf:
+                - type: object
+                  required: [bytes]
+                  additionalProperties: false
+                  properties:
+                    db: {type: [integer, "null"], minimum: 0, maximum: 254, description: Below limits.databases}
+                    bytes: {$ref: "#/components/schemas/QuotaSize"}
+                    policy: {type: "null"}
+                - type: object
+                  required: [db, policy]
+                  additionalProperties: false
+                  properties:
+                    db: {type: integer, minimum: 0, maximum: 254, description: Below limits.databases}
+                    bytes: {anyOf: [{$ref: "#/components/schemas/QuotaSize"}, {type: "null"}]}
+                    policy: {$ref: "#/components/schemas/Policy"}
+      responses:
+        "200": {$ref: "#/components/responses/Quotas"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "501": {$ref: "#/components/responses/Unsupported"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        "507": {$ref: "#/components/responses/NoSpace"}
+  /defrag:
+    post:
+      tags: [node]
+      operationId: defrag
+      summary: Return the unused space of this node's store to its disk
+      responses:
+        "200":
+          description: The size of the store's file before and after
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [node, bytes_before, bytes_after]
+                properties:
+                  node: {$ref: "#/components/schemas/NodeId"}
+                  bytes_before: {type: integer, minimum: 0}
+                  bytes_after: {type: integer, minimum: 0}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "409":
+          description: The copy failed; nothing was changed
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507":
+          description: The disk has no room for a copy of the live data; nothing was changed
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
   /cluster/overview:
     get:
       tags: [cluster]
@@ -1010,7 +1079,7 @@ components:
       description: The write may or may not have been applied; read the key before retrying
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     NoSpace:
-      description: The disk is full; nothing was written, and reads still work
+      description: A disk is full (NO_SPACE) or a quota is reached (QUOTA_EXCEEDED); nothing was written
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     CheckFailed:
       description: A health check failed; "failed" lists the failed checks
@@ -1018,6 +1087,9 @@ components:
     Members:
       description: The members of the cluster
       content: {application/json: {schema: {$ref: "#/components/schemas/Members"}}}
+    Quotas:
+      description: Live bytes, quotas and eviction policies
+      content: {application/json: {schema: {$ref: "#/components/schemas/Quotas"}}}
   schemas:
     Given:
       description: A value in JSON
@@ -1318,6 +1390,37 @@ components:
           properties:
             keys: {type: string}
             db: {type: integer, minimum: 0, maximum: 254}
+    QuotaSize:
+      description: A number of bytes, or a size such as "2GiB"; 0 removes the quota
+      anyOf:
+        - {type: integer, minimum: 0, maximum: 1152921504606846976}
+        - {type: string, pattern: "^([0-9]{1,18}|[0-9]{1,6} ?[KMGT]iB)$"}
+    Policy:
+      type: string
+      enum: [noeviction, volatile-ttl, volatile-lru, volatile-random, allkeys-lru, allkeys-random]
+    Usage:
+      type: object
+      required: [live_bytes, quota_bytes, full]
+      properties:
+        live_bytes: {type: integer, minimum: 0}
+        quota_bytes: {type: [integer, "null"], minimum: 1}
+        full: {type: boolean, description: Whether writes that add data are refused at this quota}
+    Quotas:
+      type: object
+      required: [cluster, databases]
+      properties:
+        cluster: {$ref: "#/components/schemas/Usage"}
+        databases:
+          type: object
+          description: The databases that have data, a setting or evictions, by number
+          additionalProperties:
+            allOf:
+              - $ref: "#/components/schemas/Usage"
+              - type: object
+                required: [policy, evicted_keys]
+                properties:
+                  policy: {$ref: "#/components/schemas/Policy"}
+                  evicted_keys: {type: integer, minimum: 0, description: Since this node started}
     Checks:
       type: object
       additionalProperties: {type: boolean}
@@ -1359,6 +1462,7 @@ components:
         version: {type: string}
         console_writes: {type: boolean}
         health: {$ref: "#/components/schemas/Health"}
+        space: {$ref: "#/components/schemas/Quotas"}
         now_ms: {$ref: "#/components/schemas/Moment"}
         members:
           type: array

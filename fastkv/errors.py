@@ -259,6 +259,12 @@ class LockLost(FastKVError):
     code = "LOCK_LOST"
 
 
+class QuotaExceeded(FastKVError):
+    """The database or the cluster has reached its quota. Nothing was written. Delete keys, or raise the quota."""
+
+    code = "QUOTA_EXCEEDED"
+
+
 class TooManyLeases(FastKVError):
     """The cluster has reached its limit on leases; nothing was changed."""
 
@@ -345,7 +351,7 @@ class Overloaded(NotDone):
 
 
 class NoSpace(NotDone):
-    """The node's disk is full: writes are rejected, reads still work. Free some disk space."""
+    """A disk is full: writes that add data are rejected. Delete data, or free some disk space."""
 
     code = "NO_SPACE"
 
@@ -422,6 +428,7 @@ _BY_STATUS: dict[int, type[FastKVError]] = {
     Status.TRANSACTION_TOO_LARGE: TransactionTooLarge,
     Status.TOO_MANY_KEYS: TooManyKeys,
     Status.INVALID_TTL: InvalidTTL,
+    Status.QUOTA_EXCEEDED: QuotaExceeded,
     Status.TOO_MANY_LEASES: TooManyLeases,
     Status.TOO_MANY_WATCHES: TooManyWatches,
     Status.PERMISSION_DENIED: PermissionDenied,

@@ -90,6 +90,7 @@ spec:
                     sleep 5
           resources:
             requests: {cpu: "1", memory: 1Gi}
+            # The node sizes its buffers from the memory limit (docs/capacity.md#memory).
             # No CPU limit: a throttled node appears to be down.
             limits: {memory: 2Gi}
           securityContext:

@@ -165,10 +165,10 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is filling up: {{ $value | humanizePercentage }} free"
           description: >-
-            A node with a full disk refuses writes. The whole cluster refuses them once a majority of the disks is full.
-            What to do: remove unrelated files, grow the file system, or delete keys. fastkv_store_bytes and
-            fastkv_wal_bytes show how much space the node uses; storage.checkpoint_wal_bytes and raft.snapshot_log_bytes
-            limit the size of the log.
+            A node with a full disk refuses writes that add data. If its store has filled the disk, all nodes do.
+            What to do: remove unrelated files, grow the file system, or delete data. fastkv_store_bytes and
+            fastkv_wal_bytes show how much space the node uses. If the store is much larger than
+            fastkv_store_needed_bytes, run "fastkv defrag".
           runbook: "docs/failures.md#fastkvdiskfilling"
 
       - alert: FastkvDiskFull
@@ -179,11 +179,44 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes, or is about to"
           description: >-
-            The disk is full, the store cannot keep up, or the state has diverged. Reads still work, unless the state
-            has diverged.
-            What to do: check the cause in /health. If the disk is full, free up space; the node accepts writes again
-            without a restart.
+            The disk of this node or of another is full (fastkv_disk_full shows which), or the state has diverged. On a
+            full disk, reads still work, and so do deletions until the reserve is used up.
+            What to do: read "problems" in its /health. If a disk is full, delete data, drain the queues, or free space
+            on it. Writes resume without a restart.
           runbook: "docs/failures.md#fastkvdiskfull"
+
+      # A cache is meant to stay at its quota. No metric has the policy, so past evictions identify a cache.
+      - alert: FastkvQuotaFilling
+        expr: >-
+          (max by (job, db) (fastkv_database_live_bytes / (fastkv_database_quota_bytes > 0)) > 0.9
+          unless on (job, db) fastkv_keys_evicted_total > 0)
+          or (max by (job) (fastkv_live_bytes / (fastkv_quota_bytes > 0)) > 0.9
+          unless on (job) fastkv_keys_evicted_total > 0)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ with $labels.db }}Database {{ . }} of {{ end }}{{ $labels.job }} uses
+            {{ $value | humanizePercentage }} of its quota
+          description: >-
+            At the quota, writes that add data fail, unless the database has an eviction policy.
+            What to do: run "fastkv quota list". Unless the database is a cache, delete data, check that the workers of
+            its queues are running, or raise the quota with "fastkv quota set".
+          runbook: "docs/failures.md#fastkvquotafilling"
+
+      - alert: FastkvQuotaReached
+        expr: max by (job) (fastkv_quotas_reached) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has reached a quota"
+          description: >-
+            A database or the whole cluster refuses writes that add data. Reads and deletions still work.
+            What to do: "fastkv quota list" shows which quota it is. Delete data, drain the queues, or raise the quota
+            with "fastkv quota set". Writes resume by themselves.
+          runbook: "docs/failures.md#fastkvquotareached"
 
       - alert: FastkvWritesFail
         expr: >-

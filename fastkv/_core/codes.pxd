@@ -42,6 +42,7 @@ cpdef enum Opcode:
     EXECUTE_REPLY = 0x4B
     CLIENTS = 0x4C         # about the Redis clients of a node, and their subscriptions
     CLIENTS_REPLY = 0x4D
+    RECENT_READS = 0x4E    # the keys that a follower has served, for LRU eviction
 
 cpdef enum Status:
     OK = 0
@@ -91,6 +92,7 @@ cpdef enum Status:
     INVALID_DATABASE = 57
     LEASE_EXISTS = 58      # the chosen lease ID is in use
     KEY_REQUIRED = 59      # the key of a write with KEEP_VALUE or KEEP_LEASE does not exist
+    QUOTA_EXCEEDED = 60    # the write would add data to a database that has reached a quota
 
 cpdef enum Kind:
     NOOP = 0
@@ -217,3 +219,4 @@ cpdef enum:
     EFFECTS_MIN_VERSION = 8               # EXECUTE, ENTRY_EFFECTS and Redis collections
     STRICT_APPLY_MIN_VERSION = 9          # a node sets STRICT: a TXN's work is limited, and no overdue lease is renewed
     CLIENTS_MIN_VERSION = 9               # CLIENTS and CLIENTS_REPLY
+    QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS

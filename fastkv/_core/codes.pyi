@@ -47,6 +47,7 @@ ETCD_MIN_VERSION: int
 EFFECTS_MIN_VERSION: int
 STRICT_APPLY_MIN_VERSION: int
 CLIENTS_MIN_VERSION: int
+QUOTAS_MIN_VERSION: int
 
 class Opcode(IntEnum):
     HELLO = 0x01
@@ -87,6 +88,7 @@ class Opcode(IntEnum):
     EXECUTE_REPLY = 0x4B
     CLIENTS = 0x4C
     CLIENTS_REPLY = 0x4D
+    RECENT_READS = 0x4E
 
 class Status(IntEnum):
     OK = 0
@@ -132,6 +134,7 @@ class Status(IntEnum):
     INVALID_DATABASE = 57
     LEASE_EXISTS = 58
     KEY_REQUIRED = 59
+    QUOTA_EXCEEDED = 60
 
 class Kind(IntEnum):
     NOOP = 0

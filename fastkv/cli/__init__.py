@@ -35,6 +35,8 @@ COMMANDS = {
     "cluster": "fastkv.cli.cluster:cluster",
     "member": "fastkv.cli.member:member",
     "leader": "fastkv.cli.member:leader",
+    "quota": "fastkv.cli.space:quota",
+    "defrag": "fastkv.cli.space:defrag",
     "config": "fastkv.cli.config:config",
     "check": "fastkv.cli.check:check",
     "repair": "fastkv.cli.check:repair",

@@ -83,7 +83,8 @@ HINTS = {
         "or FASTKV_ENDPOINTS, or start a local cluster with `fastkv cluster up --detach`"
     ),
     "OVERLOADED": f"{SAFE_TO_RETRY} after a short delay, with fewer concurrent requests",
-    "NO_SPACE": "free up disk space; the node then accepts writes again automatically",
+    "NO_SPACE": "delete data or free up disk space; the node then accepts writes again automatically",
+    "QUOTA_EXCEEDED": "see what is full with `fastkv quota list`",
     "CORRUPT_STATE": "use another node, and replace the corrupt one (docs/operations.md)",
     "TIMEOUT": f"{SAFE_TO_RETRY}; {RAISE_TIMEOUT}",
     "CURSOR_EXPIRED": "restart the scan; limits.snapshot_ttl_s sets how long a scan may pause",

@@ -20,7 +20,7 @@ class AdminMixin:
     async def admin(
         self, request: dict[str, Any], *, timeout: float | None = None  # noqa: ASYNC109
     ) -> dict[str, Any]:
-        """List or change the members, transfer leadership, or manage users and roles.
+        """List or change the members, transfer leadership, manage users, roles and quotas, or defragment a node.
 
         Args:
             request: The action in `do`, such as "members", "add", "promote", "remove", "update" or "transfer", and the
@@ -37,9 +37,10 @@ class AdminMixin:
 
         Example:
             await kv.admin({"do": "transfer", "to": "node-2"})
+            await kv.admin({"do": "quota", "db": 1, "bytes": "1GiB", "policy": "allkeys-lru"})
             await kv.admin({"do": "rules", "set": "role", "name": "cache", "read": [{"keys": "*", "db": 1}]})
         """
-        is_read = request.get("do") in ("members", "access")
+        is_read = request.get("do") in ("members", "access", "quotas")
         reply = await self._cluster.request(
             Opcode.ADMIN, json.dumps(request).encode(), writes=not is_read, timeout_s=timeout
         )

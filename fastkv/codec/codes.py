@@ -73,6 +73,7 @@ class Opcode(_Code):
     EXECUTE_REPLY = 0x4B
     CLIENTS = 0x4C
     CLIENTS_REPLY = 0x4D
+    RECENT_READS = 0x4E
 
 
 class Status(_Code):
@@ -121,6 +122,7 @@ class Status(_Code):
     INVALID_DATABASE = 57
     LEASE_EXISTS = 58
     KEY_REQUIRED = 59
+    QUOTA_EXCEEDED = 60
 
 
 class Kind(_Code):

@@ -27,7 +27,7 @@ from fastkv.config.settings import (
     ServerSettings,
     StorageSettings,
 )
-from fastkv.config.validation import Origins, fit_default_history, fit_default_limits, is_localhost, validate_config
+from fastkv.config.validation import Origins, fit_default_limits, fit_defaults_to_memory, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
 from fastkv.lookalikes import describe, explain, find_lookalike, is_invisible
@@ -146,7 +146,7 @@ def load_with_origins(
         logging=_own_logging(base.logging, overrides),
         storage=_own_storage(base.storage, environ, origins),
     )
-    config = fit_default_history(config, origins)
+    config = fit_defaults_to_memory(config, origins)
     validate_config(config, origins)
     if file_is_empty and "node_id" in overrides and not config.cluster.join and not os.path.exists(config.data_dir):
         # The file is probably truncated or not written yet: an explicit node ID suggests a multi-node cluster.

@@ -290,17 +290,29 @@ class StorageSettings:
         ),
     )
     segment_bytes: int = integer(
-        64 * MIB, "bytes", 64 * KIB, 1 * GIB, "The size of one write-ahead log file; a multiple of 4096.", multiple=4096
+        64 * MIB, "bytes", 64 * KIB, 1 * GIB,
+        "The size of one write-ahead log file under load; a multiple of 4096. A quiet log uses files of 4 MiB.",
+        multiple=4096,
+    )
+    reserve_bytes: int = integer(
+        0, "bytes", 0, 1024 * GIB,
+        "The disk space that is kept for deleting data. Once only this is left, writes that add data are "
+        "[refused](capacity.md#a-full-disk). 0: a sixteenth of the disk, from 48 to 256 MiB.",
+    )
+    auto_defrag: bool = setting(
+        True,
+        Rule(bool, "Whether the node [defragments](capacity.md#returning-space) its store when most of it is unused."),
     )
     memtable_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
         "A checkpoint starts when this much data has changed since the last one. For a store with several million "
-        "keys, the threshold grows to at most this value per 500,000 keys, capped at 1/20 of memory.",
+        "keys, the threshold grows to at most this value per 500,000 keys, capped at 1/20 of a memory budget of "
+        "4 GiB or more.",
     )
     cache_bytes: int = integer(
         0, "bytes", 0, 64 * GIB,
-        "The maximum memory for the record cache, which avoids lookups in the store file. 0: one eighth of memory; "
-        "less than 32 KiB: no cache.",
+        "The maximum memory for the record cache, which avoids lookups in the store file. 0: a share of the memory "
+        "budget; less than 32 KiB: no cache.",
     )
     checkpoint_age_s: int = integer(
         30, "s", 1, 86_400,
@@ -329,6 +341,11 @@ class StorageSettings:
 class Limits:
     """Resource limits per request, per client and per node."""
 
+    memory_bytes: int = integer(
+        0, "bytes", 0, 16_384 * GIB,
+        "The node's [memory budget](capacity.md#memory). Below 2 GiB, it lowers the defaults of several sizes. 0: the "
+        "limit of the node's cgroup, or else the machine's memory.",
+    )
     databases: int = integer(
         16, "databases", 1, 255, "The number of databases. They are numbered from 0, and each has its own keys."
     )
@@ -363,7 +380,7 @@ class Limits:
     leader_wait_ms: int = integer(
         1000, "ms", 0, 600_000,
         "How long a request waits for a leader before it fails with NO_LEADER. A write waits half as long for a "
-        "lagging store, and then fails with OVERLOADED.",
+        "store that has stalled, and then fails with OVERLOADED.",
     )
     scan_page_items: int = integer(1000, "items", 1, 100_000, "The maximum number of items in one page of a scan.")
     scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")
@@ -423,7 +440,7 @@ class HistorySettings:
     bytes: int = integer(
         64 * MIB, "bytes", 0, 64 * GIB,
         "The maximum size of the history, including previous values. One large revision may exceed it. With "
-        "`server.etcd_port`, the default is a quarter of the node's memory limit, from 64 to 512 MiB.",
+        "`server.etcd_port`, the default is [up to 512 MiB](capacity.md#memory).",
     )
     age_s: int = integer(
         600, "s", 1, 86_400 * 30,

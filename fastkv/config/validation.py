@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
+from operator import attrgetter
+from typing import Any
 
 from fastkv.config.fields import OFF
-from fastkv.config.memory_limit import usable_bytes
+from fastkv.config.memory_budget import SETTING_SHARES, MemoryBudget
 from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
@@ -16,9 +18,6 @@ ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
-ETCD_HISTORY_BYTES = 512 << 20
-HISTORY_SHARE = 4
-"""That default takes at most one part in this many of the memory."""
 ETCD_HISTORY_AGE_S = 900
 """Every five minutes, Kubernetes compacts to the revision of five minutes earlier, so it uses ten minutes."""
 MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
@@ -63,15 +62,18 @@ def fit_default_limits(config: NodeConfig, origins: Origins) -> NodeConfig:
     return dataclasses.replace(config, limits=fitted)
 
 
-def fit_default_history(config: NodeConfig, origins: Origins) -> NodeConfig:
-    """Raise the history limits that are not set if the etcd port is enabled."""
-    history = config.history
-    if config.server.etcd_port and "history.bytes" not in origins:
-        fitting_bytes = min(ETCD_HISTORY_BYTES, usable_bytes() // HISTORY_SHARE)
-        history = dataclasses.replace(history, bytes=max(history.bytes, fitting_bytes))
-    if config.server.etcd_port and "history.age_s" not in origins:
-        history = dataclasses.replace(history, age_s=ETCD_HISTORY_AGE_S)
-    return dataclasses.replace(config, history=history)
+def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
+    """Fit the sizes that are not set to the memory budget, and lengthen the history if the etcd port is enabled."""
+    budget = MemoryBudget.of(config.limits.memory_bytes)
+    defaults = {path: budget.share(fraction, attrgetter(path)(config)) for path, fraction in SETTING_SHARES.items()}
+    if config.server.etcd_port:
+        defaults |= {"history.bytes": budget.etcd_history_bytes, "history.age_s": ETCD_HISTORY_AGE_S}
+    for path, value in defaults.items():
+        if path not in origins:
+            section, _, name = path.partition(".")
+            changed: dict[str, Any] = {section: dataclasses.replace(config.section(section), **{name: value})}
+            config = dataclasses.replace(config, **changed)
+    return config
 
 
 def validate_config(config: NodeConfig, origins: Origins) -> None:

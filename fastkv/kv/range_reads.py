@@ -122,7 +122,10 @@ class RangeReader:
 class RangeReaders:
     """Opens readers of database 0, and keeps those of unfinished lists for `ttl_ticks`."""
 
-    def __init__(self, store: Store, table: Table, disk_reader: DiskReader, ttl_ticks: int) -> None:
+    def __init__(
+        self, store: Store, table: Table, disk_reader: DiskReader, ttl_ticks: int, buffer_bytes: int = MAX_IDLE_BYTES
+    ) -> None:
+        self._buffer_bytes = buffer_bytes
         self._store = store
         self._table = table
         self._disk_reader = disk_reader
@@ -136,7 +139,7 @@ class RangeReaders:
     @property
     def history_margin_bytes(self) -> int:
         """How far the history may exceed its limit now."""
-        return HISTORY_MARGIN_BYTES if self._open_count else 0
+        return min(HISTORY_MARGIN_BYTES, self._buffer_bytes) if self._open_count else 0
 
     def open(self, start: bytes, end: bytes, revision: int) -> RangeReader:
         """Return a reader of the user keys [start, end), which the caller must release. An empty `end` is unbounded.
@@ -168,7 +171,7 @@ class RangeReaders:
             self._remove(key)
         self._idle[key] = reader, self._now + self._ttl_ticks
         self._idle_bytes += reader.nbytes
-        while len(self._idle) > MAX_IDLE_READERS or self._idle_bytes > MAX_IDLE_BYTES:
+        while len(self._idle) > MAX_IDLE_READERS or self._idle_bytes > min(MAX_IDLE_BYTES, self._buffer_bytes):
             self._remove(next(iter(self._idle)))
 
     def fetch(self, span: Span, resume: Callable[[], object], fail: Callable[[int], object]) -> None:

@@ -61,11 +61,15 @@ class _OpenView:
 class ScanViews:
     """At most `limit` open views, each kept for `ttl_ticks` after its last use, with LRU eviction.
 
+    Together they keep about `limit_bytes` of memtables alive; one view may keep more.
     `renew(view)` advances an open view to the current revision; its earlier revisions stay readable.
     """
 
-    def __init__(self, *, limit: int, ttl_ticks: int, first_id: int, renew: Callable[[TableView], None]) -> None:
+    def __init__(
+        self, *, limit: int, limit_bytes: int, ttl_ticks: int, first_id: int, renew: Callable[[TableView], None]
+    ) -> None:
         self._limit = limit
+        self._limit_bytes = limit_bytes
         self._ttl_ticks = ttl_ticks
         self._next_id = first_id
         self._renew = renew
@@ -132,6 +136,13 @@ class ScanViews:
         self._current = None
         unread = [view_id for view_id, entry in self._views.items() if not entry.read]
         for view_id in unread[:-MAX_UNREAD_VIEWS]:
+            self._close(view_id)
+        held_bytes = sum(entry.view.nbytes for entry in self._views.values())
+        # Scans that have come back for more go last.
+        for view_id in sorted(self._views, key=lambda view_id: self._views[view_id].read)[:-1]:
+            if held_bytes <= self._limit_bytes:
+                return
+            held_bytes -= self._views[view_id].view.nbytes
             self._close(view_id)
 
     def tick(self, passed: int = 1) -> None:

@@ -45,6 +45,9 @@ SLOW_RETRIES = 30
 MIRROR_ROWS_PER_DELAY, MIRROR_ROW_BYTES = 1000, 4096
 """A checkpoint for the mirror waits one more delay for this many rows. A large row counts once per this many bytes."""
 
+PAGE_BYTES = 4096
+"""A checkpoint may copy a page of the store for each key that it changes."""
+
 IN_FLIGHT_MARGIN_BYTES = 128 << 20
 """More than the writes that a leader can have in flight when it starts to refuse new ones."""
 
@@ -89,6 +92,9 @@ class StateMachine:
         *,
         memtable_bytes: int,
         max_memtable_bytes: int = 0,
+        max_checkpoint_bytes: int = 1 << 62,
+        buffer_bytes: int = IN_FLIGHT_MARGIN_BYTES,
+        max_view_bytes: int = 1 << 62,
         checkpoint_log_bytes: int,
         checkpoint_age_ticks: int,
         retry_ticks: int,
@@ -105,6 +111,7 @@ class StateMachine:
     ) -> None:
         """Load the state from `store`.
 
+        `max_checkpoint_bytes` limits `unstored_bytes`, and `buffer_bytes` the margins and the idle range readers.
         With `has_mirror`, a checkpoint is due immediately, because the mirror may be missing data. A few changes
         are due after `mirror_delay_ticks`, so that readers of the mirror see them soon.
         """
@@ -127,6 +134,7 @@ class StateMachine:
             store_leased=store.leased,
             store_peek=store.peek,
             store_is_warm=store.is_warm,
+            store_measure=store.measure,
             cache_bytes=cache_bytes,
             slice_work=slice_work,
         )
@@ -141,13 +149,23 @@ class StateMachine:
         self.durable_applied_index = meta.applied_index
         """Index of the last entry in the store. Recovery needs only the log after it."""
         self.scan_views = ScanViews(
-            limit=max_views, ttl_ticks=view_ttl_ticks, first_id=first_view_id, renew=self.table.renew
+            limit=max_views,
+            limit_bytes=max_view_bytes,
+            ttl_ticks=view_ttl_ticks,
+            first_id=first_view_id,
+            renew=self.table.renew,
         )
-        self.ranges = RangeReaders(store, self.table, self.disk_reader, view_ttl_ticks)
+        self.ranges = RangeReaders(store, self.table, self.disk_reader, view_ttl_ticks, buffer_bytes)
         self.checkpoints = 0
         self.checkpoint_error: BaseException | None = None
         self._fatal: BaseException | None = None
-        self._has_mirror = self._mirror_due = has_mirror
+        self._has_mirror = self._is_requested = has_mirror
+        self._max_checkpoint_bytes = self.unstored_limit_bytes = max_checkpoint_bytes
+        """The limit on `unstored_bytes`, for the memory or the disk."""
+        self._disk_limit_bytes = 1 << 62
+        self._margin_bytes = min(buffer_bytes, IN_FLIGHT_MARGIN_BYTES)
+        self._store_bytes = self._frozen_store_bytes = 0
+        self._is_disk_short = False
         self._mirror_delay_ticks = mirror_delay_ticks
         self._log_bytes = 0
         self._age = 0
@@ -212,8 +230,8 @@ class StateMachine:
 
     @property
     def is_paused(self) -> bool:
-        """Whether further entries must wait: for the next iteration, or for a checkpoint to free memory."""
-        if self.table.needs_pause or self.memory_is_full:
+        """Whether further entries must wait: for the next iteration, or for a checkpoint to make room."""
+        if self.table.needs_pause or self.memory_is_full or self.waits_for_store:
             return True
         return self._awaits_rotation and self.checkpoint_error is None
 
@@ -317,7 +335,33 @@ class StateMachine:
     @property
     def log_limit_bytes(self) -> int:
         """The log size that triggers a checkpoint, and roughly the amount of log compacted after one."""
-        return self._scaled_limit(self._checkpoint_log_bytes)
+        return min(self._scaled_limit(self._checkpoint_log_bytes), self._disk_limit_bytes // 2)
+
+    def limit_disk(self, limit_bytes: int, store_bytes: int, *, is_short: bool) -> None:
+        """Keep `unstored_bytes` within a limit, for a store of this size. On a short disk, free pages early."""
+        self._disk_limit_bytes, self._store_bytes, self._is_disk_short = limit_bytes, store_bytes, is_short
+        self.unstored_limit_bytes = min(limit_bytes, self._max_checkpoint_bytes)
+
+    @property
+    def _active_store_bytes(self) -> int:
+        """The most that a checkpoint of the active memtable adds to the store. New pages may be half full."""
+        count = self.table.active_count
+        return 2 * self.table.active_bytes + min(count * PAGE_BYTES, self._store_bytes) if count else 0
+
+    @property
+    def unstored_bytes(self) -> int:
+        """The most that the changes in memory add to the store."""
+        return self._frozen_store_bytes + self._active_store_bytes
+
+    @property
+    def waits_for_store(self) -> bool:
+        """Whether more changes might not fit the disk or the memory. If a checkpoint fails, waiting would not help."""
+        return self.unstored_bytes > self.unstored_limit_bytes and self.checkpoint_error is None
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether writes should wait for a checkpoint."""
+        return self.over_limit or self.waits_for_store
 
     @property
     def over_limit(self) -> bool:
@@ -331,7 +375,7 @@ class StateMachine:
         A leader that is `over_limit` refuses writes, but a follower keeps receiving entries if only its own checkpoints
         fail.
         """
-        return self.table.active_bytes > HARD_LIMIT * self._scaled_limit(self._memtable_bytes) + IN_FLIGHT_MARGIN_BYTES
+        return self.table.active_bytes > HARD_LIMIT * self._scaled_limit(self._memtable_bytes) + self._margin_bytes
 
     @property
     def store_away(self) -> str:
@@ -359,11 +403,12 @@ class StateMachine:
             return False            # the last checkpoint is still being copied into the cache
         if self.applied_index == self.durable_applied_index:
             # An empty checkpoint compares the mirror with the store, in case it was restored to an older state.
-            return self._mirror_due or (self._has_mirror and self._writing_ticks >= self._checkpoint_age_ticks)
+            return self._is_requested or (self._has_mirror and self._writing_ticks >= self._checkpoint_age_ticks)
         return (
             bool(self._waiters)
-            or self._mirror_due
+            or self._is_requested
             or self.table.active_bytes >= self._due_bytes
+            or self._active_store_bytes >= self.unstored_limit_bytes // 2
             or self._log_bytes >= self.log_limit_bytes
             or self._age >= self._checkpoint_age_ticks
             or (self._has_mirror and self._age >= self._mirror_age_ticks)
@@ -416,10 +461,11 @@ class StateMachine:
                 self.state_hash,
                 self.membership,
             )
+            self._frozen_store_bytes = self._active_store_bytes
             self._frozen = Checkpoint(self.table.rotate(), self.table.take_system_changes(), meta, self._fullness)
             self.scan_views.on_memtable_rotated()
             self._log_bytes = self._age = 0
-            self._mirror_due = self._awaits_rotation = False
+            self._is_requested = self._awaits_rotation = False
         self._writing, self._writing_ticks = True, 0
         self._store.checkpoint(self._frozen.changes, self._frozen.meta, self._checkpoint_done)
 
@@ -430,7 +476,9 @@ class StateMachine:
         share the next.
         """
         budget_bytes = HARD_LIMIT * self._scaled_limit(self._memtable_bytes) - self._memtable_bytes
-        return 1 if self._waiters else self.table.active_bytes / budget_bytes
+        if self._waiters or self._is_disk_short:
+            return 1
+        return max(self.table.active_bytes / budget_bytes, 2 * self._active_store_bytes / self.unstored_limit_bytes)
 
     def _checkpoint_done(self, error: BaseException | None) -> None:
         assert self._frozen is not None
@@ -438,7 +486,9 @@ class StateMachine:
         self.checkpoint_error = error
         if error is None:
             self.durable_applied_index = self._frozen.meta.applied_index
-            self._frozen = None
+            # The pages that a commit frees can be reused only after the next one.
+            self._is_requested = self._is_disk_short and self._frozen_store_bytes > 0
+            self._frozen, self._frozen_store_bytes = None, 0
             self.table.flushed()
             self.checkpoints += 1
             self._notify_waiters(None)
@@ -475,8 +525,8 @@ class StateMachine:
         self.checkpoint_error = None
         self._frozen = None
         self.ticket, self._awaits_rotation = 0, False
-        self._mirror_due = self._has_mirror
-        self._log_bytes = self._age = self._retry_in = 0
+        self._is_requested = self._has_mirror
+        self._log_bytes = self._age = self._retry_in = self._frozen_store_bytes = 0
         self._notify_waiters(None)
 
     def close(self) -> None:

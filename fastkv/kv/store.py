@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:  # a client-only installation imports this module to save backups
     from fastkv._core.state.store_lookup import Span
+    from fastkv._core.state.usage import Usage
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,12 +47,20 @@ class StoreFull(Exception):
     """There is no space for a checkpoint. Nothing was changed, and a retry may succeed."""
 
 
+class DiskFull(StoreFull):
+    """The file system has refused the checkpoint for lack of space."""
+
+
 class StorePinned(StoreFull):
     """There is no space for a checkpoint until the open views are closed."""
 
 
 class StoreUnavailable(StoreFull):
     """The checkpoint mirror is unreachable or refuses the write."""
+
+
+class SnapshotGone(Exception):
+    """The store has ended a snapshot that was being read."""
 
 
 class SnapshotRefused(ValueError):
@@ -78,7 +87,7 @@ class Snapshot(Protocol):
     def info(self) -> SnapshotInfo: ...
 
     def read(self, offset: int, nbytes: int) -> bytes:
-        """Read `nbytes` at `offset`. Returns fewer only at the end of the snapshot."""
+        """Read `nbytes` at `offset`. Returns fewer only at the end of the snapshot. May raise SnapshotGone."""
 
     def close(self) -> None:
         """Close the snapshot."""
@@ -165,6 +174,9 @@ class Store(Protocol):
 
     def leased(self) -> Iterable[tuple[bytes, int]]:
         """Return (key, lease field) for every key with a lease or a deadline."""
+
+    def measure(self, usage: Usage) -> None:
+        """Add every record to `usage`."""
 
     def view(self) -> StoreView:
         """Open a view of the store's current content."""

@@ -309,7 +309,7 @@ def parse_change(request: Request) -> Change:
         if not (moved.raft or moved.http):
             raise ValueError('at least one of "raft" and "http" is required, as host:port')
         return moved
-    raise ValueError('"do" must be members, add, promote, remove, update, rules or transfer')
+    raise ValueError('"do" must be members, add, promote, remove, update, rules, transfer, quotas, quota or defrag')
 
 
 def _address(request: Request, name: str) -> str:

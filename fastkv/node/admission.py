@@ -1,50 +1,141 @@
-"""Admission control: a node rejects writes while its disk is full, and all requests while its state may be corrupt."""
+"""Admission control: which requests a node rejects because a disk is full, or because its state may be corrupt.
+
+On a full disk (`disk_budget`), a node rejects the writes that add data. So does every node while the leader's disk is
+full, while no majority has room, or while the data has outgrown a voter's disk: that voter would soon be unable to take
+even the deletions. All writes are rejected only if the log or the memory can take nothing more.
+"""
 
 from __future__ import annotations
 
+import logging
+import sys
+from typing import Final
+
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.redis.growth import DiskState, GrowthLimiter
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreUnavailable
+from fastkv.node.disk_budget import DiskBudget
+from fastkv.node.gossip import Gossip
 from fastkv.node.hash_check import HashChecker
 from fastkv.node.write_path import WritePath
+from fastkv.raft import Raft, quorum
 from fastkv.storage.interfaces import LogStore
+
+log = logging.getLogger(__name__)
+
+MIN_LOG_BYTES: Final = 256 << 10
+"""With less room in the log, even deletions are rejected."""
+FULL: Final = int(DiskState.DISK_FULL)
+EXHAUSTED: Final = int(DiskState.DISK_EXHAUSTED)
 
 
 class AdmissionControl:
-    """Sets the status with which the ingress rejects requests, and clears it when the cause is gone."""
+    """Sets the statuses with which requests are rejected, and clears them when the cause is gone."""
 
     def __init__(
-        self, ingress: Ingress, machine: StateMachine, log: LogStore, writes: WritePath, hash_checker: HashChecker
+        self,
+        raft: Raft,
+        ingress: Ingress,
+        limiter: GrowthLimiter,
+        machine: StateMachine,
+        log: LogStore,
+        *,
+        budget: DiskBudget,
+        writes: WritePath,
+        hash_checker: HashChecker,
+        gossip: Gossip,
     ) -> None:
-        self._ingress = ingress
-        self._machine = machine
-        self._log = log
-        self._writes = writes
-        self._hash_checker = hash_checker
-        self._last_alarm = ""
+        self._raft, self._ingress, self._limiter, self._machine, self._log = raft, ingress, limiter, machine, log
+        self._budget, self._writes, self._hash_checker, self._gossip = budget, writes, hash_checker, gossip
+        self._last_alarm = self._logged = ""
+        self.disk_state = 0
+        """The `DiskState` of this node."""
+        self.needs_pause = False
+        """Whether writes should wait until this node has shortened its log, so that its disk does not fill."""
+        self.others_have_room = True
+        """Whether the cluster could take more data under a leader with room."""
+        self._full_peers: list[str] = []
 
     @property
     def disk_full(self) -> bool:
-        """Whether writes are rejected because the disk is full."""
-        return self._ingress.refuse_writes == Status.NO_SPACE
+        """Whether this node's own disk is full."""
+        return self.disk_state >= FULL
 
-    def check_alarm(self) -> None:
+    @property
+    def problem(self) -> str:
+        """Why writes are rejected for lack of disk space, and what to do; empty if they are not."""
+        if self._ingress.refuse_writes == Status.NO_SPACE:
+            return "the disk is full, and its reserve is used up: all writes are refused until space is freed on it"
+        if self.disk_full:
+            return (
+                f"the disk is full except for its reserve of {self._budget.reserve_bytes >> 20} MiB: writes that add "
+                "data are refused; delete data, or free space on the disk"
+            )
+        if self._writes.refuses_growth:
+            return (
+                f"the disk is full on {' and '.join(self._full_peers)}: writes that add data are refused; delete data, "
+                "or free space there"
+            )
+        return ""
+
+    def check_alarm(self, now: int) -> None:
         """Update the admission state if the alarm was raised or cleared. Called on each pump."""
+        self._budget.measure(now)
         if self._hash_checker.alarm != self._last_alarm:
-            self.update()
+            self.update(now)
 
-    def update(self) -> None:
+    def update(self, now: int) -> None:
         """Recompute which requests are rejected, and with which status. Called each tick."""
-        ingress, machine = self._ingress, self._machine
+        ingress, machine, budget = self._ingress, self._machine, self._budget
         if ingress.refuse_writes == Status.SHUTTING_DOWN:
             return
+        budget.update(now)
         error = machine.checkpoint_error
         if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreUnavailable):
             self._log.shrink()
-        full = (machine.over_limit and store_full) or not self._log.has_space(ingress.open_limit_bytes)
+        is_stuck = (machine.over_limit and store_full) or not self._log.has_space(MIN_LOG_BYTES)
         self._last_alarm = self._hash_checker.alarm
         ingress.refuse_reads = Status.CORRUPT_STATE if self._last_alarm else Status.OK
-        if refuse := ingress.refuse_reads or (Status.NO_SPACE if full else Status.OK):
+        if refuse := ingress.refuse_reads or (Status.NO_SPACE if is_stuck else Status.OK):
             self._writes.refuse_waiting(refuse)
         ingress.refuse_writes = refuse
+        own_state = EXHAUSTED if is_stuck else budget.state
+        if own_state != self.disk_state and max(own_state, self.disk_state) >= FULL:
+            self._gossip.broadcast_soon()
+        self.disk_state = own_state
+        raft = self._raft
+        has_backlog = machine.writing or machine.applied_index < raft.commit_index or raft.has_lagging_follower
+        if self.needs_pause != (budget.is_log_long and has_backlog):
+            self.needs_pause = not self.needs_pause
+            self._gossip.broadcast_soon()
+        self._limit_growth(max(own_state, self._cluster_state(now)))
+
+    def _cluster_state(self, now: int) -> int:
+        """Return the worst state among the leader, the best majority, and the voters that the data has outgrown."""
+        raft, membership = self._raft, self._raft.membership
+        statuses = self._gossip.recent_statuses(now)
+        states = {peer: status.disk_state for peer, status in statuses.items() if membership.votes(peer)}
+        self._full_peers = [peer for peer, state in states.items() if state >= FULL]
+        outgrown = [FULL for peer in self._full_peers if statuses[peer].is_mostly_store]
+        if self.disk_full and self._budget.is_mostly_store and membership.votes(raft.node_id):
+            outgrown.append(FULL)
+        self._writes.is_paused = self.needs_pause or any(statuses[peer].needs_pause for peer in states)
+        states[raft.node_id] = self.disk_state
+        worst = max(states.values())
+        if worst and membership.voters:
+            room = {voter: EXHAUSTED - states.get(voter, worst) for voter in (*membership.voters, *membership.outgoing)}
+            worst = max([EXHAUSTED - quorum.reached(membership.voters, room, membership.outgoing), *outgrown])
+        self.others_have_room = worst < FULL
+        return max(worst, states.get(raft.leader, 0))
+
+    def _limit_growth(self, state: int) -> None:
+        budget = self._budget
+        self._limiter.disk, self._limiter.disk_room_bytes = state, min(budget.usage.available_bytes // 3, sys.maxsize)
+        self._writes.refuses_growth = state >= FULL
+        self._writes.in_flight_limit_bytes = in_flight_bytes = self._machine.unstored_limit_bytes // 2
+        self._ingress.growth_limit_bytes = 0 if state >= FULL else in_flight_bytes
+        if (state >= FULL or self._logged) and (problem := self.problem) != self._logged:
+            self._logged = problem
+            log.warning("%s", problem or "the disk has room again: writes have resumed")

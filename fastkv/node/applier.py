@@ -63,3 +63,4 @@ class Applier:
                 self._auth_version = machine.table.auth.version
                 self._on_auth_change()
             self._raft.applied(machine.applied_index)
+        self._raft.apply_paused = bool(committed)       # a backlog stays in the log, which can keep it on disk

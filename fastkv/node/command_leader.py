@@ -85,7 +85,7 @@ class CommandLeader:
         self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
         self._commands, self._ingress, self._engine = commands, commands.ingress, commands.engine
         self._time, self._guard, self._writes, self._gossip = time, guard, writes, gossip
-        self._table = machine.table
+        self._table, self._quotas = machine.table, machine.table.quotas
         self._engine.set_clock(time.next_unique_us)
         self._executor = Executor(self._engine, parameters.command_slice_bytes)
         self._origins: dict[int, _Origin] = {}
@@ -100,8 +100,8 @@ class CommandLeader:
 
     @property
     def busy(self) -> bool:
-        """Whether commands or garbage wait to be processed."""
-        return self._term > 0 and (self._executor.has_jobs or self._has_garbage)
+        """Whether commands, evictions or garbage wait to be processed."""
+        return self._term > 0 and (self._executor.has_jobs or self._has_garbage or self._quotas.needs_eviction)
 
     @property
     def _has_garbage(self) -> bool:
@@ -212,13 +212,13 @@ class CommandLeader:
             self._writes.release()
         elif machine.applied_index < raft.log.last_index:
             # Garbage waits for a pause in the other writes, but not for ever.
-            has_commands = has_open_batch or executor.has_jobs
+            has_commands = has_open_batch or executor.has_jobs or self._quotas.needs_eviction
             self._writes.held = has_commands or now - self._ran_at > self._parameters.status_ticks
         elif self._commands.has_served_long_read:       # BUSY covers one long request, but not two in a row
             self._writes.held = True
             self._ingress.request_wake()
         else:
-            if not machine.over_limit:
+            if not self._writes.is_behind:
                 self._execute(now)
             self._writes.release()
 
@@ -301,7 +301,7 @@ class CommandLeader:
     def _max_wait_ticks(self) -> int:
         """How long queued jobs wait. They are refused before their nodes would report an unknown outcome."""
         parameters = self._parameters
-        if self._machine.over_limit:        # like other writes; see `write_path`
+        if self._machine.over_limit:      # like other writes; see `write_path`
             return min(parameters.leader_wait_ticks, parameters.request_timeout_ticks) // 2
         return parameters.request_timeout_ticks // 2
 

@@ -9,8 +9,8 @@ has had entries that the leader's disk lacks. If all disks are slow, as on one l
 better, and leadership stays. After a transfer caused by a slow disk, the next leader tolerates more lag. Otherwise a
 load that slows one disk after another would move leadership repeatedly.
 
-A leader with a full disk rejects all writes, so it transfers leadership to a member with free space. If there is none,
-it remains the leader and serves reads.
+A leader with a full disk rejects the writes that add data, so it transfers leadership if that would help. Otherwise it
+remains the leader, and serves reads and deletions.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ import orjson
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.redis.growth import DiskState
 from fastkv.node.hash_check import HashChecker
 from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft
@@ -57,9 +58,11 @@ class Gossip:
         now: int,
         *,
         disks: Mapping[str, int],
-        has_space: bool,
+        disk_state: int,
         time: tuple[int, int],
         clocks: ClockReading | None = None,
+        is_mostly_store: bool = False,
+        needs_pause: bool = False,
     ) -> None:
         """Send this node's status to all peers, and compare the state hashes."""
         raft = self._raft
@@ -80,7 +83,10 @@ class Gossip:
             "http": self._parameters.http_address,
             "hashes": points[-MAX_HASH_POINTS:],
             "disks": disks,
-            "room": has_space,
+            "room": disk_state < DiskState.DISK_FULL,
+            "disk_state": int(disk_state),
+            "mostly_store": is_mostly_store,
+            "pause": needs_pause,
             "time": time,
             "clocks": None if clocks is None else list(clocks),
             "protocol": self._parameters.protocol_version,
@@ -117,6 +123,9 @@ class Gossip:
                 _parse_time(fields.get("time")),
                 {str(peer): str(address) for peer, address in fields.get("reached", {}).items()},
                 _parse_clocks(fields.get("clocks")),
+                int(fields.get("disk_state", DiskState.DISK_EXHAUSTED if fields.get("room") is False else 0)),
+                fields.get("mostly_store") is True,
+                fields.get("pause") is True,
             )
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:

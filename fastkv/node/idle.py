@@ -60,11 +60,14 @@ class IdleTracker:
             return False
         return passed >= self.maintenance_ticks()
 
-    def maintenance_done(self) -> None:
-        """Record a maintenance run. If nothing changed since the previous run, the next one can wait."""
+    def maintenance_done(self, *, is_awaited: bool = False) -> None:
+        """Record a maintenance run. If nothing changed since the previous run, the next one can wait.
+
+        With `is_awaited`, other nodes wait for a change that only maintenance notices.
+        """
         state = self._raft.commit_index, self._machine.durable_applied_index
         version_current = self._raft.membership.version >= self._parameters.protocol_version   # or an update is pending
-        self._settled = state == self._state and version_current and not self._machine.writing
+        self._settled = state == self._state and version_current and not self._machine.writing and not is_awaited
         self._state = state
 
     @property

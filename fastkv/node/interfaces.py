@@ -113,6 +113,10 @@ class NodeParameters:
     """No further Redis request joins an entry of this size. Twice this and `command_limit_bytes` must fit a frame."""
     client_reply_bytes: int = 32 << 20
     """Pipelined Redis commands are refused once the replies to a client within one batch exceed this."""
+    reserve_bytes: int = 0
+    """The disk space that is kept for deletions; 0 for a default that depends on the disk. See `disk_budget`."""
+    recency_bytes: int = 64 << 20
+    """The maximum memory for the read times of LRU eviction."""
     databases: int = 16
     """Clients may use the databases with lower numbers."""
     watch_unread_bytes: int = 1 << 20
@@ -149,7 +153,7 @@ class PeerStatus:
     disks: dict[str, int]
     """The members' disk IDs in the membership that the peer has applied."""
     has_space: bool
-    """Whether the peer's disk has free space."""
+    """Whether the peer's disk has room for more data."""
     protocol: int = 1
     """The newest protocol version that the peer supports."""
     release: str = ""
@@ -162,3 +166,9 @@ class PeerStatus:
     """The address of each node to which the peer has a link."""
     clocks: ClockReading | None = None
     """None if the peer runs an older release."""
+    disk_state: int = 0
+    """The peer's `DiskState`."""
+    is_mostly_store: bool = False
+    """Whether the peer's store takes most of its disk."""
+    needs_pause: bool = False
+    """Whether the peer's log is outgrowing its disk, because it applies entries more slowly than they arrive."""

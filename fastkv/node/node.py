@@ -33,6 +33,7 @@ from fastkv.node.batching import WriteBatcher
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.command_leader import CommandLeader
 from fastkv.node.command_path import CommandPath
+from fastkv.node.disk_budget import DiskBudget
 from fastkv.node.eligibility import LeaderEligibility
 from fastkv.node.gossip import Gossip
 from fastkv.node.hash_check import HashChecker
@@ -43,6 +44,7 @@ from fastkv.node.persistence import Persistence
 from fastkv.node.pop_recovery import PopRecovery
 from fastkv.node.raft_io import RaftReceiver, RaftSender
 from fastkv.node.reads import ReadPath
+from fastkv.node.recent_reads import RecentReads
 from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.node.snapshots import SnapshotFetcher, SnapshotServer
 from fastkv.node.staleness import StalenessTracker
@@ -52,7 +54,7 @@ from fastkv.node.watches import WatchRegistry
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.raft_log_types import Segment
-from fastkv.storage.interfaces import LogStore
+from fastkv.storage.interfaces import Disk, LogStore
 from fastkv.wire.commands import decode_execute
 from fastkv.wire.peer import decode_append, decode_forward, decode_raft
 
@@ -87,6 +89,7 @@ class Node:
         clock: Callable[[], int],
         wall_ms: Callable[[], int] = lambda: 1,
         lag_record: LagRecord | None = None,
+        disk: Disk | None = None,
         count_time: Callable[[], None] = lambda: None,
         on_members: Callable[[Addresses], None] = lambda addresses: None,
         on_removed: Callable[[str], None] = lambda text: None,
@@ -170,7 +173,14 @@ class Node:
             raft, machine, store, log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
         )
         self._receiver = RaftReceiver(raft, log, self._members, self._installer, self._staleness)
-        self._admission = AdmissionControl(self.ingress, machine, log, self._writes, self._hash_checker)
+        self.disk_budget = DiskBudget(
+            disk, machine, log, reserve_bytes=parameters.reserve_bytes, interval_ticks=parameters.status_ticks
+        )
+        self._admission = AdmissionControl(
+            raft, self.ingress, engine.limiter, machine, log,
+            budget=self.disk_budget, writes=self._writes, hash_checker=self._hash_checker, gossip=self._gossip,
+        )  # fmt: skip
+        self._recent_reads = RecentReads(raft, machine, transport, parameters.recency_bytes)
         self.idle = IdleTracker(
             parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installer,
             self._eligibility, self.commands,
@@ -179,11 +189,11 @@ class Node:
             parameters, raft, machine, log, self.ingress,
             gossip=self._gossip, members=self._members, versions=self.versions, writes=self._writes,
             hash_checker=self._hash_checker, snapshots=self._snapshots, fetch=self._fetch, installer=self._installer,
-            time=self.time, watches=self.watches, commands=self.commands,
+            time=self.time, watches=self.watches, commands=self.commands, admission=self._admission,
         )  # fmt: skip
         if raft.restoring:
             self._hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
-            self._admission.update()
+        self._admission.update(self.now)
 
     # -- events --------------------------------------------------------------------------------------------------------
 
@@ -210,7 +220,7 @@ class Node:
         self._persistence.release()
         self.machine.tick(passed)
         self._checkpoint_due = self.machine.checkpoint_due
-        raft.apply_paused = self.machine.memory_is_full
+        raft.apply_paused = bool(self._applier.committed)
         self.time.tick(self.now)
         self.watches.tick(passed, has_leader=bool(self.leadership.leader))
         self._writes.expire(self.now)
@@ -222,14 +232,15 @@ class Node:
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
-        self._installer.trim()
+        self._installer.trim(self.disk_budget.limit_bytes, is_full=self.disk_full)
         if raft.log.nbytes_in_memory > self.parameters.log_memory_bytes:
-            raft.log.evict(raft.log.last_index if raft.apply_paused else raft.applied_index)
-        self._admission.update()
-        if self._admission.disk_full:
+            raft.log.evict(raft.commit_index if raft.apply_paused else raft.applied_index)
+        self._admission.update(self.now)
+        self._recent_reads.send(self.now)
+        if self._admission.disk_full and self._admission.others_have_room:
             self._eligibility.on_disk_full(self.now, self._gossip.peers_with_space(raft.peers, self.now))
         self._broadcast_status()
-        self.idle.maintenance_done()
+        self.idle.maintenance_done(is_awaited=self._admission.needs_pause)
         if self.now // self.parameters.member_update_ticks != before // self.parameters.member_update_ticks:
             self._member_updater.propose_updates(self.now)
             self._wake()
@@ -246,6 +257,12 @@ class Node:
         self.transport.flush()
         self._poll_commit()
         if self._checkpoint_due or self._installer.busy or self._needs_pump():
+            self._wake()
+
+    def disk_measured(self) -> None:
+        """Act on a new measurement of the disk without waiting for the next maintenance, if the disk is filling."""
+        if self.disk_budget.has_news:
+            self._admission.update(self.now)
             self._wake()
 
     def _poll_commit(self) -> None:
@@ -280,6 +297,10 @@ class Node:
             status = self._gossip.handle_status(node_id, body, self.now)
             if status.time is not None:
                 self.time.handle_status(node_id, status.time, status.clocks)
+            if status.disk_state or self._writes.refuses_growth or self._writes.is_paused:
+                self._admission.update(self.now)
+        elif opcode == Opcode.RECENT_READS:
+            self._recent_reads.receive(body)
         elif opcode == Opcode.SNAPSHOT_ASK:
             if not self.alarm:
                 self._snapshots.handle_request(node_id, body)
@@ -369,7 +390,7 @@ class Node:
         raft = self.raft
         self._staleness.read_clock()
         self._persistence.release()
-        self._admission.check_alarm()
+        self._admission.check_alarm(self.now)
         if not self.batcher.should_delay(self.now):
             self._take_requests()
         if self._applier.committed:
@@ -404,6 +425,7 @@ class Node:
         if self._admin.busy:
             self._admin.poll()
         self.watches.advance()
+        self._recent_reads.send(self.now)
         more_work = self.machine.end_iteration() or more_work
         self._broadcast_status()
         more_work = self.time.expire_due() or self.watches.has_backlog or more_work
@@ -488,6 +510,11 @@ class Node:
         return self._hash_checker.alarm
 
     @property
+    def disk_full(self) -> bool:
+        """Whether this node's disk has no room for more data."""
+        return self._admission.disk_full
+
+    @property
     def leader(self) -> str:
         """The ID of the known leader; empty if there is none."""
         return self.raft.leader
@@ -519,6 +546,8 @@ class Node:
 
     def _broadcast_status(self) -> None:
         if self._gossip.is_due(self.now):
-            has_space = not self._admission.disk_full
-            time, clocks = self.time.time_and_term(), self.time.read_clocks()
-            self._gossip.broadcast(self.now, disks=self._members.disks, has_space=has_space, time=time, clocks=clocks)
+            state, time, clocks = self._admission.disk_state, self.time.time_and_term(), self.time.read_clocks()
+            self._gossip.broadcast(
+                self.now, disks=self._members.disks, disk_state=state, time=time, clocks=clocks,
+                is_mostly_store=self.disk_budget.is_mostly_store, needs_pause=self._admission.needs_pause,
+            )  # fmt: skip

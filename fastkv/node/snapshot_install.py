@@ -98,8 +98,8 @@ class SnapshotInstaller:
         self.count += 1
         self._on_installed()
 
-    def trim(self) -> None:
-        """Evict and compact the entries that no member needs."""
+    def trim(self, limit_bytes: int, *, is_full: bool) -> None:
+        """Evict and compact the entries that no member needs. `limit_bytes` is what the disk can keep for them."""
         if self.restarting:
             return
         raft, log, durable = self._raft, self._log, self._machine.durable_applied_index
@@ -107,9 +107,9 @@ class SnapshotInstaller:
         if durable <= raft.log.base_index:
             return
         if raft.low_water < durable:
-            kept = self._keep_bytes
-            if raft.has_lagging_follower and log.has_space(0):
-                kept = max(LAGGING_MEMBER_FACTOR * kept, STORE_FACTOR * self._store.bytes_on_disk)
+            kept = min(self._keep_bytes, limit_bytes)
+            if raft.has_lagging_follower and not is_full:       # on a short disk, the writers wait instead
+                kept = max(LAGGING_MEMBER_FACTOR * self._keep_bytes, STORE_FACTOR * self._store.bytes_on_disk)
             durable = min(durable, max(raft.low_water, log.retention_index(kept)))
         log.compact(durable)
         base_index = log.first_index - 1

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
 from fastkv.errors import DamagedStore
-from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotInfo, SnapshotRefused, Store, StoreFull
+from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, Store, StoreFull
 from fastkv.node.interfaces import NodeParameters
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.peer import (
@@ -90,7 +90,12 @@ class SnapshotServer:
 
     def _serve(self, node_id: str, snapshot: Snapshot, request: SnapshotRequest) -> None:
         info = snapshot.info
-        data = snapshot.read(request.offset, min(request.nbytes, self._chunk_bytes))
+        try:
+            data = snapshot.read(request.offset, min(request.nbytes, self._chunk_bytes))
+        except SnapshotGone:
+            self.close()
+            self._send(node_id, encode_no_snapshot(Status.KEY_NOT_FOUND))
+            return
         chunk = SnapshotChunk(
             info.applied_index, info.applied_term, info.nbytes, info.checksum, info.kind, request.offset, data
         )

@@ -13,6 +13,7 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
+from fastkv.node.admission import EXHAUSTED, MIN_LOG_BYTES, AdmissionControl
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.command_path import CommandPath
 from fastkv.node.eligibility import reason_name
@@ -65,7 +66,13 @@ class NodeStatus:
     applied_index: int
     log_bytes: int
     log_has_space: bool
-    """Whether the disk has space for all writes that clients may send in one event-loop iteration."""
+    """Whether the log can take further entries, at least deletions."""
+    disk_full: bool = False
+    """Whether this node's disk has no room for more data."""
+    disk_exhausted: bool = False
+    """Whether its reserve is used up too."""
+    disk_problem: str = ""
+    """Why this node refuses writes for lack of space, on its own disk or on others; empty if it does not."""
 
     revision: int
     keys: int
@@ -74,6 +81,16 @@ class NodeStatus:
     """The number of keys in each database that has any, including those beyond `database_limit`."""
     database_limit: int
     """Clients of this node may use the databases with lower numbers."""
+    live_bytes: Mapping[int, int] = field(default_factory=dict)
+    """The size of the keys and values of each database that has any."""
+    garbage_bytes: int = 0
+    """The pages of deleted collections that await deletion."""
+    quotas: Mapping[int, tuple[int, str]] = field(default_factory=dict)
+    """The quota in bytes or 0, and the eviction policy, of each database with a setting and of `quotas.CLUSTER`."""
+    full_scopes: tuple[int, ...] = ()
+    """Those whose quota has been reached."""
+    keys_evicted: Mapping[int, int] = field(default_factory=dict)
+    """The evictions that this node has applied, by database."""
     state_hash: int
     store_keeps_up: bool
     """Whether checkpoints are written as fast as the state changes."""
@@ -141,6 +158,7 @@ class StatusBuilder:
         snapshots: SnapshotServer,
         fetch: SnapshotFetcher,
         installer: SnapshotInstaller,
+        admission: AdmissionControl,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -158,11 +176,13 @@ class StatusBuilder:
         self._snapshots = snapshots
         self._fetch = fetch
         self._installer = installer
+        self._admission = admission
 
     def build(self, now: int) -> NodeStatus:
         """Return the status at tick `now`."""
         raft, machine, log, fetch = self._raft, self._machine, self._log, self._fetch
         leases, history = machine.table.leases, machine.table.history
+        usage, quotas = machine.table.usage, machine.table.quotas
         peers = self._gossip.recent_statuses(now)
         here, total = fetch.progress
         return NodeStatus(
@@ -186,11 +206,19 @@ class StatusBuilder:
             commit_index=raft.commit_index,
             applied_index=raft.applied_index,
             log_bytes=log.bytes_on_disk,
-            log_has_space=log.has_space(self._ingress.open_limit_bytes),
+            log_has_space=log.has_space(MIN_LOG_BYTES),
+            disk_full=self._admission.disk_full,
+            disk_exhausted=self._admission.disk_state >= EXHAUSTED,
+            disk_problem=self._admission.problem,
             revision=machine.revision,
             keys=machine.table.user_key_count,
             databases=machine.table.keys_by_db,
             database_limit=self._parameters.databases,
+            live_bytes=usage.bytes_by_db,
+            garbage_bytes=usage.garbage_bytes,
+            quotas=quotas.settings,
+            full_scopes=tuple(quotas.full_scopes),
+            keys_evicted=quotas.evicted_by_db,
             state_hash=machine.state_hash,
             store_keeps_up=not machine.over_limit,
             store_away=machine.store_away,

@@ -15,6 +15,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
+from fastkv._core.log.txn_codec import may_add_data
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.cluster_time import ClusterTime
@@ -60,6 +61,12 @@ class WritePath:
         """The cluster's protocol version."""
         self.held = False
         """Whether the leader holds writes back, because Redis commands wait for the log to be applied."""
+        self.refuses_growth = False
+        """Whether the leader refuses the batches that may add data, because a disk is full."""
+        self.is_paused = False
+        """Whether the leader lets writes wait, because a voter has no room for a longer log."""
+        self.in_flight_limit_bytes = 1 << 62
+        """Writes wait while the leader has more uncommitted bytes, which might not fit the disk or the memory."""
         self.failed = 0
         """The number of writes that were rejected, or that failed with an unknown outcome."""
 
@@ -73,11 +80,19 @@ class WritePath:
         waiting = sum(waiting.batch.count for waiting in self._waiting)
         return self._proposals.entries(self._raft.applied_index) + self._forwards.entries + waiting
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether writes wait for a store or a disk."""
+        state = self._raft.leader_state
+        if state is not None and (self.is_paused or state.uncommitted.nbytes > self.in_flight_limit_bytes):
+            return True
+        return self._machine.is_behind
+
     # -- routing -------------------------------------------------------------------------------------------------------
 
     def submit(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
         """Accept a batch from local clients. It waits until the cluster reaches protocol `version`."""
-        if self._waiting and self._raft.leader and not self._machine.over_limit and not self.held:
+        if self._waiting and self._raft.leader and not self.is_behind and not self.held:
             self._route_waiting()       # queued batches go first
         arrived = self._new_waiting_batch(batch, waiters, now)
         arrived.version, arrived.stamp = version, self._guard.stamp
@@ -89,13 +104,15 @@ class WritePath:
 
     def _route(self, waiting: WaitingBatch) -> None:
         """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
-        raft, behind = self._raft, self._machine.over_limit
+        raft, behind = self._raft, self.is_behind
         is_leader = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
         early = waiting.version > self.version or (is_leader and self.held)
         early = early or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
         early = early or (is_leader and waiting.stamp > 0 and not self._guard.is_settled)
-        if is_leader and not behind and not early and not self._guard.accepts(waiting.stamp):
+        if is_leader and self.refuses_growth and may_add_data(waiting.batch):
+            self._fail(waiting.batch, waiting.waiters, Status.NO_SPACE)     # accepted before its node knew
+        elif is_leader and not behind and not early and not self._guard.accepts(waiting.stamp):
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
         elif is_leader and not behind and not early:
             self._propose(waiting.batch, waiting.waiters, waiting.deadline)
@@ -239,15 +256,21 @@ class WritePath:
         if self._waiting and leader:
             self._route_waiting()       # a link, the protocol version or cluster time may now be available
         if self._waiting:
-            behind = self._machine.over_limit
+            behind = self.is_behind
             # Wait half as long if the store is lagging: otherwise clients would try another node, which would not help.
             until = now + self._parameters.leader_wait_ticks // 2 if behind else now
             status = Status.OVERLOADED if behind else Status.NO_LEADER
-            for waiting in self._waiting:
-                if until >= min(waiting.leader_deadline, waiting.deadline):
+            # Writes that are only paced wait as long as they can, but fail before a forwarding node gives up on them.
+            is_paced = behind and self._raft.role == LEADER and not self._machine.over_limit
+            paced_until = now + self._parameters.request_timeout_ticks // 5
+            queued, self._waiting = self._waiting, deque()
+            for waiting in queued:
+                deadline = waiting.deadline
+                if paced_until < deadline if is_paced else until < min(waiting.leader_deadline, deadline):
+                    self._waiting.append(waiting)
+                else:
                     early = leader and waiting.version > self.version
                     self._fail(waiting.batch, waiting.waiters, Status.UNSUPPORTED if early else status)
-            self._waiting = deque(w for w in self._waiting if until < min(w.leader_deadline, w.deadline))
             self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
 
     def refuse_waiting(self, status: int) -> None:

@@ -16,9 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from fastkv._core.codes import MAX_BYTES_PER_ENTRY
 from fastkv.config import OFF, NodeConfig
-from fastkv.config.memory_limit import usable_bytes
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
 from fastkv.node.members import initial_membership
@@ -27,6 +26,7 @@ from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
+from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.time_lag import LagFile
@@ -41,8 +41,13 @@ IDLE_MS = 500
 """The interval at which an idle node runs its maintenance."""
 MIRROR_DELAY_MS = 500
 """How long a lightly loaded node batches changes before it writes them to PostgreSQL."""
-MEMTABLE_SHARE, CACHE_SHARE, PREV_VALUES_SHARE = 20, 8, 16
-"""Each memtable may use 1/20 of the memory, the cache 1/8, and the previous values of one entry 1/16."""
+
+FIRST_SEGMENT_BYTES = 4 << 20
+"""The size of the log's segments while it is not busy."""
+RECOVERED_LOG_BYTES = 64 << 20
+"""How much of the log a starting node reads into memory."""
+SEGMENT_SHARE = 8
+"""A larger segment takes at most this fraction of the free disk space."""
 
 MAX_DISK_LAG_MS = 750
 """How long a leader's disk may lag behind its followers before it transfers leadership.
@@ -88,6 +93,7 @@ class NodeBuilder:
         self._directory = directory
         self._tick_s = tick_s(config)
         storage, limits = config.storage, config.limits
+        self.memory = memory = MemoryBudget.of(limits.memory_bytes)
         pending = pending_install(directory.store_path, storage.verify_bytes)
         if pending is not None:
             # A crash interrupted a snapshot installation. First restart the log after the snapshot, then replace the
@@ -109,12 +115,15 @@ class NodeBuilder:
         )
         if copy is not None:
             postgres.rebuild_store_if_lost(self.store, copy, directory)
-        memory_bytes = usable_bytes()
+        self.disk = DiskSpace(self.store)
         self.machine = StateMachine(
             self.store,
             memtable_bytes=storage.memtable_bytes,
-            max_memtable_bytes=memory_bytes // MEMTABLE_SHARE,
-            cache_bytes=storage.cache_bytes or memory_bytes // CACHE_SHARE,
+            max_memtable_bytes=memory.max_memtable_bytes,
+            max_checkpoint_bytes=memory.checkpoint_bytes,
+            buffer_bytes=memory.queue_bytes,
+            max_view_bytes=memory.scan_bytes,
+            cache_bytes=storage.cache_bytes or memory.cache_bytes,
             checkpoint_log_bytes=storage.checkpoint_wal_bytes,
             checkpoint_age_ticks=self._ticks(storage.checkpoint_age_s * 1000),
             retry_ticks=self._ticks(1000),
@@ -122,7 +131,7 @@ class NodeBuilder:
             view_ttl_ticks=self._ticks(limits.snapshot_ttl_s * 1000),
             first_view_id=int.from_bytes(os.urandom(8), "little"),
             history_bytes=config.history.bytes,
-            max_prev_bytes=max(MAX_BYTES_PER_ENTRY, memory_bytes // PREV_VALUES_SHARE),
+            max_prev_bytes=memory.prev_values_bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             has_mirror=copy is not None,
             mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
@@ -144,7 +153,10 @@ class NodeBuilder:
             cluster=self._config.cluster.name,
             node_id=self._config.node_id,
             segment_bytes=self._config.storage.segment_bytes,
+            min_segment_bytes=FIRST_SEGMENT_BYTES,
+            room_bytes=lambda: 0 if restart_at else self.disk.usage.free_bytes // SEGMENT_SHARE,
             keep_above=keep_above,
+            keep_bytes=min(RECOVERED_LOG_BYTES, self.memory.queue_bytes),
             recycle_bytes=recycle_bytes,
             restart_at=restart_at,
             awaits_snapshot=self._directory.awaits_snapshot,
@@ -247,6 +259,7 @@ class NodeBuilder:
             clock=boot_time_ns,
             wall_ms=lambda: time.time_ns() // 1_000_000,
             lag_record=self.lag_file,
+            disk=self.disk,
             count_time=count_time,
             on_members=on_members,
             on_removed=on_removed,
@@ -271,7 +284,8 @@ class NodeBuilder:
             read_retry_ticks=self._ticks(raft.election_timeout_ms),
             status_ticks=self._ticks(500),
             status_expiry_ticks=self._ticks(1500),
-            waiting_limit_bytes=raft.max_uncommitted_bytes,
+            waiting_limit_bytes=min(raft.max_uncommitted_bytes, max(2 * self.memory.queue_bytes, command_bytes)),
+            recency_bytes=self.memory.recency_bytes,
             log_memory_bytes=raft.log_memory_bytes,
             snapshot_log_bytes=raft.snapshot_log_bytes,
             snapshot_chunk_bytes=raft.snapshot_chunk_bytes,
@@ -286,6 +300,7 @@ class NodeBuilder:
             command_limit_bytes=command_bytes,
             command_slice_bytes=max(1, min(4 << 20, (limits.peer_frame_bytes - command_bytes) // 4)),
             client_reply_bytes=4 * limits.output_bytes,
+            reserve_bytes=self._config.storage.reserve_bytes,
             databases=limits.databases,
             prompt_watches=bool(self._config.server.etcd_port),
             watch_unread_bytes=limits.watch_bytes,

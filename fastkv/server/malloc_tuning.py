@@ -16,9 +16,16 @@ _TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3
 """Parameters of mallopt(3)."""
 
 
-def retain_freed_memory() -> None:
-    """Retain up to KEPT_BYTES of freed memory. Has no effect without glibc."""
+def retain_freed_memory(limit_bytes: int = KEPT_BYTES) -> None:
+    """Retain up to KEPT_BYTES of freed memory, or a lower limit. Has no effect without glibc."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
-        mallopt(_MMAP_THRESHOLD, LARGEST_BLOCK_BYTES)
-        mallopt(_TRIM_THRESHOLD, KEPT_BYTES)
+        mallopt(_MMAP_THRESHOLD, min(LARGEST_BLOCK_BYTES, limit_bytes // 2))
+        mallopt(_TRIM_THRESHOLD, min(KEPT_BYTES, limit_bytes))
+
+
+def release_freed_memory() -> None:
+    """Return all free pages of the heap to the kernel, including those between blocks. Has no effect without glibc."""
+    malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if malloc_trim is not None:
+        malloc_trim(0)

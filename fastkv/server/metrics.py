@@ -19,6 +19,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from fastkv._core.log import wal_writer
+from fastkv._core.state.quotas import CLUSTER
 from fastkv.node import NodeStatus
 from fastkv.node.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
@@ -73,9 +74,14 @@ class NodeStats:
     rate_limited: Mapping[str, int] = field(default_factory=dict)
     """Requests rejected by rate limits, by kind of limit: user or address."""
     log_lines_lost: int = 0
+    """Log lines dropped because their reader was too slow."""
     pops_returned: int = 0
     """List elements that were pushed back at this node's request; see `fastkv.node.pop_recovery`."""
-    """Log lines dropped because their reader was too slow."""
+    store_needed_bytes: int = 0
+    """An estimate of `store_bytes` after a defragmentation."""
+    defragmentations: int = 0
+    memory_budget_bytes: int = 0
+    clients_evicted: int = 0
 
 
 class NodeMetrics(Collector):
@@ -104,6 +110,7 @@ class NodeMetrics(Collector):
         stats = self._stats()
         yield from _consensus(stats)
         yield from _storage(stats)
+        yield from _space(stats)
         yield from _expiry_and_history(stats.node)
         yield from _apis(stats, self._requests)
         labels = ("version", "python")
@@ -125,7 +132,8 @@ def _consensus(stats: NodeStats) -> Iterator[Metric]:
     yield leaderships
     timeout_s = stats.election_timeout_s
     yield _gauge("raft_election_timeout_seconds", "The setting raft.election_timeout_ms.", timeout_s)
-    yield _gauge("server_refuses_writes", "1 while all writes are refused (e.g. disk full).", node.refuses_writes)
+    text = "1 while writes that add data are refused for a full disk, or all writes for any reason."
+    yield _gauge("server_refuses_writes", text, node.refuses_writes or bool(node.disk_problem))
     yield _gauge("raft_term", "The current Raft term.", node.term)
     yield _gauge("raft_commit_index", "The highest log index known to be committed.", node.commit_index)
     yield _gauge("raft_applied_index", "The highest log index applied to the state machine.", node.applied_index)
@@ -168,6 +176,27 @@ def _storage(stats: NodeStats) -> Iterator[Metric]:
     yield _counter("redis_pops_returned", "Popped list elements that were returned to their list.", stats.pops_returned)
     expires_at = stats.certificate_expires_at
     yield _gauge("certificate_expiry_timestamp_seconds", "Certificate expiry time; 0 without TLS.", expires_at)
+
+
+def _space(stats: NodeStats) -> Iterator[Metric]:
+    node = stats.node
+    yield _gauge("disk_full", "1 while this node's disk has no room for more data.", node.disk_full)
+    yield _gauge("store_needed_bytes", "Estimated bytes of the store once defragmented.", stats.store_needed_bytes)
+    yield _counter("store_defragmentations", "Completed defragmentations of the store.", stats.defragmentations)
+    yield _gauge("memory_budget_bytes", "The memory that this node plans to use at most.", stats.memory_budget_bytes)
+    yield _counter("clients_evicted", "Connections closed because their buffers took too much.", stats.clients_evicted)
+    yield _gauge("garbage_bytes", "Bytes of deleted collections that await deletion.", node.garbage_bytes)
+    yield _gauge("live_bytes", "Bytes of the keys and values in all databases.", sum(node.live_bytes.values()))
+    yield _gauge("quota_bytes", "The cluster's quota on live bytes; 0 if none.", node.quotas.get(CLUSTER, (0, ""))[0])
+    yield _gauge("quotas_reached", "Quotas at which writes that add data are refused.", len(node.full_scopes))
+    live = GaugeMetricFamily(f"{PREFIX}_database_live_bytes", "Bytes of a database's keys and values.", labels=("db",))
+    quota = GaugeMetricFamily(f"{PREFIX}_database_quota_bytes", "A database's quota; 0 if none.", labels=("db",))
+    evicted = CounterMetricFamily(f"{PREFIX}_keys_evicted", "Keys evicted from a database.", labels=("db",))
+    for db in sorted({0, *node.live_bytes, *node.quotas, *node.keys_evicted} - {CLUSTER}):
+        live.add_metric((str(db),), node.live_bytes.get(db, 0))
+        quota.add_metric((str(db),), node.quotas.get(db, (0, ""))[0])
+        evicted.add_metric((str(db),), node.keys_evicted.get(db, 0))
+    yield from (live, quota, evicted)
 
 
 def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:

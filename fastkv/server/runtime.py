@@ -14,7 +14,8 @@ import errno
 import logging
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 import uvloop
@@ -25,6 +26,7 @@ from fastkv.api.binary.server import BinaryServer
 from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
 from fastkv.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.node import Addresses, Transport
@@ -33,7 +35,7 @@ from fastkv.raft import LEADER
 from fastkv.server import fd_limit, malloc_tuning, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
-from fastkv.server.disk_space import DiskSpace
+from fastkv.server.client_memory import Buffering, ClientMemory
 from fastkv.server.metrics import (
     BATCH_BOUNDS,
     CHECKPOINT_BOUNDS_S,
@@ -43,6 +45,7 @@ from fastkv.server.metrics import (
 )
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
+from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.scheduler import Scheduler
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
@@ -67,8 +70,11 @@ EXIT_TEMPFAIL = 75
 def run(config: NodeConfig) -> int:
     """Serve until SIGTERM, SIGINT or a terminal hangup. Return the process's exit status."""
     signals.ignore_sighup_without_terminal()
-    malloc_tuning.retain_freed_memory()
+    memory = MemoryBudget.of(config.limits.memory_bytes)
+    malloc_tuning.retain_freed_memory(memory.share(32))
     setup_logging(config.logging, config.node_id)
+    if memory.warning:
+        log.warning("%s", memory.warning)
     try:
         if notice := check_first_start(config):
             log.warning("%s", notice)
@@ -136,9 +142,10 @@ class Runtime:
             on_checkpoint=self._checkpoint_seconds.observe,
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
-        self._lag_file = parts.lag_file
+        self._lag_file, self._disk = parts.lag_file, parts.disk
+        self._memory, self._client_memory = parts.memory, ClientMemory(parts.memory, self._client_connections)
         self._scheduler = Scheduler(
-            self.log, self.archive, tick_s(config),
+            self.log, self.archive, tick_s(config), on_tick=self._client_memory.check,
             on_leadership=self._on_leadership_change, on_alarm=self._on_alarm_change, on_fatal=self._abort,
         )  # fmt: skip
         self.links = PeerLinks(
@@ -170,6 +177,10 @@ class Runtime:
             report=lambda: self.overview.report() | (self.etcd.report() if self.etcd is not None else {}),
         )
         self.links.set_peers(self.node.addresses)
+        self._disk.on_measured = partial(self._post, self.node.disk_measured)
+        self._reclaimer = Reclaimer(
+            self.node, self.machine, self.store, self.log, automatic=config.storage.auto_defrag, on_fatal=self._abort
+        )
         self.service = NodeService(
             config,
             self.node,
@@ -182,6 +193,7 @@ class Runtime:
             tls_problems=lambda: self.links.tls_problems,
             is_draining=self.links.is_draining,
             links=self.links,
+            defragment=self._reclaimer.defragment,
         )
         self.redis = RedisServer(
             config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
@@ -207,7 +219,6 @@ class Runtime:
 
             self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, backups, encryption)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
-        self._disk = DiskSpace(config.data_dir)
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
         if self.etcd is not None:
             apis.append(self.etcd.requests)
@@ -233,6 +244,7 @@ class Runtime:
         self._bootstrap_if_linked()
         self._scheduler.start()
         self._stall_monitor.start()
+        self._reclaimer.start()
         log.info(
             "fastkv %s serves the binary protocol on %s and HTTP on %s, data in %s",
             __version__,
@@ -257,7 +269,9 @@ class Runtime:
     async def close(self) -> None:
         """Complete pending requests, close the sockets, sync the log, and close the data files."""
         self._scheduler.ticker.stop()
+        self._disk.close()
         self.node.stop()
+        await self._reclaimer.close()
         await self.service.scan_forwarder.close()
         self.service.authenticator.close()
         await self.http.close()
@@ -268,6 +282,7 @@ class Runtime:
         await self.links.close()
         self._stall_monitor.stop()
         self._scheduler.close()
+        self._client_memory.close()
         self._lag_file.close()
         self.log.close()
         if self.archive is not None:
@@ -378,17 +393,28 @@ class Runtime:
         self.node.peer_lost(peer)
         self.service.peers.on_link_changed(peer)
 
+    def _client_connections(self) -> Iterator[Buffering]:
+        yield from (each for each in self.binary.connections if each.role != Role.PEER)
+        yield from self.redis.connections
+        yield from self.http.connections
+        if self.etcd is not None:
+            yield from self.etcd.connections
+            yield from self.etcd.gateway.connections
+
     def _stats(self) -> NodeStats:
         """Collect the statistics for /metrics and the overview."""
-        self._disk.refresh()
         return NodeStats(
             node=self.node.status(),
             leader_changes=self._leader_changes,
             leads_because=self.overview.leads_because,
             election_timeout_s=self.config.raft.election_timeout_ms / 1000,
             store_bytes=self.store.bytes_on_disk,
-            disk_bytes=self._disk.total_bytes,
-            disk_free_bytes=self._disk.free_bytes,
+            disk_bytes=self._disk.usage.total_bytes,
+            disk_free_bytes=self._disk.usage.free_bytes,
+            store_needed_bytes=min(self._reclaimer.needed_bytes, self.store.used_bytes),
+            defragmentations=self._reclaimer.count,
+            memory_budget_bytes=self._memory.total_bytes,
+            clients_evicted=self._client_memory.evicted,
             connections={
                 "client": self.binary.count(Role.CLIENT),
                 "peer": self.binary.count(Role.PEER),

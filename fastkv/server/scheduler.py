@@ -33,12 +33,13 @@ class Scheduler:
         archive: LogArchive | None,
         tick_s: float,
         *,
+        on_tick: Callable[[], None],
         on_leadership: Callable[[], None],
         on_alarm: Callable[[], None],
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._log, self._archive = log, archive
+        self._log, self._archive, self._on_tick = log, archive, on_tick
         self._on_leadership, self._on_alarm, self._on_fatal = on_leadership, on_alarm, on_fatal
         self.ticker = Ticker(
             self._loop, tick_s, self._tick, max_catch_up=TICKS_PER_HEARTBEAT, idle_ticks=self._idle_ticks
@@ -113,6 +114,7 @@ class Scheduler:
         try:
             self.node.tick(passed)
             self.offer_to_archive()
+            self._on_tick()
         except Exception as error:
             self._on_fatal(error)
 

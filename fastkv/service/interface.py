@@ -130,7 +130,7 @@ class Service(Protocol):
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
 
-        See `fastkv.node.admin` for the requests and responses. An error response is `{"error": text}`.
+        See `node.admin` and `service.maintenance` for the requests and responses. An error is `{"error": text}`.
         """
 
     def status(self) -> NodeStatus:

@@ -31,6 +31,7 @@ from fastkv.service.chunked import map_in_chunks
 from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
+from fastkv.service.maintenance import Defragment, Maintenance, describe_quotas, quota_problems
 from fastkv.service.peer_requests import Links, PeerRequests
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
@@ -56,6 +57,8 @@ ROLE_NAMES = {
 """The display names of the Raft roles."""
 EXPIRY_POLL_S = 0.002
 """How often a range read checks whether the expired keys that it waits for have been deleted."""
+ADMIN_PERMISSIONS = {"rules": "users", "access": "users", "quotas": "status"}
+"""The permission for each administrative request that does not need `members`."""
 READ_EVERYTHING = "read permission on '*' in every database"
 
 
@@ -75,10 +78,12 @@ class NodeService:
         tls_problems: Callable[[], dict[str, str]] = dict,
         is_draining: Callable[[], bool] = lambda: False,
         links: Links | None = None,
+        defragment: Defragment | None = None,
     ) -> None:
         self.config = config
         self.kv = KeyValueService(self)
         self.commands = RedisCommands(node, self.kv, config.limits, self._sink_of)
+        self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
         self.watches = node.watches
         self._node = node
         self._metrics = metrics
@@ -447,19 +452,25 @@ class NodeService:
         if action == "members":
             self._node.admin(request, deliver)
             return
-        if action != "access":
+        if action not in ("access", "quotas"):
             deliver = audited(caller, request, deliver)
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status != Status.OK:
                 status = Status.NO_LEADER if status == Status.TIMEOUT else status       # nothing was done
                 deliver(status, {"error": status_message(status).decode()})
-            elif not caller.has_permission(needed := "users" if action in ("rules", "access") else "members"):
+            elif not caller.has_permission(needed := ADMIN_PERMISSIONS.get(str(action), "members")):
                 deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, needed).decode()})
             elif action == "rules":
                 self.authenticator.admin(caller, request, deliver)
             elif action == "access":
                 deliver(Status.OK, self.authenticator.access.describe())
+            elif action == "quotas":
+                self._maintenance.list_quotas(deliver)
+            elif action == "quota":
+                self._maintenance.set_quota(request, deliver)
+            elif action == "defrag":
+                self._maintenance.defragment(deliver)
             else:
                 self._node.admin(request, deliver)
 
@@ -566,7 +577,8 @@ class NodeService:
 
     def _problems(self, node: NodeStatus) -> list[str]:
         archive = self._archive.problem if self._archive is not None else ""
-        storage_problems = [node.fetch_problem, archive, node.store_away, _inaccessible_databases(node)]
+        storage_problems = [node.disk_problem, node.fetch_problem, archive, node.store_away]
+        storage_problems += [*quota_problems(node), _inaccessible_databases(node)]
         tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
         peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
         return [node.alarm, *peer_problems, *storage_problems]
@@ -608,6 +620,7 @@ class NodeService:
             "version": __version__,
             "console_writes": console.enabled and console.writes,
             "health": self.health(),
+            "space": describe_quotas(self._node.status()),
             **self._overview(),
         }
 

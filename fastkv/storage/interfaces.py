@@ -1,10 +1,10 @@
-"""The interface of the log store. The interface of the state machine's store is in `kv.store`."""
+"""The interfaces of the log store and of its disk. The interface of the state machine's store is in `kv.store`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from fastkv.raft_log_types import HardState, Segment
 
@@ -86,3 +86,33 @@ class LogStore(Protocol):
 
     def close(self) -> None:
         """Make everything durable, and close the files."""
+
+
+class DiskUsage(NamedTuple):
+    """A measurement of the disk that holds the log and the store."""
+
+    total_bytes: int
+    """0 if the file system does not report its size."""
+    free_bytes: int
+    reserved_bytes: int
+    """Allocated for the store to grow into."""
+    reusable_bytes: int
+    """The store's free pages."""
+    store_bytes: int
+    """The store's other pages."""
+
+    @property
+    def available_bytes(self) -> int:
+        """By how much the store can grow."""
+        return self.free_bytes + self.reserved_bytes
+
+
+class Disk(Protocol):
+    """The disk that holds the log and the store."""
+
+    @property
+    def usage(self) -> DiskUsage:
+        """The latest measurement."""
+
+    def reserve(self, nbytes: int, leave_bytes: int) -> None:
+        """Start to reserve `nbytes` for the store, as far as `leave_bytes` stay free, and then to measure again."""

@@ -12,7 +12,6 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from fastkv._core.codes import Status
 from fastkv.api.etcd.context import numeric_id
 from fastkv.api.etcd.maintenance import list_alarms
 from fastkv.api.etcd.schema import pb
@@ -65,11 +64,8 @@ def test_full_disks_and_corruption_are_alarms():
         "c": SimpleNamespace(has_space=True, report={"etcd_alarms": ["CORRUPT"]}),
         "d": SimpleNamespace(has_space=True, report={}),
     }
-    node = SimpleNamespace(node_id="a", log_has_space=False, alarm="diverged", peers=peers)
-    context = SimpleNamespace(
-        service=SimpleNamespace(config=SimpleNamespace(cluster=SimpleNamespace(name="x"))),
-        endpoint=SimpleNamespace(ingress=SimpleNamespace(refuse_writes=Status.OK)),
-    )
+    node = SimpleNamespace(node_id="a", disk_problem="the disk is full", alarm="diverged", peers=peers)
+    context = SimpleNamespace(service=SimpleNamespace(config=SimpleNamespace(cluster=SimpleNamespace(name="x"))))
     expected = [("a", "NOSPACE"), ("a", "CORRUPT"), ("b", "NOSPACE"), ("c", "CORRUPT")]
     assert list_alarms(context, node) == [pb.AlarmMember(memberID=numeric_id("x", n), alarm=a) for n, a in expected]
 

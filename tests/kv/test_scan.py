@@ -189,6 +189,19 @@ def test_first_pages_pin_few_memtables(harness: Harness) -> None:
     assert len(harness.machine.scan_views) == MAX_UNREAD_VIEWS
 
 
+def test_scans_pin_no_more_memory_than_their_share() -> None:
+    harness = Harness(max_views=100, max_view_bytes=350_000)
+    harness.fill(*LETTERS)
+    cursor = harness.scan(limit=1, cursor=harness.scan(limit=1).cursor).cursor
+    for _ in range(20):
+        harness.checkpoint()
+        harness.apply(put(b"z", bytes(100_000)))
+        assert harness.scan(limit=1).cursor
+    harness.checkpoint()
+    assert len(harness.machine.scan_views) == 1 + 3
+    assert keys_of(harness.scan(limit=1, cursor=cursor)) == [b"c"]
+
+
 def test_a_page_may_be_requested_twice(harness: Harness) -> None:
     cursor = harness.scan(limit=2).cursor
     assert (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import orjson
+import pytest
 
 from fastkv._core.codes import Opcode, Status
 from fastkv.node.eligibility import SILENCE, TransferReason, reason_name
@@ -194,16 +195,17 @@ def test_a_leader_with_a_full_disk_transfers_to_a_member_with_free_space(three: 
     three.lead()
     three.disk.full = True
     says(three, "node-2", room=True)
-    says(three, "node-3", room=False)
+    says(three, "node-3", room=True)
     alive(three, 2)
     assert told_to_campaign(three)[:1] == ["node-2"]
 
 
-def test_a_leader_stays_if_all_disks_are_full(three: Bench) -> None:
+@pytest.mark.parametrize("room", [False, True])
+def test_a_leader_stays_if_most_disks_are_full(three: Bench, room: bool) -> None:
     three.lead()
     three.disk.full = True
     for _ in range(10):
-        says(three, "node-2", room=False)
+        says(three, "node-2", room=room)
         says(three, "node-3", room=False)
         alive(three, 10)
     assert told_to_campaign(three) == []

@@ -10,12 +10,14 @@ from __future__ import annotations
 import pickle
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.state.usage import Usage
 from fastkv.kv.store import Changes, SnapshotInfo, SnapshotRefused, StoreMeta
 
 KIND = "memory"
@@ -179,6 +181,10 @@ class MemoryStore:
 
     def system_records(self) -> list[tuple[bytes, bytes]]:
         return sorted(self._disk.sessions.items())
+
+    def measure(self, usage: Usage) -> None:
+        with closing(self.view()) as view:
+            usage.add_records(view.range(b"", b"", False))
 
     def leased(self) -> list[tuple[bytes, int]]:
         found = [(key, int.from_bytes(record[LEASE_FIELD], "little")) for key, record in self._disk.records.items()]

@@ -15,7 +15,7 @@ import lmdb
 import pytest
 
 from fastkv._core.state.state_hash import hash_of
-from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
+from fastkv.kv.store import Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, StoreMeta
 from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
@@ -285,21 +285,25 @@ def test_a_crash_at_any_step_of_an_installation(
     assert not (tmp_path / "receiver" / "store.old").exists()
 
 
-def test_lack_of_space_for_a_snapshot_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_room_for_a_copy_a_snapshot_is_read_from_the_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    with OpenStore(tmp_path / "store") as opened:
-        opened.write({b"k": b"v"}, 1)
-        monkeypatch.setattr("fastkv.storage.lmdb.store.make_snapshot", full)
-        answers: list[tuple[object, BaseException | None]] = []
-        opened.store.snapshot(lambda snapshot, error: answers.append((snapshot, error)))
-        opened.run_one()
-        ((snapshot, error),) = answers
-        assert snapshot is None
-        assert "no space left for a snapshot" in str(error)
-        monkeypatch.undo()
-        snapshot_of(opened).close()
+    monkeypatch.setattr("fastkv.storage.lmdb.store.make_snapshot", full)
+    with OpenStore(tmp_path / "sender" / "store", node_id="node-2") as sender, receiver(tmp_path) as opened:
+        for index in range(1, 5):       # leaves free pages, which the later checkpoints overwrite
+            sender.write(dict.fromkeys(numbered(400), b"%d" % index * 500), index)
+        sender.write(numbered(400), 700)
+        snapshot = snapshot_of(sender)
+        for index in range(701, 704):
+            sender.write({b"later": b"%d" % index * 5000}, index)
+        content = b"".join(snapshot.read(offset, 5000) for offset in range(0, snapshot.info.nbytes, 5000))
+        assert finish(opened, snapshot.info, content) is None
+        assert opened.store.install().applied_index == 700
+        assert opened.contents() == numbered(400)
+        snapshot.close()
+        with pytest.raises(SnapshotGone):
+            snapshot.read(0, 1)
 
 
 def test_lmdb_itself_agrees_that_a_snapshot_is_a_store(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:

@@ -110,6 +110,16 @@ cdef class BaseConnection(Sink):
         return self.unread_bytes()
 
     @property
+    def buffered_bytes(self):
+        """The memory for unsent replies and for input that has not been handled."""
+        if self.transport is None or self.transport.is_closing() and not self.held_bytes():
+            return 0
+        return self.out.length + self.held_bytes() + self._input_bytes()
+
+    def _input_bytes(self):
+        return 0
+
+    @property
     def congested(self):
         """Whether reads must be rejected because too many replies are unread."""
         return self.is_congested(0)

@@ -92,6 +92,9 @@ cdef class BinaryConnection(BaseConnection):
         self.open(transport)
         self.owner.connection_made(self)
 
+    def _input_bytes(self):
+        return self.reader.end - self.reader.start
+
     def connection_lost(self, exc):
         self.role = CLOSING
         self.forget_transport()

@@ -36,7 +36,8 @@ cdef class Ingress:
     cdef public uint8_t databases           # clients may use the databases with lower numbers
     cdef public uint32_t session_limit      # maximum open sessions, recorded in each session entry
     cdef public uint16_t refuse_writes      # Status with which every write is rejected; OK to accept writes
-    cdef public uint16_t refuse_reads       # the same for reads of any consistency
+    cdef public Py_ssize_t growth_limit_bytes   # writes that add data join only a smaller batch; 0 if the disk is full
+    cdef public uint16_t refuse_reads       # like `refuse_writes`, for reads of any consistency
     cdef public uint64_t applied_index      # reported with a stale read
     cdef public uint32_t age_ms             # age of that state at age_measured_ns, or AGE_UNKNOWN
     cdef public int64_t age_measured_ns

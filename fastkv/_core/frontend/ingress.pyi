@@ -16,6 +16,7 @@ class Ingress:
     databases: int
     session_limit: int
     refuse_writes: int
+    growth_limit_bytes: int
     refuse_reads: int
     applied_index: int
     age_ms: int

@@ -8,6 +8,7 @@ The first request of an iteration wakes the node. When the node runs, it takes t
 ones. This is group commit without a timer and without an allocation per operation.
 """
 
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
@@ -24,7 +25,7 @@ from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, required_version
-from fastkv._core.operations cimport Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
+from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.frontend.acl cimport Denial
 from fastkv._core.frontend.denials cimport command_denied, lease_denied
@@ -74,6 +75,7 @@ cdef class Ingress:
         self.awake = self.clock_read = False
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
+        self.growth_limit_bytes = PY_SSIZE_T_MAX
         self.protocol_version = self.newest_version = 1
         self.databases = DEFAULT_DATABASES
         self.session_limit = SESSION_LIMIT
@@ -142,6 +144,8 @@ cdef class Ingress:
             if not self.table.lease_access.allows(&user, operation, &command):
                 text = lease_denied(sink.caller, operation, &command)
                 return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
+        if needs.space and self.writes.entries.buffer.length >= self.growth_limit_bytes:
+            return refuse_growth(self, sink, request_id, operation.opcode)
         batch = self.batch_for_version(needs.version)
         if needs.lease and sink.grants is not None and self.protocol_version >= LEASE_OWNER_MIN_VERSION:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
@@ -195,6 +199,8 @@ cdef class Ingress:
             return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > max_argument_bytes(operation, self.value_limit_bytes):
             return self.reject(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
+        if operation.argument != Argument.NOTHING and self.writes.entries.buffer.length >= self.growth_limit_bytes:
+            return refuse_growth(self, sink, request_id, operation.opcode)
         batch = self.batch_for_version(since)
         entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
         if entry == NULL:
@@ -437,6 +443,11 @@ cdef class Ingress:
     def reset_wake(self):
         """Record that the node is starting to run, so that the next request wakes it again."""
         self.awake = self.clock_read = False
+
+
+cdef int refuse_growth(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode) except -1:
+    cdef uint16_t status = Status.OVERLOADED if ingress.growth_limit_bytes else Status.NO_SPACE
+    return ingress.reject(sink, request_id, opcode, ingress.refuse_writes or status)
 
 
 cdef uint8_t* propose_as_user(

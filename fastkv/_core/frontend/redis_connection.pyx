@@ -143,6 +143,9 @@ cdef class RedisConnection(BaseConnection):
         self.open(transport)
         self.owner.connection_made(self)
 
+    def _input_bytes(self):
+        return self.reader.end - self.reader.start
+
     def connection_lost(self, exc):
         self.closing, self.batch = True, None       # the batch's waiters refer to this connection
         self.forget_transport()

@@ -50,6 +50,7 @@ cdef struct ScanStep:
 cdef struct Requirements:
     bint time                       # it has a relative TTL, so the log needs the current cluster time
     bint log                        # false for a read-only transaction
+    bint space                      # it may add data
     bint lease                      # it grants or names a lease
     uint8_t version                 # the protocol version that introduced its newest feature
     uint8_t last_db                 # the highest database that it names

@@ -1,1 +1,3 @@
-"""Transaction parsing, used by other compiled modules. There is no Python interface."""
+from fastkv._core.log.entry import EntryBatch
+
+def may_add_data(batch: EntryBatch) -> bool: ...

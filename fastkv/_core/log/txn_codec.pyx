@@ -17,15 +17,18 @@ from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
 from libc.string cimport memcmp, memset
 
 from fastkv._core.codes cimport (
-    COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ETCD_MIN_VERSION, LEASE_MIN_VERSION,
-    LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WRITES_WITH_RANGES,
-    Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION, ScanFlag, Status, TXN_ETCD_RULES,
+    COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ENTRY_HEADER_BYTES,
+    ETCD_MIN_VERSION, Kind, LEASE_MIN_VERSION, LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES,
+    MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WRITES_WITH_RANGES, Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION,
+    ScanFlag, Status, TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u16, store_u32,
 )
+from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport KEEP_FLAGS, node_flags, parse_command
-from fastkv._core.operations cimport Argument, Command, Operation, operation_by_opcode
+from fastkv._core.log.entry cimport EntryBatch
+from fastkv._core.operations cimport Argument, Command, Operation, operation_by_kind, operation_by_opcode
 from fastkv._core.state.leases cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
 from fastkv._core.state.memtable cimport compare_keys, hash_key
 
@@ -56,6 +59,7 @@ cdef struct CheckState:
     bint etcd_rules
     bint has_ranges
     bint writes_any
+    bint adds_data
     bint needs_time
     bint compares_deletions
     bint names_lease
@@ -267,6 +271,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
         return status
     require(required_version(operation, &command))
     STATE.writes_any = True
+    STATE.adds_data = STATE.adds_data or operation.argument not in (Argument.NOTHING, Argument.RANGE_END)
     STATE.needs_time = STATE.needs_time or command.lease & TTL_FLAG
     STATE.names_lease = STATE.names_lease or names_lease(&command)
     place.key, place.key_len = command.key, command.key_len
@@ -366,6 +371,10 @@ cdef int check_command(
     needs.log, needs.time = True, bool(command.lease & TTL_FLAG)
     needs.version, needs.last_db = required_version(operation, command), command.db
     needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(command)
+    if operation.argument == Argument.LEASE_REQUEST:
+        needs.space = command.value[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID)
+    else:
+        needs.space = operation.argument not in (Argument.NOTHING, Argument.RANGE_END, Argument.REVISION)
     if command.db == PRIVATE_DB:
         return Status.INVALID_DATABASE
     if command.flags & CommandFlag.TYPED or command.flags & CommandFlag.COMPARE and operation.decide == NULL:
@@ -378,12 +387,12 @@ cdef int check_command(
     memset(STATE.buckets, 0, sizeof(STATE.buckets))
     STATE.count = STATE.steps = STATE.transactions = 0
     STATE.has_ranges = STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
-    STATE.etcd_rules = False
+    STATE.etcd_rules = STATE.adds_data = False
     STATE.value_limit = value_limit
     STATE.version, STATE.last_db = needs.version, command.db
     outermost.depth, outermost.db = 0, command.db
     status = check_steps(command.value, command.value_len, &outermost)
-    needs.time, needs.lease = STATE.needs_time, STATE.names_lease
+    needs.time, needs.lease, needs.space = STATE.needs_time, STATE.names_lease, STATE.adds_data
     needs.version, needs.last_db = STATE.version, STATE.last_db
     needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking
     return Status.INVALID_DATABASE if status == Status.OK and needs.last_db == PRIVATE_DB else status
@@ -409,3 +418,27 @@ cdef void complete_command(
             operation = read_command_step(&step, &nested)
             if operation != NULL:
                 complete_command(operation, &nested, <uint8_t*>step.body + step.nbytes, value_limit)
+
+
+def may_add_data(EntryBatch batch not None):
+    """Return whether any entry of a batch of clients' writes may add data."""
+    cdef const Operation* operation
+    cdef const uint8_t* at
+    cdef const uint8_t* body
+    cdef Py_ssize_t i, nbytes
+    cdef Command command
+    cdef Requirements needs
+    cdef User user
+    cdef int kind
+    batch.index_entries()
+    for i in range(batch.count):
+        at = <const uint8_t*>batch.data + batch.offsets[i]
+        kind, body, nbytes = at[4], at + ENTRY_HEADER_BYTES, load_u32(at)
+        if kind == Kind.ENTRY_AS_USER:
+            kind = unwrap(&body, &nbytes, &user)
+        operation = operation_by_kind(kind) if kind >= 0 else NULL
+        if operation != NULL and parse_command(operation, body, nbytes, UINT32_MAX, &command) == Status.OK:
+            check_command(operation, &command, UINT32_MAX, &needs)
+            if needs.space:
+                return True
+    return False

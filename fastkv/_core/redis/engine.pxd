@@ -5,6 +5,7 @@ from libc.stdint cimport uint8_t
 
 from fastkv._core.cursor cimport Cursor
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport Client
 from fastkv._core.redis.workspace cimport Workspace
@@ -31,6 +32,8 @@ cdef class Engine:
     cdef Reply reply
     cdef readonly object scripts
     cdef readonly object kept_pops
+    cdef readonly GrowthLimiter limiter
+    cdef bint is_internal           # the current request comes from a node, not from a client
     cdef Py_ssize_t client_limit_bytes
     cdef dict known_grants
 

@@ -2,6 +2,7 @@ from collections.abc import Callable
 from typing import final
 
 from fastkv._core.redis.commands.scripting import Scripts
+from fastkv._core.redis.growth import GrowthLimiter
 from fastkv._core.redis.kept_pops import KeptPops
 from fastkv._core.state.keyspace import Keyspace
 
@@ -11,6 +12,7 @@ MAX_REPLY_BYTES: int
 class Engine:
     scripts: Scripts
     kept_pops: KeptPops
+    limiter: GrowthLimiter
     count_subscribers: Callable[[bytes], int] | None
     def __init__(
         self,

@@ -11,6 +11,7 @@ from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.collection cimport root_page_key
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context
+from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.plain_strings cimport index_plain_writes, run_plain
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
@@ -28,7 +29,8 @@ import logging
 from fastkv._core.redis import commands
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.errors import Abort, KeyExpired
-from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KeptPops
+from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
+from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
 from fastkv._core.state.store_lookup import WouldBlock
 
 log = logging.getLogger(__name__)
@@ -73,7 +75,7 @@ cdef class Engine:
         self.context, self.kept_pops = Context.__new__(Context), KeptPops(table)
         self.context.workspace, self.context.reply, self.context.scripts = self.workspace, self.reply, self.scripts
         self.context.value_limit_bytes, self.context.databases = value_limit_bytes, databases
-        self.context.random_state = seed
+        self.context.random_state, self.limiter = seed, GrowthLimiter(self.workspace)
 
     @property
     def count_subscribers(self):
@@ -146,10 +148,11 @@ cdef class Engine:
         cdef uint32_t _, count
         cdef uint8_t status = Status.OK
         self.workspace.begin_request()
+        self.is_internal = False
         self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
         reply.limit_bytes = MAX_REPLY_BYTES if self.context.read_only else self.workspace.limit_bytes
         try:
-            if kind == RECORD_COMMAND and run_plain(self.context, cursor):
+            if kind == RECORD_COMMAND and run_plain(self.context, self.limiter, cursor):
                 return Status.OK
             if self.workspace.plain_writes_at:
                 index_plain_writes(self.workspace)
@@ -167,6 +170,8 @@ cdef class Engine:
                 cursor[0] = whole
                 skip_request(cursor, kind)
                 status = Status.PRECONDITION_FAILED
+            if self.limiter.is_active():
+                self.limiter.admit_request(self.is_internal)
             self.workspace.finish_request(reply.length - start)
             return status
         except (WouldBlock, KeyExpired):
@@ -193,7 +198,10 @@ cdef class Engine:
         if self.context.db >= self.context.databases:
             raise Abort(b"ERR DB index is out of range", Status.INVALID_DATABASE)
         if command is None and name in INTERNAL_COMMANDS:
+            self.is_internal = name != KEEP     # a popped element must be returned even to a full database
             return self.kept_pops.run(self.context, arguments)
+        if command is None and name == SET_QUOTA:
+            return set_quota(self.context, arguments)
         if command is None or not command.accepts(len(arguments)):      # the client's node has a newer release
             raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
         return self.context.run_nested(command, arguments) if nested else self.context.run(command, arguments)

@@ -57,3 +57,4 @@ cpdef enum KeyEvent:
     EVENT_XGROUP_DESTROY = 54
     EVENT_XGROUP_CREATECONSUMER = 55
     EVENT_XGROUP_DELCONSUMER = 56
+    EVENT_EVICTED = 57              # `_core/state/effects.pyx` counts these

@@ -12,6 +12,7 @@ from fastkv._core.codes cimport KeyType, Kind
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, store_u32, store_u64
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, skip_position, start_position
+from fastkv._core.redis.eviction cimport Evictor
 from fastkv._core.redis.garbage cimport GarbageCollector
 from fastkv._core.redis.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
@@ -66,6 +67,7 @@ cdef class Executor:
     cdef Engine engine
     cdef Workspace workspace
     cdef GarbageCollector collector
+    cdef Evictor evictor
     cdef object queue
     cdef object woken               # blocked jobs to retry, in order
     cdef Py_ssize_t slice_bytes
@@ -77,7 +79,7 @@ cdef class Executor:
     def __init__(self, Engine engine not None, Py_ssize_t slice_bytes=SLICE_BYTES):
         self.engine, self.workspace, self.collector = engine, engine.workspace, GarbageCollector(engine.workspace)
         self.queue, self.woken, self.dropped = deque(), deque(), []
-        self.slice_bytes = slice_bytes
+        self.slice_bytes, self.evictor = slice_bytes, Evictor(engine.context, engine.limiter)
         self.workspace.ready.clear()
 
     @property
@@ -119,27 +121,32 @@ cdef class Executor:
         self.woken.extend([job for jobs in self.workspace.awaited.values() for job in jobs if not job.key_type])
 
     def run(self, uint64_t now_ms):
-        """Execute jobs for a few milliseconds, and collect some garbage. Return a batch with the entry, or None.
+        """Execute jobs for a few milliseconds, evict keys and collect garbage. Return a batch with the entry, or None.
 
         If a record is only on disk, the table's `fetch_queue` is not empty afterwards. Fetch it before the next call.
         """
         cdef BatchBuilder builder = BatchBuilder()
         cdef WriteBuffer effects, outcomes = self.engine.reply
         cdef Job job
+        cdef bint is_behind = self.collector.is_behind()
         self.workspace.reset(now_ms, DELETE_EXPIRED)
+        self.engine.limiter.begin_entry()
         self.engine.context.has_collections = True
         outcomes.clear()
         try:
-            self.serve_woken()
-            while self.queue and not self.is_full():
+            if not is_behind:       # otherwise the writers wait for the garbage collector
+                self.serve_woken()
+            while self.queue and not is_behind and not self.is_full():
                 job = self.queue[0]
                 self.advance(job)
                 if job.finished or job.keys is not None:
                     self.queued_bytes -= len((<Job>self.queue.popleft()).data)
                 self.serve_woken()
-            self.collector.collect()
+            self.evictor.evict(SLICE_WORK, self.slice_bytes // 2)
+            self.collector.collect(self.slice_bytes // 2)
         except WouldBlock as cold:
             self.workspace.table.fetch_queue.append(cold.args[0])
+            self.collector.note_writes()
         self.ran_long = self.workspace.work >= 2 * SLICE_WORK
         effects = self.workspace.finish_entry()
         if effects.length == EFFECTS_HEADER_BYTES and not outcomes.length:

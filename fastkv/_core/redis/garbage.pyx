@@ -1,4 +1,7 @@
-"""Deletes the pages of collections that have lost their key, a few in each entry. See `_core/state/pages.pxd`.
+"""Deletes the pages of collections that have lost their key, some in each entry. See `_core/state/pages.pxd`.
+
+While there is garbage, an entry deletes more pages than it writes, so the store does not grow. If the collector cannot
+keep that pace, for example because it waits for the disk, the writers wait for it.
 
 The collector remembers its position, so that it does not scan its own tombstones again. It needs no state in the log:
 a marker is deleted only after a scan has found no more pages, so a new leader simply starts again.
@@ -8,13 +11,16 @@ from libc.stdint cimport uint64_t
 
 from fastkv._core.redis.workspace cimport Workspace
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.pages cimport PRIVATE_PREFIX_BYTES, load_big_endian, page_key
+from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, PRIVATE_PREFIX_BYTES, last_page, load_big_endian, page_key
 
 from fastkv._core.state.read_view import decode_items
 
 cdef enum:
     PAGES_PER_ENTRY = 512
-    MARKERS_PER_ENTRY = 32
+    BYTES_PER_OWED_PAGE = 256       # less than half of any page that a collection can consist of
+    MAX_OWED_PAGES = 8192
+    DELETION_BYTES = 32             # in the log
+    MARKERS_PER_SCAN = 32
 
 cdef bytes FIRST_MARKER = b"\xff\xffg", MARKERS_END = b"\xff\xffh"
 
@@ -25,33 +31,50 @@ cdef class GarbageCollector:
     def __init__(self, Workspace workspace not None):
         self.workspace, self.next_marker, self.next_page = workspace, FIRST_MARKER, b""
 
-    cdef int collect(self) except -1:
+    cdef void note_writes(self) noexcept:
+        if self.noted_epoch != self.workspace.epoch:
+            self.noted_epoch = self.workspace.epoch
+            self.owed += self.workspace.held_bytes // BYTES_PER_OWED_PAGE
+
+    cdef bint is_behind(self) noexcept:
+        if not self.workspace.table.has_garbage:
+            self.owed = 0
+        return self.owed > MAX_OWED_PAGES
+
+    cdef int collect(self, Py_ssize_t limit_bytes) except -1:
         cdef Keyspace table = self.workspace.table
-        cdef Py_ssize_t left = PAGES_PER_ENTRY
-        cdef uint64_t collection
-        cdef list markers, pages
-        cdef bytes marker
+        cdef Py_ssize_t left
+        cdef uint64_t collection, number
+        cdef list markers = None, pages
+        cdef bytes marker, head
         if not table.has_garbage:
             return 0
+        self.note_writes()
+        left = PAGES_PER_ENTRY + min(self.owed, limit_bytes // DELETION_BYTES)
         self.workspace.begin_request()
         if self.next_page and self.workspace.read(self.next_page[:len(self.next_page) - 1]) is not None:
             self.next_page = b""    # another leader has overwritten the entry that deleted this page
-        markers = self.scan(self.next_marker, MARKERS_END, MARKERS_PER_ENTRY)
-        if not markers:             # markers may have been added before the position, so only a whole pass counts
-            table.has_garbage = self.next_marker != FIRST_MARKER
-            self.next_marker = FIRST_MARKER
-        for marker in markers:
-            collection = load_big_endian(<const unsigned char*>marker + PRIVATE_PREFIX_BYTES)
+        while left > 0:
+            markers = markers or self.scan(self.next_marker, MARKERS_END, MARKERS_PER_SCAN)[::-1]
+            if not markers:         # markers may have been added before the position, so only a whole pass counts
+                table.has_garbage = self.next_marker != FIRST_MARKER
+                self.next_marker, self.owed = FIRST_MARKER, 0
+                break
+            marker = markers.pop()
             if marker != self.next_marker:
                 self.next_marker, self.next_page = marker, b""
-            pages = self.scan(self.next_page or page_key(collection, 0), page_key(collection + 1, 0), left)
+            head = self.workspace.read(marker)
+            collection = load_big_endian(<const unsigned char*>marker + PRIVATE_PREFIX_BYTES)
+            if head is not None and len(head) >= HEAD_BYTES and last_page(head) <= FEW_PAGES:
+                pages = [page_key(collection, number) for number in range(1, last_page(head) + 1)]
+            else:
+                pages = self.scan(self.next_page or page_key(collection, 0), page_key(collection + 1, 0), left)
+                self.next_page = pages[len(pages) - 1] + b"\0" if len(pages) == left else b""
             self.workspace.changes.update(dict.fromkeys(pages))
-            left -= len(pages)
-            if not left:
-                self.next_page = pages[len(pages) - 1] + b"\0"
-                break
-            self.workspace.changes[marker] = None
-            self.next_marker, self.next_page = marker + b"\0", b""
+            left -= len(pages) + 1
+            self.owed = max(0, self.owed - len(pages) - 1)
+            if not self.next_page:
+                self.workspace.changes[marker], self.next_marker = None, marker + b"\0"
         return 0
 
     cdef list scan(self, bytes start, bytes end, Py_ssize_t limit):

@@ -3,6 +3,7 @@ from typing import final
 from fastkv._core.state.keyspace import Keyspace
 
 KEEP: bytes
+UNDO: bytes
 RELEASE: bytes
 RETURN: bytes
 RECOVER: bytes

@@ -6,6 +6,7 @@ Nodes send these internal commands (`node/pop_recovery.py`). They are not in the
     RELEASE holder ticket…          deletes those records
     RETURN holder ticket            pushes the elements back; if there are none yet, the pop is refused from now on
     RECOVER holder                  pushes back the newest elements of a holder that is gone, up to a limit
+    UNDO command…                   executes a command that pushes back elements of which no copy was kept
 
 A *holder* names a process, and a *ticket* is a big-endian u64 that numbers its pops. A record's key in the private
 database is `k`, holder, a zero byte, ticket. Its value is an encoded list (`requests.pyx`): the database as one byte,
@@ -28,7 +29,8 @@ from fastkv._core.state.read_view import decode_items
 
 log = logging.getLogger(__name__)
 
-KEEP, RELEASE, RETURN, RECOVER = INTERNAL_COMMANDS = b"pop:keep", b"pop:release", b"pop:return", b"pop:recover"
+INTERNAL_COMMANDS = b"pop:keep", b"pop:release", b"pop:return", b"pop:recover", b"pop:undo"
+KEEP, RELEASE, RETURN, RECOVER, UNDO = INTERNAL_COMMANDS
 LIST_POPS = frozenset({b"lpop", b"rpop", b"lmpop", b"blpop", b"brpop", b"blmpop"})
 
 cdef enum:
@@ -69,6 +71,8 @@ cdef class KeptPops:
         cdef bytes name = arguments[0], holder = arguments[1], prefix = FIRST_KEY + holder + b"\0"
         if name == KEEP:
             return self.keep(c, prefix + arguments[2], arguments)
+        if name == UNDO:
+            return run(c, arguments[1:])
         if name == RELEASE:
             for ticket in arguments[2:]:
                 c.workspace.write(prefix + ticket, None)

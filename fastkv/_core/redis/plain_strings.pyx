@@ -15,6 +15,7 @@ from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport record_type
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.events cimport EVENT_SET
+from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.workspace cimport Workspace, new_value
 from fastkv._core.state.effects cimport EFFECT_WRITE, ENDS_REVISION, Effect, begin_effect, end_effect, read_effect
 
@@ -38,12 +39,12 @@ cdef inline bint is_named(Key name, const char* letters) noexcept:
         name.at[0] | 0x20 == letters[0] and name.at[1] | 0x20 == letters[1] and name.at[2] | 0x20 == letters[2])
 
 
-cdef bint run_plain(Context c, Cursor* cursor) except -1:
+cdef bint run_plain(Context c, GrowthLimiter limiter, Cursor* cursor) except -1:
     cdef Cursor rest = cursor[0]
     cdef Key name, key, value
     cdef uint32_t count = 0
     cdef const uint8_t* record = NULL
-    cdef Py_ssize_t nbytes = 0, value_limit_bytes = min(<Py_ssize_t>MAX_PLAIN_BYTES, c.value_limit_bytes)
+    cdef Py_ssize_t nbytes = 0, new_bytes, value_limit_bytes = min(<Py_ssize_t>MAX_PLAIN_BYTES, c.value_limit_bytes)
     cdef Denial denial
     cdef bint writes
     if c.workspace.changes or c.workspace.read_revisions is not None or c.db >= c.databases:
@@ -60,12 +61,16 @@ cdef bint run_plain(Context c, Cursor* cursor) except -1:
     if c.grants is not None and not c.grants.allow_key(
             KeyAccess.WRITES if writes else KeyAccess.READS, c.db, key.at, key.nbytes, &denial):
         return False
+    new_bytes = key.nbytes
     key = c.workspace.table.internal(c.db, key.at, key.nbytes)
     if not c.workspace.table.lookup(key.at, key.nbytes, &record, &nbytes):
         record = NULL
     elif record_type(record) or load_u64(record + 24) and c.workspace.is_expired(load_u64(record + 24)):
         return False
     if writes:
+        new_bytes = RECORD_HEADER_BYTES + value.nbytes + (new_bytes if record == NULL else -nbytes)
+        if limiter.is_active() and not limiter.admit_simple(c.db, new_bytes):
+            return False
         log_set(c.workspace, key, value)
         c.reply.ok()
     elif record == NULL:

@@ -18,6 +18,12 @@ cdef class Value:
 
 
 cdef Value new_value(uint8_t key_type, bytes data, uint64_t lease, bint edited)
+# Return the ID of a collection with pages, or else 0.
+cdef uint64_t id_of(Value value) noexcept
+# Return a key's applied value, or NULL if it is missing or only on disk. The record's header precedes it.
+cdef const uint8_t* stored_value(Keyspace table, bytes key, Py_ssize_t* nbytes) except? NULL
+
+cdef object UNCHANGED               # in undo information: the key was not in `changes`
 
 
 # What to do with a key that has expired but is still in the state.

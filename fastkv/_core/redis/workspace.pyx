@@ -23,7 +23,7 @@ from fastkv._core.state.effects cimport (
 )
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.leases cimport TTL_FLAG
-from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
+from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
 from fastkv._core.state.patch cimport write_patch
 from fastkv._core.state.prefetch cimport prefetch_span
 
@@ -43,10 +43,9 @@ cdef enum:
     BYTES_PER_WORK = 512
     MIN_PATCHED_BYTES = 64
     OVERHEAD_BYTES = 32             # counted for each change, event and message
-    FEW_PAGES = 16                  # are deleted with their collection, without a garbage marker
 
 cdef bytes LAST_ID_KEY = b"\xff\xffn"
-cdef object UNCHANGED = object()    # in undo information: the key was not in `changes`
+UNCHANGED = object()
 
 
 @cython.final
@@ -62,7 +61,7 @@ cdef Value new_value(uint8_t key_type, bytes data, uint64_t lease, bint edited):
     return value
 
 
-cdef inline uint64_t id_of(Value value) noexcept:
+cdef uint64_t id_of(Value value) noexcept:
     return collection_id(value.data, len(value.data)) if value is not None and value.key_type else 0
 
 
@@ -375,10 +374,9 @@ cdef class Workspace(Pages):
 
 
 cdef const uint8_t* stored_value(Keyspace table, bytes key, Py_ssize_t* nbytes) except? NULL:
-    """Return a key's applied value, or NULL if it is missing or only on disk."""
     cdef const uint8_t* record = NULL
     try:
-        if not table.lookup(key, len(key), &record, nbytes):
+        if not table.find_record(key, len(key), &record, nbytes):
             return NULL
     except WouldBlock:
         return NULL                 # the new value is logged in full instead

@@ -35,6 +35,7 @@ cdef class Table(Keyspace):
     cdef object system_state              # everything stored besides keys; see system_records.pyx
     cdef LeaseAccess lease_access
     cdef object store_leased
+    cdef object store_measure
     cdef size_t cache_bytes
     cdef TreePosition warm_position       # next key of the flushed memtable to copy into the cache
     cdef bint is_stored                   # whether the frozen memtable is in the store
@@ -43,6 +44,7 @@ cdef class Table(Keyspace):
     cdef readonly uint64_t expired_count  # keys expired since this object was created
     cdef readonly Py_ssize_t slice_work   # the `work` after which the event loop should run
 
+    cdef int load_usage(self) except -1
     # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.
     cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil
     cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1

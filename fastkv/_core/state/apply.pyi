@@ -9,6 +9,7 @@ from fastkv._core.state.keyspace import Keyspace
 from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.read_view import TableView
 from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.usage import Usage
 
 SLICE_WORK: int
 
@@ -31,6 +32,7 @@ class Table(Keyspace):
         store_leased: Callable[[], Iterable[tuple[bytes, int]]] = ...,
         store_peek: Callable[[bytes], bytes | None] | None = None,
         store_is_warm: Callable[[Span], bool] | None = None,
+        store_measure: Callable[[Usage], object] | None = None,
         cache_bytes: int = 0,
         slice_work: int = ...,
     ) -> None: ...

@@ -16,7 +16,8 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_BYTES_PER_ENTRY, MAX_LEASES, RESULT_BYTES, Status,
+    CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_BYTES_PER_ENTRY, MAX_LEASES, PRIVATE_DB, RECORD_HEADER_BYTES,
+    RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.internal_key cimport Key
@@ -33,11 +34,16 @@ from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport MAX_EXPIRED_PER_ENTRY, Expiry, ExpiringKey, Lease, entry_key
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Memtable, hash_key
+from fastkv._core.state.quotas cimport QUOTAS_KEY, Quotas
+from fastkv._core.state.recency cimport Recency
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
 from fastkv._core.state.sessions cimport TOO_OLD, NEW, SequenceState, Session
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
 from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
+from fastkv._core.state.usage cimport Usage
+
+from contextlib import closing
 
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
@@ -61,7 +67,8 @@ cdef class Table(Keyspace):
     """The complete replicated state, layered over a store.
 
     `store_get(key)` returns the record of a key that is in no memtable, or None. `store_view()` opens a view of the
-    store, and `store_leased()` returns (key, lease field) for every expiring key.
+    store, and `store_leased()` returns (key, lease field) for every expiring key. `store_measure(usage)` adds all its
+    records to a `Usage` faster than a view can.
 
     `revision`, `key_count`, `state_hash` and `system_records` are the store's initial values. System records are the
     (key, record) pairs that `load_system_state` reads: sessions, idempotency keys, leases and so on.
@@ -69,8 +76,8 @@ cdef class Table(Keyspace):
 
     def __init__(
         self, store_get, uint64_t revision=0, uint64_t key_count=0, uint64_t state_hash=0, system_records=(), *,
-        store_view=EmptyView, store_leased=tuple, store_peek=None, store_is_warm=None, size_t cache_bytes=0,
-        Py_ssize_t slice_work=SLICE_WORK,
+        store_view=EmptyView, store_leased=tuple, store_peek=None, store_is_warm=None, store_measure=None,
+        size_t cache_bytes=0, Py_ssize_t slice_work=SLICE_WORK,
     ):
         self.store_get, self.store_view, self.store_leased = store_get, store_view, store_leased
         self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
@@ -85,6 +92,7 @@ cdef class Table(Keyspace):
         self.payload = WriteBuffer()
         self.dropped = WriteBuffer()
         self.effects = EffectsReader()
+        self.store_measure, self.quotas, self.recency = store_measure, Quotas(), Recency()
         self.restart(revision, key_count, state_hash, system_records)
 
     def restart(self, uint64_t revision, uint64_t key_count, uint64_t state_hash, system_records):
@@ -108,9 +116,23 @@ cdef class Table(Keyspace):
         self.lease_access = LeaseAccess(self.leases)
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
+        self.load_usage()
         self.data_hash = 0
         self.data_hash = state_hash - self.hash_now()
         self.points = HashPoints()
+
+    cdef int load_usage(self) except -1:
+        """Count the store's live bytes, and read its quotas."""
+        cdef bytes record = self.store_get(QUOTAS_KEY) if self.key_counts.counts[<int>PRIVATE_DB] else None
+        self.usage = Usage()
+        if self.key_count and self.store_measure is not None:
+            self.store_measure(self.usage)
+        elif self.key_count:
+            with closing(self.store_view()) as view:
+                self.usage.add_records(view.range(b"", b"", False))
+        if record is None:
+            return self.load_quotas(NULL, 0)
+        return self.load_quotas(<const uint8_t*>record + RECORD_HEADER_BYTES, len(record) - RECORD_HEADER_BYTES)
 
     # -- historical and transactional reads ----------------------------------------------------------------------------
 
@@ -299,7 +321,8 @@ cdef class Table(Keyspace):
         cdef KeyLookup known = self.idempotency_keys.lookup(command, result)
         if known == KEY_IS_NEW:
             self.dispatch_command(operation, command, user, index, result)
-            self.idempotency_keys.save(command, index, result)
+            if result.status != Status.QUOTA_EXCEEDED:      # a retry may find room
+                self.idempotency_keys.save(command, index, result)
         elif known == KEY_REUSED:
             result.status = Status.INVALID_REQUEST
         return 0

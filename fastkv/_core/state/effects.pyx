@@ -16,7 +16,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u64, store_u32
-from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, key_bytes
+from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, key_bytes
 from fastkv._core.operations cimport Change
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
@@ -27,6 +27,9 @@ from fastkv._core.state.patch cimport apply_patch
 from fastkv._core.state.prefetch cimport prefetch_span
 
 from fastkv._core.state.store_lookup import WouldBlock
+
+cdef enum:
+    EVICTED = 57                    # EVENT_EVICTED of `_core/redis/events.pxd`
 
 
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1:
@@ -135,6 +138,8 @@ cdef class EffectsReader:
             if status == Status.OK and not is_private(effect.key.at, effect.key.nbytes):
                 record_notification(keys, &effect, position)
             expired_count[0] += effect.kind == EFFECT_EXPIRE
+            if effect.event == EVICTED:
+                keys.quotas.evicted[db_of(effect.key.at, effect.key.nbytes)] += 1
             if effect.flags & ENDS_REVISION:
                 keys.finish_entry(True)
         keys.blocking, keys.applying_effects = blocking, False

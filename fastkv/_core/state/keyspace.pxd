@@ -11,9 +11,12 @@ from fastkv._core.state.history cimport Cause, Event, History
 from fastkv._core.state.key_counts cimport KeyCounts
 from fastkv._core.state.leases cimport Leases
 from fastkv._core.state.memtable cimport Memtable, Record, Slot
+from fastkv._core.state.quotas cimport Quotas
 from fastkv._core.state.read_view cimport Gaps, TableView
+from fastkv._core.state.recency cimport Recency
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result
+from fastkv._core.state.usage cimport Usage
 
 
 cdef enum:
@@ -44,6 +47,9 @@ cdef class Keyspace:
     cdef readonly uint64_t revision  # of the last entry that changed a key or advanced it; writes use revision + 1
     cdef readonly uint64_t key_count  # in all databases, including the private one
     cdef KeyCounts key_counts
+    cdef readonly Usage usage
+    cdef readonly Quotas quotas
+    cdef readonly Recency recency
     cdef KeyBuffer key_buffer        # for `internal`
     cdef uint64_t data_hash          # contribution of keys and records to the state hash
     cdef readonly History history
@@ -68,6 +74,10 @@ cdef class Keyspace:
 
     # Look up a key. Return 1 and its record (valid until the next lookup or change), or 0 if it does not exist.
     cdef int lookup(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1
+    # The same, but it does not count as a use of the key.
+    cdef int find_record(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1
     # The lookup steps below the active memtable: first the frozen memtable, then the cache and the store.
@@ -112,6 +122,7 @@ cdef class Keyspace:
     cdef void count_key(self, const uint8_t* key, Py_ssize_t key_len, int64_t delta) noexcept nogil
     cdef int restore(self, const Event* event) except -1
     cdef int write_tombstone(self, Slot* slot, uint64_t revision, uint64_t kept_revision) except -1
+    cdef int load_quotas(self, const uint8_t* value, Py_ssize_t value_len) except -1
     cdef int note_dropped(self, const KeyState* old) except -1
     # Write a record of the private key space, or delete it if `value` is NULL. No revision or history is involved.
     cdef int store_private(self, Key key, KeyState* old, const uint8_t* value, Py_ssize_t value_len) except -1

@@ -2,7 +2,10 @@ from collections.abc import Callable, Iterator
 
 from fastkv._core.state.history import History
 from fastkv._core.state.leases import Leases
+from fastkv._core.state.quotas import Quotas
+from fastkv._core.state.recency import Recency
 from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.usage import Usage
 
 class EmptyView:
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...
@@ -17,6 +20,9 @@ class Keyspace:
     max_prev_bytes: int
     history: History
     leases: Leases
+    usage: Usage
+    quotas: Quotas
+    recency: Recency
     fetch_queue: list[bytes | Span]
     defer: Callable[[bytes | Span | None, Callable[[], object], Callable[[int], object]], None]
     @property

@@ -18,7 +18,7 @@ from fastkv._core.codes cimport (
     CommandFlag, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, PRIVATE_DB, RECORD_HEADER_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u64, store_u64
-from fastkv._core.internal_key cimport Key, db_of
+from fastkv._core.internal_key cimport Key, db_of, key_bytes
 from fastkv._core.operations cimport Change, Command, Mutation, Found, Operation, KeyAccess
 from fastkv._core.record cimport VERSION_BITS, record_type, record_version
 from fastkv._core.state.digest cimport digest_record
@@ -27,6 +27,7 @@ from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.leases cimport TTL_FLAG, ABSOLUTE_FLAG, Lease
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, hash_key, record_bytes
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
+from fastkv._core.state.quotas cimport QUOTAS_KEY
 from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.result cimport Result
 
@@ -117,7 +118,7 @@ cdef class Keyspace:
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         try:
-            self.lookup(key, key_len, &record, &nbytes)
+            self.find_record(key, key_len, &record, &nbytes)
         except WouldBlock as blocked:
             self.fetch_queue.append(blocked.args[0])
         return 0
@@ -156,6 +157,14 @@ cdef class Keyspace:
         self.cache.prefetch_keys(hashes, count)
 
     cdef int lookup(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1:
+        cdef int found = Keyspace.find_record(self, key, key_len, record, nbytes)
+        if found and self.recency.is_recording:
+            self.recency.touch(key, key_len, self.revision)
+        return found
+
+    cdef int find_record(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
         cdef Record* found = self.active.find(key, key_len)
@@ -246,6 +255,9 @@ cdef class Keyspace:
         if change.mutation == Mutation.STORE:
             change.status = self.resolve_lease(
                 operation, command, load_u64(old.record + 24) if old.record != NULL else 0, &lease)
+            if self.quotas.any_limit and change.status == Status.OK and self.quotas.refuses_growth(command.db) and (
+                    RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len) > old.nbytes):
+                change.status = Status.QUOTA_EXCEEDED
         result.status = change.status
         if change.mutation == Mutation.KEEP or change.status != Status.OK:
             return 0
@@ -304,6 +316,7 @@ cdef class Keyspace:
             self.note_dropped(old)
         self.data_hash -= old.digest
         self.count_key(key, key_len, -1)
+        self.usage.add(key, key_len, old.record, old.nbytes, -1)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key, key_len)
         self.write_tombstone(old.slot, self.revision + 1, kept_revision(self, omitted))
@@ -333,6 +346,7 @@ cdef class Keyspace:
             old_lease = load_u64(old.record + 24)
             if record_type(old.record):
                 self.note_dropped(old)
+            self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         else:
             self.count_key(key.at, key.nbytes, 1)
         # Copy the old record into the history first, because it may be overwritten in place.
@@ -354,6 +368,7 @@ cdef class Keyspace:
         if change.more_len:
             memcpy(data + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
         memcpy(history_copy, data, nbytes)
+        self.usage.add(key.at, key.nbytes, data, nbytes, 1)
         record.digest = digest_record(key.at, key.nbytes, data, nbytes)
         self.data_hash += record.digest - old.digest
         if old_lease != lease:
@@ -380,6 +395,9 @@ cdef class Keyspace:
             return 0
         self.count_key(key.at, key.nbytes, (value != NULL) - (old.record != NULL))
         self.data_hash -= old.digest
+        self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
+        if key.nbytes == len(QUOTAS_KEY) and key_bytes(key) == QUOTAS_KEY:
+            self.load_quotas(value, value_len)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
         # No view outlives an entry and reads this key space, so records are overwritten in place.
@@ -398,7 +416,12 @@ cdef class Keyspace:
             memcpy(data + RECORD_HEADER_BYTES, value, value_len)
             record.digest = digest_record(key.at, key.nbytes, data, nbytes)
             self.data_hash += record.digest
+            self.usage.add(key.at, key.nbytes, data, nbytes, 1)
         return 0
+
+    cdef int load_quotas(self, const uint8_t* value, Py_ssize_t value_len) except -1:
+        self.quotas.load(self.usage, None if value == NULL else (<const char*>value)[:value_len])
+        return self.recency.follow(self.quotas)
 
     # -- ranges and rollback -------------------------------------------------------------------------------------------
 
@@ -463,6 +486,7 @@ cdef class Keyspace:
         self.load_key_state(key, key_len, &state)
         if state.record != NULL:
             self.count_key(key, key_len, -1)
+            self.usage.add(key, key_len, state.record, state.nbytes, -1)
             self.data_hash -= state.digest
             if load_u64(state.record + 24):
                 self.leases.detach(key, key_len)
@@ -474,11 +498,13 @@ cdef class Keyspace:
             self.load_key_state(key, key_len, &state)
             self.blocking = blocking
             self.data_hash += state.digest
+            self.usage.add(key, key_len, state.record, state.nbytes, 1)
         else:
             again = self.active.put(state.slot, event.prev_len, False, self.newest_view)
             memcpy(record_bytes(again), event.prev, event.prev_len)
             again.digest = digest_record(key, key_len, event.prev, event.prev_len)
             self.data_hash += again.digest
+            self.usage.add(key, key_len, event.prev, event.prev_len, 1)
         self.count_key(key, key_len, 1)
         if load_u64(event.prev + 24):
             self.leases.attach(key, key_len, load_u64(event.prev + 24))

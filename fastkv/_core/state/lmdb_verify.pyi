@@ -1,6 +1,7 @@
 from collections.abc import Iterator
 
 from fastkv._core.buffer import WriteBuffer
+from fastkv._core.state.usage import Usage
 
 PROBLEM_MESSAGES: dict[int, str]
 
@@ -19,6 +20,7 @@ class PageWalk:
         trie: bool = False,
         items: list[tuple[bytes, int, bytes]] | None = None,
         leased: WriteBuffer | None = None,
+        usage: Usage | None = None,
     ) -> tuple[int, int, int, int, int]: ...
     def mark(self, page: int) -> bool: ...
     def is_used(self, page: int) -> bool: ...

@@ -21,10 +21,14 @@ from libc.stdlib cimport calloc, free, malloc, realloc
 from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
+from fastkv._core.internal_key cimport db_of, is_escaped
 from fastkv._core.state.digest cimport OF_EXTENDED_KEY, OF_KEY, digest_bytes
 from fastkv._core.state.page_reader cimport END_OF_FILE, BRANCHES, LEAVES, VALUES, Kind, PageReader
+from fastkv._core.state.pages cimport HEAD_BYTES
 from fastkv._core.state.trie cimport CHUNK_BYTES, LINK_BYTES, NODE_BYTES, ROOT_BYTES, node_id_bytes
+from fastkv._core.state.usage cimport Usage
 
 cdef enum:
     PAGE_HEADER = 16
@@ -33,6 +37,7 @@ cdef enum:
     MAX_REPORTED = 64
     VALUE_LIMIT = 1 << 26           # far larger than any record or free-page list
     LEASE_AT = 24                   # offset of the lease field in a record
+    SUMMARY_BYTES = <int>RECORD_HEADER_BYTES + <int>HEAD_BYTES      # what `leased` and `usage` need of a record
     LEASED_HEADER = 10              # header of a key in `leased`: `u64 lease field | u16 key bytes`
 
     BRANCH = 0x01
@@ -105,6 +110,7 @@ cdef class PageWalk:
     cdef bint numbers, content, trie, is_out_of_memory
     cdef object items
     cdef WriteBuffer leased
+    cdef Usage usage
     cdef Key last
     cdef uint64_t branches, leaves, overflows, entries, digest
     cdef readonly uint64_t links        # the entries of a trie that are not records
@@ -137,15 +143,15 @@ cdef class PageWalk:
 
     def walk(
         self, uint64_t root, int depth, *, bint numbers=False, bint content=False, bint trie=False, list items=None,
-        WriteBuffer leased=None,
+        WriteBuffer leased=None, Usage usage=None,
     ):
         """Verify a tree of `depth` levels. Return (branch pages, leaf pages, overflow pages, entries, digest sum).
 
         With `numbers`, keys are native 64-bit integers. With `content`, every value is read and digested (see
         `digest.pxd`). `items` collects (key, node flags, value) for each entry. `leased` collects the keys that have a
-        lease field, in the format that `each_leased` decodes.
+        lease field, in the format that `each_leased` decodes. `usage` counts the records.
 
-        With `trie`, the tree is verified as the `extended` tree, and `leased` omits the keys below a link.
+        With `trie`, the tree is verified as the `extended` tree, and those two omit the keys below a link.
 
         Raises MemoryError, which says nothing about the file.
         """
@@ -153,7 +159,7 @@ cdef class PageWalk:
         cdef uint64_t known_corruptions = self.corruption_count
         self.depth, self.numbers, self.content, self.items, self.leased = depth, numbers, content, items, leased
         self.branches = self.leaves = self.overflows = self.entries = self.digest = 0
-        self.trie, self.links, self.link_balance = trie, 0, 0
+        self.trie, self.links, self.link_balance, self.usage = trie, 0, 0, usage
         memset(self.node_id, 0, NODE_BYTES)
         if not 0 < depth <= LEVELS:
             self.report(root, WRONG_DEPTH, 0)
@@ -164,7 +170,7 @@ cdef class PageWalk:
             raise MemoryError("out of memory reading a page or a value of the store")
         if self.link_balance and self.corruption_count == known_corruptions:
             self.report(root, BAD_LINKS, 0)
-        self.items = self.leased = None
+        self.items = self.leased = self.usage = None
         return self.branches, self.leaves, self.overflows, self.entries, self.digest
 
     def mark(self, uint64_t page):
@@ -341,7 +347,7 @@ cdef class PageWalk:
         cdef Key key = self.key_of(node)
         cdef size_t nbytes = self.value_bytes(node)
         cdef const uint8_t* value = key.at + key.nbytes
-        cdef bint wanted = self.content or self.items is not None or self.leased is not None
+        cdef size_t wanted_bytes = nbytes, prefix_bytes
         cdef uint64_t seed = OF_KEY
         cdef bint is_whole_key = True
         self.entries += 1
@@ -351,7 +357,9 @@ cdef class PageWalk:
             seed, is_whole_key = prefix_digest(key.at), not key.at[0]
             key = Key(key.at + node_id_bytes(key.at), key.nbytes - node_id_bytes(key.at))
         if load_u16(node + 4) & BIG:
-            if not self.visit_overflow(load_u64(value), nbytes, wanted):
+            if not self.content and self.items is None:
+                wanted_bytes = 0 if self.leased is None and self.usage is None else min(nbytes, <size_t>SUMMARY_BYTES)
+            if not self.visit_overflow(load_u64(value), nbytes, wanted_bytes):
                 return 0
             value = self.value + PAGE_HEADER
         if self.content:
@@ -361,6 +369,11 @@ cdef class PageWalk:
                 self.leased.put_u64(load_u64(value + LEASE_AT))
                 self.leased.put_u16(<uint16_t>key.nbytes)
                 self.leased.put(key.at, key.nbytes)
+        if self.usage is not None and is_whole_key:
+            prefix_bytes = 2 if self.trie and is_escaped(key.at, key.nbytes) else 0
+            self.is_out_of_memory |= not self.usage.count_record(
+                db_of(key.at, key.nbytes) if self.trie else 0, key.at + prefix_bytes, key.nbytes - prefix_bytes,
+                value, nbytes, 1)
         if self.items is not None:
             with gil:
                 self.items.append((
@@ -391,8 +404,8 @@ cdef class PageWalk:
         self.link_balance += digest_bytes(child, NODE_BYTES, OF_EXTENDED_KEY)
         return False
 
-    cdef bint visit_overflow(self, uint64_t page, size_t nbytes, bint wanted) noexcept nogil:
-        """Verify a value's overflow pages. If `wanted`, read them into `self.value`, including the page header."""
+    cdef bint visit_overflow(self, uint64_t page, size_t nbytes, size_t wanted_bytes) noexcept nogil:
+        """Verify a value's overflow pages. Read its first `wanted_bytes` into `self.value`, after the page header."""
         cdef uint8_t[PAGE_HEADER] header
         cdef uint64_t count
         cdef size_t total_bytes = PAGE_HEADER + nbytes
@@ -413,8 +426,9 @@ cdef class PageWalk:
             self.report(page, USED_TWICE, 0)
             return False
         self.overflows += count
-        if not wanted:
+        if not wanted_bytes:
             return True
+        total_bytes = PAGE_HEADER + wanted_bytes
         if total_bytes > self.value_capacity:
             grown = <uint8_t*>realloc(self.value, total_bytes)
             if grown == NULL:

@@ -8,6 +8,7 @@
 # | `p`, ID, page number | a page; the numbers are big-endian u64, and pages are numbered from 1 |
 # | `g`, ID | a garbage marker: the first HEAD_BYTES of the head of a collection that has lost its key |
 # | `n` | the last ID, as a u64 |
+# | `q` | the quotas; see `quotas.pyx` |
 #
 # Deleting a collection only leaves a marker. The leader then deletes the pages, a few per entry.
 
@@ -24,6 +25,7 @@ cdef enum:
     HEAD_BYTES = 17
     PRIVATE_PREFIX_BYTES = 3        # of the internal key: the escape, the database and the letter
     PAGE_KEY_BYTES = 19
+    FEW_PAGES = 16                  # are deleted by their numbers, without a search for those that exist
 
 
 cdef inline uint64_t collection_id(const uint8_t* head, Py_ssize_t nbytes) noexcept nogil:

@@ -69,6 +69,11 @@ cdef class TableView:
             self.on_close(self.revision)
             self.store_view.close()
 
+    @property
+    def nbytes(self):
+        """The size of the memtables that the view keeps alive."""
+        return sum([memtable.nbytes for memtable in (self.newer, self.older) if memtable is not None])
+
     def __enter__(self):
         return self
 

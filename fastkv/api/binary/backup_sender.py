@@ -116,6 +116,11 @@ class BackupServer:
         return self._store.bytes_on_disk
 
     @property
+    def store_used_bytes(self) -> int:
+        """The size of the store without its free pages."""
+        return self._store.used_bytes
+
+    @property
     def time_lag_ms(self) -> int:
         """The lag of the cluster time that a backup's trailer records."""
         return self._node.time.recorded_lag_ms

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv._core.grpc.call import Call, Handler
-from fastkv.api.etcd import unimplemented
+from fastkv._core.grpc.call import Call, Code, Handler
+from fastkv._core.state.quotas import CLUSTER
+from fastkv.api.etcd import errors, unimplemented
 from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
 from fastkv.api.etcd.schema import pb
 from fastkv.node import NodeStatus
@@ -18,7 +19,7 @@ CLUSTER_VERSION = "3.5.0"
 
 def local_alarms(context: Context, node: NodeStatus) -> list[str]:
     """Return the names of etcd's alarms that describe this node."""
-    is_full = not node.log_has_space or context.endpoint.ingress.refuse_writes == Status.NO_SPACE
+    is_full = bool(node.disk_problem) or not {0, CLUSTER}.isdisjoint(node.full_scopes)     # etcd's keys are in 0
     return [name for name, is_raised in (("NOSPACE", is_full), ("CORRUPT", node.alarm)) if is_raised]
 
 
@@ -48,7 +49,7 @@ def handlers(context: Context) -> dict[str, Handler]:
             header=context.header(),
             version=VERSION,
             dbSize=store_bytes,
-            dbSizeInUse=store_bytes,        # so that no tool sees a reason to defragment
+            dbSizeInUse=min(store_bytes, context.backups.store_used_bytes),
             leader=numeric_id(context.service.config.cluster.name, node.leader) if node.leader else 0,
             raftIndex=node.commit_index,
             raftTerm=node.term,
@@ -67,7 +68,18 @@ def handlers(context: Context) -> dict[str, Handler]:
         call.respond(pb.AlarmResponse(header=context.header(), alarms=wanted).SerializeToString())
 
     def defragment(call: Call, request: Any) -> None:
-        call.respond(pb.HeaderResponse().SerializeToString())       # LMDB reuses free pages
+        def done(status: int, response: dict[str, Any]) -> None:
+            if call.is_finished:
+                return
+            if status == Status.OK:
+                call.respond(pb.HeaderResponse(header=context.header()).SerializeToString())
+            elif status in (Status.NO_SPACE, Status.CHANGE_REFUSED):        # etcd's text would hide the cause
+                code = Code.RESOURCE_EXHAUSTED if status == Status.NO_SPACE else Code.INTERNAL
+                call.finish(code, f"fastkv: {response['error']}")
+            else:
+                call.finish(*errors.error_of(status))
+
+        context.service.admin(call.caller, {"do": "defrag"}, done)
 
     methods = {"Maintenance/Status": status, "Maintenance/Alarm": alarm, "Maintenance/Defragment": defragment}
     return {name: PythonHandler(name, handle) for name, handle in methods.items()}

@@ -1,4 +1,4 @@
-"""Admin handlers for `/cluster/members`, `/cluster/leader` and `/cluster/access`. Any node accepts these requests."""
+"""Admin handlers for members, leadership, access, quotas and defragmentation. Any node accepts these requests."""
 
 from __future__ import annotations
 
@@ -57,6 +57,21 @@ def access(context: Context, request: Request) -> None:
 def change_access(context: Context, request: Request) -> None:
     """Handle `POST /cluster/access`: set or remove a user, a role or a token."""
     _submit(context, request, {"do": "rules", **parse_json_object(request.body, ACCESS_FIELDS)})
+
+
+def quotas(context: Context, request: Request) -> None:
+    """Handle `GET /cluster/quotas`: list the live bytes, quotas and eviction policies."""
+    _submit(context, request, {"do": "quotas"})
+
+
+def set_quota(context: Context, request: Request) -> None:
+    """Handle `POST /cluster/quotas`: set the quota of the cluster, or the quota or policy of a database."""
+    _submit(context, request, {"do": "quota", **parse_json_object(request.body, {"db", "bytes", "policy"})})
+
+
+def defragment(context: Context, request: Request) -> None:
+    """Handle `POST /defrag`: defragment this node's store."""
+    _submit(context, request, {"do": "defrag"})
 
 
 def _submit(context: Context, request: Request, command: dict[str, Any]) -> None:

@@ -167,6 +167,11 @@ class HttpProtocol(asyncio.Protocol):
         return self._output_bytes + (self._transport.get_write_buffer_size() if self._transport else 0)
 
     @property
+    def buffered_bytes(self) -> int:
+        """The memory for unsent responses. Request bodies have a budget of their own."""
+        return self.unsent_bytes
+
+    @property
     def pending(self) -> int:
         """The number of received requests that have no complete response yet."""
         return len(self._queue)

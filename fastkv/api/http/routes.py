@@ -49,6 +49,8 @@ ROUTES: dict[bytes, Route] = {
     b"/cluster/leader": _route(GET=("cluster_leader", cluster.leader), POST=("transfer", members.transfer)),
     b"/cluster/members": _route(GET=("members", members.members), POST=("member_add", members.add)),
     b"/cluster/access": _route(GET=("access", members.access), POST=("access_change", members.change_access)),
+    b"/cluster/quotas": _route(GET=("quotas", members.quotas), POST=("quota_set", members.set_quota)),
+    b"/defrag": _route(POST=("defrag", members.defragment)),
     b"/cluster/nodes": _route(GET=("cluster_nodes", cluster.nodes)),
     b"/cluster/log": _route(GET=("log", cluster.log)),
     b"/health": _route(GET=("health", cluster.health)),

@@ -12,6 +12,7 @@ from fastkv.api.http.request import Context, Request, RequestTracer
 from fastkv.api.http.responses import JSON, RETRY_AFTER, HttpError, head
 from fastkv.api.http.routes import handle
 from fastkv.config import Limits, bind_addresses
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen
 from fastkv.net.tls import NodeTls
 from fastkv.service.chunked import ChunkedCalls
@@ -51,7 +52,8 @@ class HttpServer:
         self.requests = requests or RequestMetrics()
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
-        self.body_budget = BodyBudget(BODIES_LIMIT_BYTES)
+        share_bytes = max(MemoryBudget.of(limits.memory_bytes).client_bytes, limits.http_body_bytes)
+        self.body_budget = BodyBudget(min(BODIES_LIMIT_BYTES, share_bytes))
         self.disconnects = ChunkedCalls()
         self.now = 0.0
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""

@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
+import re
 from collections.abc import Mapping, Sequence
+from typing import Any
 
+from fastkv._core.codes import Status
 from fastkv._core.redis.workspace import MAX_REQUEST_S
+from fastkv._core.state.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob
-from fastkv.api.redis.info import counters
+from fastkv.api.redis.info import counters, memory_settings
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 
 NOTIFICATIONS = "notify-keyspace-events"
 EVENT_CLASSES = b"Ag$lshzxeKEtmdn"
+MEMORY_UNITS = {b"": 1, b"b": 1, b"k": 10**3, b"kb": 1 << 10, b"m": 10**6, b"mb": 1 << 20, b"g": 10**9, b"gb": 1 << 30}
 
 
 def _values(session: Session) -> Mapping[str, object]:
-    """Return the settings. Every write is synced to disk before its reply, and keys are never evicted."""
-    limits = session.service.config.limits
+    """Return the settings. Every write is synced to disk before its reply."""
+    limits, (quota_bytes, policy) = session.service.config.limits, memory_settings(session)
     return {
         "appendfsync": "always",
         "appendonly": "yes",
@@ -26,8 +33,8 @@ def _values(session: Session) -> Mapping[str, object]:
         "databases": limits.databases,
         "lua-time-limit": int(MAX_REQUEST_S * 1000),
         "maxclients": limits.connections,
-        "maxmemory": 0,
-        "maxmemory-policy": "noeviction",
+        "maxmemory": quota_bytes,
+        "maxmemory-policy": policy,
         NOTIFICATIONS: "AKE",
         "proto-max-bulk-len": limits.value_bytes,
         "save": "",
@@ -46,10 +53,11 @@ async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CONFIG SET name value …: accept only the current values, because settings cannot change at run time."""
+    """CONFIG SET name value …: change the selected database's quota or policy. Other settings cannot change."""
     if len(arguments) % 2:
         raise CommandError(SYNTAX_ERROR)
     values = _values(session)
+    quota: dict[str, object] = {}
     for name, value in zip(arguments[::2], arguments[1::2], strict=True):
         shown = printable(name.lower())
         if shown not in values:
@@ -57,15 +65,46 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
             raise CommandError(f"ERR Unknown option or number of arguments for CONFIG SET - '{original}'")
         if shown == NOTIFICATIONS:      # always on, so any selection of events is already in effect
             if value.translate(None, EVENT_CLASSES):
-                raise CommandError(
-                    f"ERR CONFIG SET failed (possibly related to argument '{shown}') - Invalid event class character. "
-                    f"Use '{EVENT_CLASSES.decode()}'."
-                )
+                raise _invalid(shown, f"Invalid event class character. Use '{EVENT_CLASSES.decode()}'.")
+        elif shown == "maxmemory":
+            quota["bytes"] = _parse_memory(value)
+        elif shown == "maxmemory-policy":
+            quota["policy"] = printable(value.lower())
+            if quota["policy"] not in POLICY_NAMES:
+                raise _invalid(shown, f"argument(s) must be one of the following: {', '.join(POLICY_NAMES)}")
         elif value.lower() != str(values[shown]).encode():
-            raise CommandError(
-                f"ERR CONFIG SET failed (possibly related to argument '{shown}') - can't set immutable config"
-            )
+            raise _invalid(shown, "can't set immutable config")
+    if quota:
+        await _set_quota(session, quota)
     return OK
+
+
+def _invalid(name: str, reason: str) -> CommandError:
+    return CommandError(f"ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
+
+
+def _parse_memory(text: bytes) -> int:
+    match = re.fullmatch(rb"([0-9]{1,19})([a-z]*)", text.lower())
+    if match is None or match[2] not in MEMORY_UNITS or int(match[1]) * MEMORY_UNITS[match[2]] > MAX_QUOTA_BYTES:
+        raise _invalid("maxmemory", "argument must be a memory value")
+    return int(match[1]) * MEMORY_UNITS[match[2]]
+
+
+async def _set_quota(session: Session, changes: Mapping[str, object]) -> None:
+    """Change the quota through the log. Anyone may confirm the defaults, as libraries do when they start."""
+    db, service = session.require_db(), session.service
+    await session.confirm_state()
+    if db not in service.status().quotas and all(value in (0, POLICY_NAMES[0]) for value in changes.values()):
+        return
+    result: asyncio.Future[tuple[int, dict[str, Any]]] = asyncio.get_running_loop().create_future()
+    service.admin(
+        session.caller, {"do": "quota", "db": db, **changes},
+        lambda *response: None if result.done() else result.set_result(response),
+    )  # fmt: skip
+    async with session.timeout(Status.OUTCOME_UNKNOWN):
+        status, response = await result
+    if status != Status.OK:
+        raise error_for_status(status, response["error"].encode())
 
 
 async def reset_statistics(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -26,6 +26,7 @@ CODES: dict[int, str] = {
     Status.OUTCOME_UNKNOWN: "UNCERTAIN",
     Status.PERMISSION_DENIED: "NOPERM",
     Status.NO_SPACE: "MISCONF",
+    Status.QUOTA_EXCEEDED: "OOM",
     Status.NO_LEADER: "LOADING",
     Status.OVERLOADED: "LOADING",
     Status.SHUTTING_DOWN: "LOADING",

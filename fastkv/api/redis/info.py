@@ -7,10 +7,12 @@ import resource
 import time
 from collections.abc import Callable, Mapping, Sequence
 
+from fastkv._core.state.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
+from fastkv.service.maintenance import describe_quotas
 from fastkv.version import __version__
 
 Fields = Mapping[str, object]
@@ -45,22 +47,33 @@ def _clients(session: Session) -> Fields:
     }
 
 
+def memory_settings(session: Session) -> tuple[int, str]:
+    """Return `maxmemory` and its policy: those of the selected database, with the cluster's quota if it has none."""
+    quotas, unset = session.service.status().quotas, (0, POLICY_NAMES[0])
+    nbytes, policy = quotas.get(session.db, unset)
+    return nbytes or quotas.get(CLUSTER, unset)[0], policy
+
+
 def _memory(session: Session) -> Fields:
-    """Report the memory of the whole process. Memory used for data is not tracked separately."""
+    """Report the memory of the whole process. With a quota, `used_memory` is what counts towards it, as in Redis."""
+    node, (limit, policy) = session.service.status(), memory_settings(session)
+    live = sum(node.live_bytes.values())
     with open("/proc/self/statm", "rb") as file:
         used = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     peak = max(used, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
+    counted = node.live_bytes.get(session.db, 0) if node.quotas.get(session.db, (0, ""))[0] else live if limit else used
     return {
-        "used_memory": used,
-        "used_memory_human": _human(used),
+        "used_memory": counted,
+        "used_memory_human": _human(counted),
+        "used_memory_dataset": live,
         "used_memory_rss": used,
         "used_memory_rss_human": _human(used),
         "used_memory_peak": peak,
         "used_memory_peak_human": _human(peak),
         "total_system_memory": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
-        "maxmemory": 0,
-        "maxmemory_human": "0B",
-        "maxmemory_policy": "noeviction",
+        "maxmemory": limit,
+        "maxmemory_human": _human(limit) if limit else "0B",
+        "maxmemory_policy": policy,
         "number_of_cached_scripts": len(session.service.commands.scripts),
     }
 
@@ -74,23 +87,25 @@ def _human(nbytes: int) -> str:
 
 def _persistence(session: Session) -> Fields:
     """Report AOF as on: a write is on a majority of disks before its reply. Clients wait while `loading` is 1."""
+    node = session.service.status()
     return {
-        "loading": int(not session.service.ready),
+        "loading": int(not node.leader or bool(node.alarm or node.refusal)),       # a full disk still serves reads
         "rdb_changes_since_last_save": 0,
         "rdb_bgsave_in_progress": 0,
         "aof_enabled": 1,
         "aof_rewrite_in_progress": 0,
         "aof_rewrite_scheduled": 0,
-        "aof_last_write_status": "ok",
+        "aof_last_write_status": "err" if node.disk_problem else "ok",
     }
 
 
 def counters(session: Session) -> dict[str, int]:
     """Return the statistics that CONFIG RESETSTAT resets, counted since the node started."""
+    node = session.service.status()
     return {
         "total_connections_received": session.clients.total_connections,
-        "expired_keys": session.service.status().keys_expired,
-        "evicted_keys": 0,
+        "expired_keys": node.keys_expired,
+        "evicted_keys": sum(node.keys_evicted.values()),
     }
 
 
@@ -114,6 +129,18 @@ def _cluster(session: Session) -> Fields:
     return {"cluster_enabled": 0}
 
 
+def _space(session: Session) -> Fields:
+    """Report what Redis has no field for. Clients parse the lines of Keyspace strictly, so these are separate."""
+    node = session.service.status()
+    described = describe_quotas(node)
+    scopes = {"cluster": described["cluster"], **{f"db{db}": one for db, one in described["databases"].items()}}
+    fields: dict[str, object] = {"disk_full": int(bool(node.disk_problem)), "garbage_bytes": node.garbage_bytes}
+    for scope, one in scopes.items():
+        pairs = (f"{name}={value if isinstance(value, str) else int(value or 0)}" for name, value in one.items())
+        fields[f"space_{scope}"] = ",".join(pairs)
+    return fields
+
+
 def _keyspace(session: Session) -> Fields:
     node = session.service.status()
     return {
@@ -132,6 +159,7 @@ SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
     "Replication": _replication,
     "CPU": _cpu,
     "Cluster": _cluster,
+    "Space": _space,
     "Keyspace": _keyspace,
 }
 

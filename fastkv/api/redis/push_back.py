@@ -7,7 +7,8 @@ import logging
 import time
 from collections.abc import Iterator, Sequence
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import QUOTAS_MIN_VERSION, Status
+from fastkv._core.redis.kept_pops import UNDO
 from fastkv.api.redis.replies import CommandError, printable
 from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.service.command_request import CommandReply, CommandRequest
@@ -29,7 +30,8 @@ async def push_back(service: Service, request: CommandRequest, reply: CommandRep
     if reply.status != Status.OK or arguments[0].lower() not in POPS:
         return False
     key, *popped = _strings(reply.payload)
-    inverse = CommandRequest([_inverse(arguments, key, popped)], request.db)
+    prefix = [UNDO] if service.protocol_version >= QUOTAS_MIN_VERSION else []       # even into a full database
+    inverse = CommandRequest([_inverse(arguments, key, popped)], request.db, prefix=prefix)
     try:
         await _write(service, inverse)
     except BaseException as error:      # including the cancellation at shutdown

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
+from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.replies import NULL_ARRAY, CommandError, Reply
 from fastkv.api.redis.session import Session
@@ -27,9 +28,10 @@ POLL_S = 0.05
 
 def serving_nodes(status: NodeStatus) -> list[str]:
     """Return the members that have a leader and free disk space, as far as this node knows. This node comes first."""
-    own = [status.node_id] if status.leader and status.log_has_space and not status.alarm else []
+    own = [status.node_id] if status.leader and not status.disk_exhausted and not status.alarm else []
     peers = ((member.node_id, status.peers.get(member.node_id)) for member in status.membership.members)
-    return own + [node_id for node_id, peer in peers if peer is not None and peer.leader and peer.has_space]
+    # A node with a full disk still serves the workers that drain a queue, until its reserve is used up.
+    return own + [name for name, peer in peers if peer and peer.leader and peer.disk_state < DiskState.DISK_EXHAUSTED]
 
 
 def choose_master(status: NodeStatus) -> str | None:

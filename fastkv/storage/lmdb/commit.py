@@ -26,6 +26,7 @@ from pathlib import Path
 import lmdb
 from xxhash import xxh3_64_intdigest
 
+from fastkv.errors import StorageError
 from fastkv.storage.fsync import NO_SPACE, SyncFailed, sync_file
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
 from fastkv.storage.write_back import Throttle, write_back
@@ -82,6 +83,20 @@ def confirmed_sector(sector: bytes) -> bytes:
     if magic != _MAGIC or number != current or checksum != xxh3_64_intdigest(signed):
         return sector
     return before + bytes(SECTOR_BYTES - UNDO_OFFSET)
+
+
+def frozen_meta_pages(fd: int, transaction: int) -> list[bytes]:
+    """Return both meta pages of a file whose last commit is this open transaction. Raises StorageError."""
+    page_bytes = read_page_bytes(fd)
+    meta = bytearray(os.pread(fd, UNDO_OFFSET, transaction % META_PAGES * page_bytes))
+    if _TRANSACTION.unpack_from(meta, _TRANSACTION_OFFSET) != (transaction,):
+        raise StorageError(f"transaction {transaction} is no longer in the store's meta pages")
+    pages = []
+    for number in range(META_PAGES):
+        _TRANSACTION.pack_into(meta, 0, number)     # the page header starts with the page number
+        _TRANSACTION.pack_into(meta, _TRANSACTION_OFFSET, transaction - (transaction - number) % META_PAGES)
+        pages.append(bytes(meta).ljust(page_bytes, b"\0"))
+    return pages
 
 
 def rollback_interrupted(store: Path) -> None:

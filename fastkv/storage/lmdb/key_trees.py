@@ -15,7 +15,7 @@ import lmdb
 
 from fastkv._core.internal_key import db0_range, internal_key, short_key
 from fastkv._core.state.write_batches import split_by_tree
-from fastkv.storage.lmdb.extended import TrieReader, TrieWriter, read_entries
+from fastkv.storage.lmdb.extended import TrieReader, TrieWriter, put_entries, read_entries
 
 
 def read_keys(
@@ -51,12 +51,12 @@ class KeyWriter:
         self._open_extended = open_extended
         self._trie_writer: TrieWriter | None = None
 
-    def write(self, written: list[tuple[bytes, bytes]], deleted: list[bytes]) -> None:
-        """Write (key, record) pairs, and delete keys."""
+    def write(self, written: list[tuple[bytes, bytes]], deleted: list[bytes], *, packs: bool = False) -> None:
+        """Write (key, record) pairs, and delete keys. See `put_entries` for `packs`."""
         short, others = split_by_tree(written)
-        self._data.putmulti(short)
+        put_entries(self._data, short, packs=packs)
         if others:
-            self._trie().put(others)
+            self._trie().put(others, packs=packs)
         for key in deleted:
             if (user_key := short_key(key)) is None:
                 self._trie().delete(key)

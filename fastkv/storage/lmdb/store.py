@@ -17,8 +17,9 @@ import queue
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import closing
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -27,10 +28,12 @@ import lmdb
 
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.usage import Usage
 from fastkv.errors import StorageError, WrongDirectory
 from fastkv.kv.store import (
     Changes,
     CheckpointMirror,
+    DiskFull,
     SnapshotInfo,
     SnapshotRefused,
     StoreFull,
@@ -42,6 +45,7 @@ from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb import startup_check
 from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
+from fastkv.storage.lmdb.compact_copy import CompactCopy, directory_for
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space, open_error
 from fastkv.storage.lmdb.extended import TrieReader
 from fastkv.storage.lmdb.format import (
@@ -55,6 +59,7 @@ from fastkv.storage.lmdb.format import (
     encode_meta,
 )
 from fastkv.storage.lmdb.key_trees import KeyWriter, read_keys
+from fastkv.storage.lmdb.pinned_snapshot import PinnedSnapshot
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
 from fastkv.storage.lmdb.snapshot import (
     KIND,
@@ -64,7 +69,7 @@ from fastkv.storage.lmdb.snapshot import (
     make_snapshot,
     reserve_lock_file,
 )
-from fastkv.storage.lmdb.verify import attach_search, read_leased_keys
+from fastkv.storage.lmdb.verify import attach_search, measure_keys, read_leased_keys
 from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
 from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
 
@@ -73,11 +78,13 @@ log = logging.getLogger(__name__)
 LEASE_FIELD = slice(24, 32)
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
+RELEASE_S = 0.2
+"""How long a file system may take to report the space of a closed file as free."""
 MIRROR_TIMEOUT_S = 5.0
 """How long `close` waits for a checkpoint to reach the mirror. The log still has its entries if it is interrupted."""
 
 Done = Callable[[BaseException | None], None]
-SnapshotDone = Callable[[LmdbSnapshot | None, BaseException | None], None]
+SnapshotDone = Callable[[LmdbSnapshot | PinnedSnapshot | None, BaseException | None], None]
 
 
 class LmdbView:
@@ -145,6 +152,16 @@ class LmdbStore:
         if make_durable(path):
             startup_check.finish(path / DATA_FILE, verify_bytes)
         self._path = path
+        self.file = path / DATA_FILE
+        self.write_lock = threading.Lock()
+        """Held while a thread writes to the store, or reads it for its copy."""
+        self.used_bytes = self.system_bytes = 0
+        """The size of the pages that hold the last checkpoint, and of those with system records among them."""
+        self.released_bytes = 0
+        """The size of a replaced file whose space the file system is about to free."""
+        self._copy: CompactCopy | None = None
+        self._pinned: list[PinnedSnapshot] = []
+        self._checkpoints_running = 0
         self._cluster = cluster
         self._node_id = node_id
         self._post_to_loop = post_to_loop
@@ -165,8 +182,9 @@ class LmdbStore:
         self._fetching: Future[None] | None = None
         self._snapshot_directory = path.with_name("snapshots")
         shutil.rmtree(self._snapshot_directory, ignore_errors=True)    # snapshots do not outlive the process
+        shutil.rmtree(directory_for(path), ignore_errors=True)
         self._open()
-        self._jobs: queue.SimpleQueue[tuple[Changes, StoreMeta, Done] | None] = queue.SimpleQueue()
+        self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="checkpoint", daemon=True)
         self._thread.start()
 
@@ -198,7 +216,7 @@ class LmdbStore:
             with self._environment.begin() as transaction:
                 is_extended = transaction.get(EXTENDED_TREE) is not None
             self._extended = self._environment.open_db(EXTENDED_TREE) if is_extended else None
-            self._meta = self._open_meta(encode_identity(self._cluster, self._node_id))
+            self._meta = self._written_meta = self._open_meta(encode_identity(self._cluster, self._node_id))
         except BaseException as error:
             self._close_environment()
             if isinstance(error, lmdb.Error):
@@ -209,7 +227,8 @@ class LmdbStore:
     def _renew_reader(self) -> None:
         """Open a new read transaction, so that lookups see the latest commit."""
         self._reader = self._environment.begin(db=self.data)
-        attach_search(self.get, self._fd, self._reader.id())
+        sizes = attach_search(self.get, self._fd, self._reader.id())
+        self.used_bytes, self.system_bytes = sum(sizes.values()), sizes[b"sessions"]
 
     def _open_meta(self, identity: bytes) -> StoreMeta:
         with self._environment.begin(db=self._meta_db) as transaction:
@@ -237,8 +256,9 @@ class LmdbStore:
 
     @property
     def bytes_on_disk(self) -> int:
-        """The disk space allocated to the store's file."""
-        return (self._path / DATA_FILE).stat().st_blocks * 512
+        """The disk space of the store's file, without what is reserved beyond its end."""
+        stat = self.file.stat()
+        return min(stat.st_blocks * 512, stat.st_size)
 
     def is_warm(self, span: Span) -> bool:
         """Return whether the records in `span`, as of the last completed checkpoint, are in the page cache."""
@@ -263,6 +283,13 @@ class LmdbStore:
                 if lease := int.from_bytes(record[LEASE_FIELD], "little"):
                     yield key, lease
 
+    def measure(self, usage: Usage) -> None:
+        """Add every record to `usage`. Reads all pages of the trees."""
+        with self._environment.begin() as transaction:
+            measure_keys(self.file, transaction.id(), usage)
+            if self._extended is not None:
+                usage.add_records(TrieReader(transaction, self._extended).linked())
+
     def view(self) -> LmdbView:
         """Return a view of the current state, which stays pinned until the view is closed."""
         self._views += 1
@@ -282,7 +309,8 @@ class LmdbStore:
             except StoreFull as full:
                 done(full)
                 return
-        self._jobs.put((changes, meta, done))
+        self._checkpoints_running += 1
+        self._jobs.put(partial(self._run_checkpoint, changes, meta, done))
 
     def _grow(self) -> None:
         """Grow the map. Raises StoreFull if that is not possible now; the old map then remains usable."""
@@ -295,17 +323,22 @@ class LmdbStore:
             wait([self._fetching])
         if not can_map(self._wanted_map_bytes):
             raise StoreFull(f"cannot grow the store's map to {self._wanted_map_bytes} bytes: out of address space")
+        self._unpin()
         self._reader.abort()
-        self._environment.set_mapsize(self._wanted_map_bytes)
+        with self.write_lock:
+            self._environment.set_mapsize(self._wanted_map_bytes)
         self._renew_reader()
         log.info("the store's map has grown to %d bytes", self._wanted_map_bytes)
 
     def _run(self) -> None:
         lower_io_priority()
         while (job := self._jobs.get()) is not None:
-            changes, meta, done = job
-            error: BaseException | None = None
-            began, free_bytes = time.monotonic(), self._free_bytes()
+            job()
+
+    def _run_checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
+        error: BaseException | None = None
+        began, free_bytes = time.monotonic(), self._free_bytes()
+        with self.write_lock:
             try:
                 if self._mirror is not None:
                     full_state = Changes(self._all_keys, self.system_records)
@@ -317,8 +350,12 @@ class LmdbStore:
             except Exception as failure:        # every error must reach the event loop
                 short = is_io_error(failure) and not self._has_space(changes, free_bytes)
                 no_space = short or is_no_space(failure)
-                error = StoreFull(f"no space left for a checkpoint: {failure}") if no_space else failure
-            self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
+                error = DiskFull(f"no space left for a checkpoint: {failure}") if no_space else failure
+                if (copy := self._copy) is not None:        # the checkpoint needs the space more
+                    copy.fail(failure)
+            if error is None and (copy := self._copy) is not None and copy.has_begun:
+                self._write_copy(copy, partial(copy.follow, changes, meta, is_extended=self._extended is not None))
+        self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
         """Load the full content of another store, and wait until it is durable. Call before the first checkpoint."""
@@ -327,9 +364,9 @@ class LmdbStore:
         self._renew_reader()
         self._meta = meta
 
-    def _all_keys(self) -> Iterator[tuple[bytes, bytes]]:
+    def _all_keys(self, start: bytes = b"") -> Generator[tuple[bytes, bytes], None, None]:
         with self._environment.begin() as transaction:
-            yield from read_keys(transaction, self.data, self._extended, b"", b"", reverse=False)
+            yield from read_keys(transaction, self.data, self._extended, start, b"", reverse=False)
 
     def _write(self, changes: Changes, meta: StoreMeta) -> None:
         extended = self._extended
@@ -352,6 +389,7 @@ class LmdbStore:
             transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)
             commit(transaction, self._fd, self._throttle, urgent)
             self._extended = extended       # only now: an aborted transaction closes a tree that it created
+            self._written_meta = meta
         except BaseException:
             if self._streams.reading:       # the lmdb package cannot abort the transaction while a copy is running
                 self._post_to_loop(self._streams.abort_all, TOO_SLOW)
@@ -390,6 +428,9 @@ class LmdbStore:
     def _on_checkpoint_done(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
             return          # posted just before `close`; the next start finds out whether it is durable
+        self._checkpoints_running -= 1
+        if isinstance(error, DiskFull):
+            self._unpin()
         if (failure := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
             self._mirror_error = failure
             log.warning("%s", f"checkpoints are blocked: {failure}" if failure else "checkpoints have resumed")
@@ -402,6 +443,72 @@ class LmdbStore:
             self._meta = meta
             self._on_checkpoint(took_s)
         done(error)
+
+    # -- defragmentation ---------------------------------------------------------------------------------------------
+
+    def start_copy(self) -> CompactCopy:
+        """Start a compact copy, which follows the checkpoints until `replace_with_copy` or `discard_copy`."""
+        assert self._copy is None, "a copy is in progress"
+        self._copy = CompactCopy(self._path)
+        self._jobs.put(partial(self._continue_copy, self._copy))
+        return self._copy
+
+    def _continue_copy(self, copy: CompactCopy) -> None:
+        """Copy one chunk, and queue the next behind any checkpoint."""
+        with self.write_lock:
+            self._write_copy(copy, partial(self._copy_chunk, copy))
+            if copy.failure is None and copy.position is None:
+                copy.start_verifying()
+        if copy.failure is None and copy.position is not None:
+            time.sleep(self._throttle.pause_s())
+            self._jobs.put(partial(self._continue_copy, copy))
+
+    def _copy_chunk(self, copy: CompactCopy) -> None:
+        meta, is_extended = self._written_meta, self._extended is not None
+        if not copy.has_begun:
+            copy.begin(encode_identity(self._cluster, self._node_id), self._wanted_map_bytes)
+            copy.follow(Changes(tuple, self.system_records), meta, is_extended=is_extended)
+        with closing(self._all_keys(copy.position or b"")) as items:
+            copy.extend(items, meta, is_extended=is_extended)
+
+    def _write_copy(self, copy: CompactCopy, write: Callable[[], object]) -> None:
+        try:
+            if copy.failure is None:
+                write()
+        except Exception as failure:        # it reaches the event loop, and leaves the store itself intact
+            copy.fail(failure)
+
+    def replace_with_copy(self) -> bool:
+        """Replace the file with the copy. Return False if the file is in use, or unless the copy is verified.
+
+        After an exception, the store is unusable.
+        """
+        copy = self._copy
+        is_read = self._views or self._streams.reading or self._snapshot_waiters or self._is_pinned
+        if copy is None or copy.failure or not copy.is_verified or is_read or self._checkpoints_running:
+            return False
+        with self.write_lock:
+            old_file = os.dup(self._fd)
+            self.released_bytes = os.fstat(old_file).st_blocks * 512
+            self._reader.abort()
+            self._close_environment()
+            copy.replace_store()
+            self._copy = None
+            self._open()
+        threading.Thread(target=self._release, args=(old_file,), name="close", daemon=True).start()
+        return True
+
+    def _release(self, fd: int) -> None:
+        os.close(fd)        # frees the file's blocks, at about 0.1 s per GB
+        time.sleep(RELEASE_S)
+        self.released_bytes = 0
+
+    def discard_copy(self) -> None:
+        """Abandon the copy, if there is one. The store's thread removes it."""
+        copy, self._copy = self._copy, None
+        if copy is not None:
+            copy.fail(StorageError("the copy was abandoned, because the node is stopping or has received a snapshot"))
+            self._jobs.put(copy.discard)
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
@@ -417,26 +524,59 @@ class LmdbStore:
 
     def _make_snapshot(self) -> None:
         lower_io_priority()
-        created: tuple[Path, SnapshotInfo] | None = None
+        created: tuple[Path, SnapshotInfo] | PinnedSnapshot | None = None
         error: BaseException | None = None
         try:
-            created = make_snapshot(self._environment, self._snapshot_directory)
-            if self._snapshot is not None and self._snapshot[0] != created[0]:
-                self._snapshot[0].unlink(missing_ok=True)      # any remaining reader has it open
+            created = self._copy_snapshot() or PinnedSnapshot(self._environment, self.file)
+            if isinstance(created, PinnedSnapshot):
+                self._pinned = [each for each in self._pinned if each.is_open] + [created]
         except Exception as failure:        # every error must reach the event loop
-            error = StoreFull(f"no space left for a snapshot: {failure}") if is_no_space(failure) else failure
+            error = failure
         self._post_to_loop(self._on_snapshot_done, created, error)
 
-    def _on_snapshot_done(self, created: tuple[Path, SnapshotInfo] | None, error: BaseException | None) -> None:
+    def _copy_snapshot(self) -> tuple[Path, SnapshotInfo] | None:
+        """Write a snapshot to a file. Return None if that would take more than half of the free space."""
+        if self._free_bytes() < 2 * self.used_bytes:
+            return None
+        try:
+            created = make_snapshot(self._environment, self._snapshot_directory)
+        except (OSError, lmdb.Error) as failure:
+            if not is_no_space(failure):
+                raise
+            return None
+        if self._snapshot is not None and self._snapshot[0] != created[0]:
+            self._snapshot[0].unlink(missing_ok=True)      # any remaining reader has it open
+        return created
+
+    def _on_snapshot_done(
+        self, created: tuple[Path, SnapshotInfo] | PinnedSnapshot | None, error: BaseException | None
+    ) -> None:
         waiters, self._snapshot_waiters = self._snapshot_waiters, []
         if self._closed:
             return
         if isinstance(error, OSError):
             raise error         # a disk or sync failure must not be retried
-        if created is not None:
+        if isinstance(created, tuple):
             self._snapshot = created
         for done in waiters:
-            done(None if created is None else LmdbSnapshot(*created), error)
+            done(LmdbSnapshot(*created) if isinstance(created, tuple) else created, error)
+
+    @property
+    def _is_pinned(self) -> bool:
+        return any(each.is_open for each in self._pinned)
+
+    def _unpin(self) -> None:
+        """End the snapshots that are read from the store's own file."""
+        for each in self._pinned:
+            each.close()
+
+    def remove_snapshot(self, *, before: int) -> None:
+        """Remove the file of the last snapshot if it ends before this index. Those who have it open can still read it.
+        """
+        if self._snapshot is not None and self._snapshot[1].applied_index < before and not self._snapshot_waiters:
+            snapshot, self._snapshot = LmdbSnapshot(*self._snapshot), None
+            snapshot.path.unlink()
+            snapshot.close()        # frees the blocks on a thread
 
     def stream(self, done: StreamDone) -> None:
         """Start a backup stream of the newest checkpoint, without a temporary file; see `LmdbStream`.
@@ -464,11 +604,14 @@ class LmdbStore:
         while self._snapshot_waiters and self._snapshot_thread.is_alive():
             self._snapshot_thread.join()         # it reads the store that is being replaced
         self._streams.join()
+        self._unpin()
+        self.discard_copy()
         self._snapshot = None
-        self._reader.abort()
-        self._close_environment()
-        complete_install(self._path)
-        self._open()
+        with self.write_lock:
+            self._reader.abort()
+            self._close_environment()
+            complete_install(self._path)
+            self._open()
         return self._meta
 
     def close(self) -> None:
@@ -476,6 +619,7 @@ class LmdbStore:
         self._closed = True
         self._fetcher.shutdown()
         self._streams.abort_all(CLOSING)
+        self.discard_copy()
         self._jobs.put(None)
         self._thread.join(None if self._mirror is None else MIRROR_TIMEOUT_S)
         if self._mirror is not None:
@@ -486,6 +630,7 @@ class LmdbStore:
         if self._snapshot_waiters:
             self._snapshot_thread.join()
         self._streams.join()
+        self._unpin()
         self._reader.abort()
         self._close_environment()
 

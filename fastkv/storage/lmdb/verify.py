@@ -18,7 +18,7 @@ from __future__ import annotations
 import contextlib
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
@@ -29,6 +29,7 @@ from fastkv._core.internal_key import internal_key
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.lmdb_verify import PageWalk, each_leased
 from fastkv._core.state.system_records import load_system_state
+from fastkv._core.state.usage import Usage
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
@@ -116,6 +117,8 @@ class StoreReport:
     content_checked: bool = False
     """Whether every value was read and checked against the state hash."""
     corruptions: list[Corruption] = field(default_factory=list)
+    is_used: Callable[[int], bool] = field(default=lambda page: False, compare=False, repr=False)
+    """Returns whether a page belongs to the checked state."""
 
 
 def check_store(
@@ -207,6 +210,17 @@ def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]
     Keys below a link of the `extended` tree are omitted. Raises DamagedStore if a page is corrupt, or OSError.
     """
     found = {name: WriteBuffer() for name in KEY_TREES}
+    _walk_key_trees(path, transaction, found, None)
+    short = each_leased(found[b"data"].take())
+    return chain(((internal_key(0, key), lease) for key, lease in short), each_leased(found[EXTENDED_TREE].take()))
+
+
+def measure_keys(path: Path, transaction: int, usage: Usage) -> None:
+    """Add the records to `usage`, with the same omission and errors as `read_leased_keys`."""
+    _walk_key_trees(path, transaction, {}, usage)
+
+
+def _walk_key_trees(path: Path, transaction: int, leased: dict[bytes, WriteBuffer], usage: Usage | None) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         metas = read_metas(fd, os.fstat(fd).st_size, unconfirmed=True)
@@ -214,30 +228,30 @@ def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]
         walk = PageWalk(fd, meta.page_bytes, meta.last_page + 1)
         for name, descriptor in _items(walk, meta.main).items():
             tree = Tree._make(_TREE.unpack(descriptor))
-            if name in found and tree.root != NO_PAGE:
-                walk.walk(tree.root, tree.depth, trie=name == EXTENDED_TREE, leased=found[name])
+            if name in KEY_TREES and tree.root != NO_PAGE:
+                walk.walk(tree.root, tree.depth, trie=name == EXTENDED_TREE, leased=leased.get(name), usage=usage)
         if walk.corruption_count:
             corruptions = [Corruption(page * meta.page_bytes, what) for page, what in walk.corruptions()]
             raise DamagedStore(corruption_message(path, corruptions))
     finally:
         os.close(fd)
-    short = each_leased(found[b"data"].take())
-    return chain(((internal_key(0, key), lease) for key, lease in short), each_leased(found[EXTENDED_TREE].take()))
 
 
-def attach_search(search: LmdbSearch, fd: int, transaction: int) -> None:
-    """Point `search` at the key trees of an open read transaction. Raises OSError."""
+def attach_search(search: LmdbSearch, fd: int, transaction: int) -> dict[bytes, int]:
+    """Point `search` at the key trees of an open read transaction. Return the size of each tree. Raises OSError."""
     nbytes = os.fstat(fd).st_size
     metas = read_metas(fd, nbytes, unconfirmed=True)
     (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
     address, pages = _map_address(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
     search.set_tree(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
-    data = Tree._make(_TREE.unpack(search(b"data") or b""))
-    descriptor = search(EXTENDED_TREE)
-    search.set_tree(address, meta.page_bytes, pages, data.root, data.depth)
-    if descriptor is not None:
-        extended = Tree._make(_TREE.unpack(descriptor))
-        search.set_extended_tree(extended.root, extended.depth)
+    trees = {name: Tree._make(_TREE.unpack(descriptor)) for name in NAMES if (descriptor := search(name)) is not None}
+    search.set_tree(address, meta.page_bytes, pages, trees[b"data"].root, trees[b"data"].depth)
+    if EXTENDED_TREE in trees:
+        search.set_extended_tree(trees[EXTENDED_TREE].root, trees[EXTENDED_TREE].depth)
+    return {
+        name: meta.page_bytes * (tree.branch_pages + tree.leaf_pages + tree.overflow_pages)
+        for name, tree in trees.items()
+    }
 
 
 def _map_address(fd: int) -> int:
@@ -378,6 +392,7 @@ class _StoreChecker:
         result.used_pages = walk.used_count
         result.compacted_pages = walk.used_count - list_pages
         result.page_bytes = meta.page_bytes
+        result.is_used = walk.is_used
         self._check_free(walk, lists, meta)
         if not result.corruptions:
             self._check_records({key: value for key, _, value in records[b"meta"]}, records[b"sessions"], entries)

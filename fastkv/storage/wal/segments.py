@@ -89,7 +89,8 @@ class SegmentPreparer:
         """
         self._throttle = Throttle(None if log is None else lambda: log)
         self._directory = directory
-        self._segment_bytes = segment_bytes
+        self.segment_bytes = segment_bytes
+        """The size of the segments that are requested from now on."""
         self._recycle_bytes = recycle_bytes
         self._changed = threading.Condition()
         self._requested: tuple[int, int] | None = None     # ID and size of the segment to create
@@ -122,16 +123,17 @@ class SegmentPreparer:
         return ready[1] if ready else 0
 
     def prepare(self, segment_id: int) -> None:
-        """Start creating a segment in the background."""
+        """Start creating a segment in the background, or shortening the one that is ready."""
         with self._changed:
-            self._request(segment_id, self._segment_bytes)
+            self._ready = None
+            self._request(segment_id, self.segment_bytes)
 
     def adopt(self, segment_id: int, path: Path) -> None:
         """Use an existing preallocated segment as the next one. A sparse one is created again."""
         found = path.stat()
         with self._changed:
             if found.st_blocks * BLOCK_BYTES < found.st_size:
-                self._request(segment_id, self._segment_bytes)
+                self._request(segment_id, self.segment_bytes)
             else:
                 self._ready, self._space = (segment_id, found.st_size), True
 
@@ -140,7 +142,7 @@ class SegmentPreparer:
         with self._changed:
             if self._ready is None or self._ready[1] < min_bytes:
                 self._ready = None
-                self._request(segment_id, max(min_bytes, self._segment_bytes))
+                self._request(segment_id, max(min_bytes, self.segment_bytes))
                 self._urgent = True
                 self._changed.wait_for(lambda: not self._pending or self._failure is not None)
             self._urgent = False
@@ -162,9 +164,10 @@ class SegmentPreparer:
 
     def shrink(self) -> None:
         """Remove the segments that are kept for reuse, to free their space."""
-        with self._changed:
-            self._shrink = True
-            self._changed.notify_all()
+        if self._recycled or self._retired:
+            with self._changed:
+                self._shrink = True
+                self._changed.notify_all()
 
     def poll(self, *, retry: bool, hurry: bool = False) -> None:
         """Raise the worker's failure, if any. With `retry`, repeat what failed on a full disk.
@@ -178,7 +181,8 @@ class SegmentPreparer:
                 self._urgent = self._pending and hurry
                 if retry:
                     self._stuck = False
-                    self._pending = self._pending or self._space is False
+                    if self._space is False and self._requested is not None:
+                        self._requested, self._pending = (self._requested[0], self.segment_bytes), True
                 self._changed.notify_all()
 
     def close(self) -> None:
@@ -227,9 +231,11 @@ class SegmentPreparer:
 
     def _recycle_or_remove(self, path: Path) -> None:
         """Durably take a segment out of the log before the next one, so that a crash leaves no gap."""
-        enough = len(self._recycled) >= self._recycle_bytes() // self._segment_bytes
+        enough = len(self._recycled) >= self._recycle_bytes() // self.segment_bytes
+        is_needed = self._space is False and not self._recycled      # a full disk might not return its space
         try:
-            if enough or path.stat().st_size != self._segment_bytes:
+            nbytes = path.stat().st_size
+            if nbytes < self.segment_bytes or (not is_needed and (enough or nbytes > self.segment_bytes)):
                 path.unlink()
             else:
                 kept = path.with_suffix(".tmp")
@@ -257,16 +263,23 @@ class SegmentPreparer:
             self._shrink = False
 
     def _create_segment(self, segment_id: int, nbytes: int) -> None:
-        recycle = bool(self._recycled) and nbytes == self._segment_bytes
+        path = segment_path(self._directory, segment_id)
+        if path.exists() and path.stat().st_size > nbytes:      # prepared earlier, and still blank
+            self._recycled.appendleft(path.rename(self._directory / "shortened.tmp"))
+        while self._recycled and self._recycled[0].stat().st_size < min(nbytes, self.segment_bytes):
+            self._recycled.popleft().unlink()
+        recycle = bool(self._recycled) and self._recycled[0].stat().st_size >= nbytes
         unfinished = self._recycled[0] if recycle else self._directory / "prepared.tmp"
         try:
             if not recycle:
                 reserve_space(unfinished, nbytes)
+            elif unfinished.stat().st_size > nbytes:
+                os.truncate(unfinished, nbytes)
             self._set_space(segment_id, nbytes, True)
             fill_with_zeros(unfinished, BLANK_BYTES if recycle else nbytes, self._pause)
             if self._closing:
                 return
-            unfinished.rename(segment_path(self._directory, segment_id))
+            unfinished.rename(path)
         except OSError as error:
             if not is_disk_full(error):
                 raise               # fatal

@@ -55,6 +55,8 @@ CLOSE_POLL_S = 0.1
 """How often `close` checks whether the disk is full rather than slow."""
 RESERVE_BYTES = 64 * 1024
 """Kept free in the last segment on a full disk, so that votes and terms can still be written."""
+GROWTH_FACTOR, GROWTH_S = 4, 20.0
+"""Segments grow by this factor while each is filled within this time."""
 SEAL_AFTER_TICKS = 20
 """The log is sealed after this many ticks without a record."""
 
@@ -69,6 +71,8 @@ class Wal:
         cluster: str,
         node_id: str,
         segment_bytes: int = 64 << 20,
+        min_segment_bytes: int = MAX_SEGMENT_BYTES,
+        room_bytes: Callable[[], int] = lambda: MAX_SEGMENT_BYTES,
         keep_above: int = 0,
         keep_bytes: int = 64 << 20,
         recycle_bytes: Callable[[], int] = lambda: 256 << 20,
@@ -79,7 +83,9 @@ class Wal:
 
         `keep_above` is the index that the state machine has durably applied, from entries that were durable in this
         log. The last `keep_bytes` of the entries after it are in `recovered.segments`; use `read` for older ones.
-        `segment_bytes` is the size of new segments, and up to `recycle_bytes()` of obsolete ones are kept for reuse.
+
+        New segments have `min_segment_bytes` at first. In a busy log they grow up to `segment_bytes`, as far as
+        `room_bytes()` allows. Up to `recycle_bytes()` of obsolete ones are kept for reuse.
 
         `restart_at` is the (index, term) of a snapshot whose installation a crash interrupted. The log first restarts
         there, and `keep_above` must be that index. With `awaits_snapshot`, the log may start after the applied index.
@@ -93,7 +99,12 @@ class Wal:
             )
         self._directory = directory
         self._identity = log_identity(cluster, node_id)
-        self._segment_bytes = segment_bytes
+        self._max_segment_bytes, self._room_bytes = segment_bytes, room_bytes
+        self._segment_bytes = self._min_segment_bytes = min(min_segment_bytes, segment_bytes)
+        self._rolled_at = time.monotonic()
+        self._is_minimizing = False
+        self.written_bytes = 0
+        """The size of the records written since the log was opened."""
         directory.mkdir(parents=True, exist_ok=True)
         remove_leftovers(directory)
         found = self._recover(keep_above, keep_bytes, restart_at, awaits_snapshot)
@@ -116,7 +127,7 @@ class Wal:
         self.first_retained_segment: Callable[[], int] = lambda: self._current.segment_id
         """Returns the oldest segment that `compact` must keep, for example for the archive."""
         self._writer = WalWriter()
-        self._preparer = SegmentPreparer(directory, segment_bytes, recycle_bytes, self._writer)
+        self._preparer = SegmentPreparer(directory, self._segment_bytes, recycle_bytes, self._writer)
         if found.spare is not None:
             self._preparer.adopt(self._current.segment_id + 1, found.spare)
         else:
@@ -224,6 +235,10 @@ class Wal:
         payload = encode_state(self._hard_state, end_index, end_term)
         segment_id = self._current.segment_id + 1
         file = self._preparer.take(segment_id, SEGMENT_HEADER_BYTES + record_bytes(len(payload)) + free_bytes)
+        now = time.monotonic()
+        is_busy = now - self._rolled_at < GROWTH_S and 2 * (self._offset + free_bytes) > self._current.capacity
+        self._resize_segments(self._segment_bytes * (GROWTH_FACTOR if is_busy else 1))
+        self._rolled_at, self._is_minimizing = now, False
         self._prepare_deferred = file.sparse        # pending writes get free space before the next segment does
         if not file.sparse:
             self._preparer.prepare(segment_id + 1)
@@ -232,6 +247,13 @@ class Wal:
         self._segments.append(file)
         self._current, self._offset = file, SEGMENT_HEADER_BYTES
         self._write(kind, payload, xxh3_64_intdigest(payload), end_index + 1, 0, self._hard_state.term, before=header)
+
+    def _resize_segments(self, nbytes: int) -> None:
+        """Set the size of later segments, within the limits."""
+        nbytes = min(nbytes, self._max_segment_bytes)
+        while nbytes > self._room_bytes() and nbytes > self._min_segment_bytes:
+            nbytes = nbytes // 2 // MIN_SEGMENT_BYTES * MIN_SEGMENT_BYTES
+        self._segment_bytes = self._preparer.segment_bytes = max(nbytes, self._min_segment_bytes)
 
     def _write(
         self,
@@ -265,6 +287,7 @@ class Wal:
             file.fd, offset - len(before), before + header, payload, padding_of(len(payload)), self._ticket, entry_count
         )
         self._offset = offset + nbytes
+        self.written_bytes += nbytes
         self._in_flight.append((self._ticket, log_position(file.segment_id, self._offset)))
 
     def _known_durable(self) -> int:
@@ -339,6 +362,11 @@ class Wal:
         retry = now >= self._retry_at and not self._writer.full
         if retry:
             self._retry_at = now + RETRY_S
+            self._resize_segments(self._segment_bytes)
+        if self._is_minimizing and self._preparer.ready_bytes == self._min_segment_bytes and not self._writer.full:
+            self._rolled_at -= GROWTH_S
+            self._roll(0)
+            self._writer.kick()
         if self._prepare_deferred and self._writer.durable_ticket == self._ticket:
             self._prepare_deferred = False
             self._preparer.prepare(self._current.segment_id + 1)
@@ -383,6 +411,14 @@ class Wal:
     def shrink(self) -> None:
         """Free the space of the segments that are kept for reuse."""
         self._preparer.shrink()
+
+    def minimize(self) -> None:
+        """Return to the smallest segments. A larger current one ends soon, so that `compact` can remove it."""
+        self._resize_segments(self._min_segment_bytes)
+        self._is_minimizing = self._current.capacity > self._min_segment_bytes
+        self._preparer.shrink()
+        if self._preparer.ready_bytes > self._min_segment_bytes:
+            self._preparer.prepare(self._current.segment_id + 1)
 
     def retention_index(self, nbytes: int) -> int:
         """Return the largest segment base that is followed by at least `nbytes` of log, or else the log's base."""

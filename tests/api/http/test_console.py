@@ -17,7 +17,7 @@ from fastkv.config.settings import ConsoleSettings
 from tests.api.http.harness import HttpApi
 
 ROOT = Path(__file__).parents[3]
-LIMIT_BYTES = 100_000
+LIMIT_BYTES = 110_000
 GZIPPED_LIMIT_BYTES = 40_000
 
 

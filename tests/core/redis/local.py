@@ -9,7 +9,9 @@ from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
+from fastkv._core.redis.set_quota import SET_QUOTA
 from fastkv._core.state.apply import Table
+from fastkv._core.state.quotas import POLICY_NAMES
 
 ORIGIN = 1
 
@@ -78,8 +80,8 @@ class LocalEngine:
         return request
 
     def run(self) -> None:
-        """Execute and apply everything that is queued, and collect all garbage."""
-        while self.executor.has_jobs or self.table.has_garbage:
+        """Execute and apply everything that is queued, evict, and collect all garbage."""
+        while self.executor.has_jobs or self.table.has_garbage or self.table.quotas.needs_eviction:
             entry = self.executor.run(self.now_ms)
             if entry is None:
                 continue
@@ -89,7 +91,8 @@ class LocalEngine:
             for _, batch_id, first, count, replies in split_outcomes(outcomes, {ORIGIN}):
                 if count:
                     self._batches.pop(batch_id).deliver(replies, first, count)
-            self._outbox.flush()
+            while self._outbox.flush():
+                continue
 
     def apply(self, entry) -> None:
         """Apply a batch of one entry to both tables."""
@@ -98,6 +101,11 @@ class LocalEngine:
         for table in (self.table, self.follower):
             table.apply(entry, 0, 1, self.entries)
         assert self.table.state_hash == self.follower.state_hash
+
+    def set_quota(self, nbytes: int | None = None, policy: str | None = None, *, db: int = 0) -> None:
+        """Change a database's quota or policy, or the quota of CLUSTER."""
+        number = "" if policy is None else POLICY_NAMES.index(policy)
+        assert self(SET_QUOTA, db, "" if nbytes is None else nbytes, number) == b"+OK\r\n"
 
     @property
     def private_records(self) -> int:

@@ -2,7 +2,7 @@
 
 import { ApiError, overview, user } from './api.js';
 import { Chart } from './chart.js';
-import { showBanners, showLive, showMembers, showTiles } from './cluster.js';
+import { showBanners, showLive, showMembers, showSpace, showTiles } from './cluster.js';
 import { $, formatMs, formatShort, setText } from './dom.js';
 import { History } from './history.js';
 import { KeyBrowser } from './keys.js';
@@ -71,6 +71,7 @@ function show() {
   setText($('about'), `fastkv ${view.version}. All data comes from ${health.node}; no other node is contacted.`);
   showTiles(view, history);
   showMembers(view, history);
+  showSpace(view);
   const samples = history.from(Chart.start(view.now_ms));
   throughput.show(samples, view.now_ms);
   latency.show(samples, view.now_ms);

@@ -1,4 +1,4 @@
-// The member table, the summary tiles and the warning banners.
+// The tables of members and of data, the summary tiles and the warning banners.
 
 import { $, el, formatBytes, formatDuration, formatInt, formatMs, formatShort, reconcile, setText } from './dom.js';
 
@@ -67,6 +67,32 @@ function memberRow(member) {
       el('span', { class: 'here', title: 'The node that serves this page' }, 'this node'), el('small')),
     el('td', { role: 'cell', 'data-label': 'Role' }, el('span', { class: 'chip' })),
     number('Term'), number('Lag'), number('Round trip'), number('Applied'), number('Reads/s'), number('Writes/s'));
+}
+
+/** Show the live bytes and the quota of each database in use. */
+export function showSpace({ space, health }) {
+  const quota = (one) => {
+    if (!one.quota_bytes) return 'none';
+    return `${formatBytes(one.quota_bytes)} (${Math.floor(100 * one.live_bytes / one.quota_bytes)} %)`;
+  };
+  const databases = Object.entries({ 0: { live_bytes: 0, evicted_keys: 0, policy: 'noeviction' }, ...space.databases });
+  reconcile($('space'), databases, ([db]) => db, spaceRow, ({ children: cells }, [db, one]) => {
+    setText(cells[1], one.policy === 'noeviction' ? 'off' : one.policy);
+    setText(cells[2], formatInt(health.databases[db] ?? 0));
+    setText(cells[3], formatBytes(one.live_bytes));
+    setText(cells[4], quota(one));
+    cells[4].className = `number${one.full ? ' bad' : ''}`;
+    setText(cells[5], formatInt(one.evicted_keys));
+  });
+  setText($('space-note'), `${formatBytes(space.cluster.live_bytes)} in all; cluster quota: ${quota(space.cluster)}`);
+}
+
+function spaceRow([db]) {
+  const number = (label) => el('td', { role: 'cell', class: 'number', 'data-label': label });
+  return el('tr', { role: 'row' },
+    el('th', { role: 'rowheader', scope: 'row' }, el('span', { class: 'id' }, `db ${db}`)),
+    el('td', { role: 'cell', 'data-label': 'Eviction' }),
+    number('Keys'), number('Live'), number('Quota'), number('Evicted'));
 }
 
 /** Format the round-trip time between a member and the leader. */

@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from operator import attrgetter
 from pathlib import Path
 
 import pytest
 
-from fastkv.config.memory_limit import usable_bytes
+from fastkv.config import NodeConfig, load_config
+from fastkv.config.memory_budget import SETTING_SHARES, MemoryBudget, usable_bytes
 
 MACHINE_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
@@ -21,20 +23,22 @@ MACHINE_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
         ({"memory.max": "max"}, MACHINE_BYTES),
         ({"memory.max": "1048576"}, 1 << 20),
         ({"memory.max": "max", "system.slice/fastkv.service/memory.max": "2097152"}, 2 << 20),
+        ({"system.slice/memory.max": "1048576", "system.slice/fastkv.service/memory.max": "max"}, 1 << 20),
         ({"memory/memory.limit_in_bytes": "3145728"}, 3 << 20),
+        ({"memory/old/memory.limit_in_bytes": "4194304"}, 4 << 20),
         ({"memory/memory.limit_in_bytes": "9223372036854771712"}, MACHINE_BYTES),
     ],
 )
 def test_the_least_limit_counts(tmp_path: Path, limits: dict[str, str], expected: int) -> None:
     own = tmp_path / "own"
-    own.write_text("12:devices:/\n0::/system.slice/fastkv.service\n")
+    own.write_text("12:devices:/\n4:memory:/old\n0::/system.slice/fastkv.service\n")
     for name, said in limits.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(said + "\n")
     assert usable_bytes(tmp_path, own) == expected
 
 
-@pytest.mark.parametrize(("heap_mib", "history_mib"), [(200, 64), (1024, 256), (4096, 512)])
+@pytest.mark.parametrize(("heap_mib", "history_mib"), [(200, 16), (512, 32), (1024, 128), (4096, 512)])
 def test_the_default_history_for_etcd_fits_the_heap(heap_mib: int, history_mib: int) -> None:
     code = f"""
 import resource
@@ -43,3 +47,22 @@ resource.setrlimit(resource.RLIMIT_DATA, ({heap_mib} << 20, resource.getrlimit(r
 print(load_config(None, {{"KV_ETCD_PORT": "2379"}}, {{}}).history.bytes >> 20)
 """
     assert int(subprocess.check_output([sys.executable, "-c", code])) == history_mib
+
+
+def sizes(tmp_path: Path, text: str) -> dict[str, int]:
+    (tmp_path / "node.yaml").write_text(text)
+    config = load_config(tmp_path / "node.yaml", {}, {})
+    return {path: attrgetter(path)(config) for path in SETTING_SHARES}
+
+
+def test_a_small_budget_lowers_only_the_sizes_that_are_not_set(tmp_path: Path) -> None:
+    usual = {path: attrgetter(path)(NodeConfig()) for path in SETTING_SHARES}
+    assert sizes(tmp_path, "limits: {memory_bytes: 2GiB}") == usual
+    small = sizes(tmp_path, "limits: {memory_bytes: 256MiB}\nhistory: {bytes: 100MiB}")
+    assert small.pop("history.bytes") == 100 << 20
+    assert all(1 << 20 <= nbytes < usual[path] for path, nbytes in small.items())
+
+
+def test_a_budget_below_the_minimum_has_a_warning() -> None:
+    assert MemoryBudget(256 << 20).warning == ""
+    assert "128 MiB is below the minimum of 256 MiB" in MemoryBudget(128 << 20).warning

@@ -1,0 +1,43 @@
+# Refuses the requests that would add data to a full database or disk. See growth.pyx.
+
+cimport cython
+from libc.stdint cimport int64_t, uint8_t
+
+from fastkv._core.redis.workspace cimport Workspace
+from fastkv._core.state.quotas cimport Quotas
+
+
+cpdef enum DiskState:
+    DISK_FREE = 0
+    DISK_SHORT = 1                  # it may soon be full
+    DISK_FULL = 2                   # only the reserve is left
+    DISK_EXHAUSTED = 3              # what is left of the reserve is needed for deletions
+
+
+@cython.final
+cdef class GrowthLimiter:
+    cdef Workspace workspace
+    cdef Quotas quotas
+    cdef public DiskState disk
+    cdef public Py_ssize_t disk_room_bytes      # the most that one request may write while the disk is short
+    cdef Py_ssize_t eviction_work       # charged for each write that makes an eviction necessary
+    cdef int64_t[256] pending       # the growth of each database, and of the CLUSTER, in the current entry
+    cdef int64_t[256] credit        # what each database's workers may add while it is full
+    cdef int64_t[256] growth        # of the current request
+
+    cdef inline bint is_active(self) noexcept:
+        return self.quotas.any_limit or self.disk != DISK_FREE
+
+    cdef void begin_entry(self) noexcept
+    # Count the changes of the request that is about to finish. Raises Abort if it must be refused, unless `forced`.
+    cdef int admit_request(self, bint forced) except -1
+    # Count a change of a database that is far from full, and return True. Otherwise return False.
+    cdef bint admit_simple(self, uint8_t db, int64_t nbytes) noexcept
+    cdef void count(self, uint8_t db, int64_t nbytes) noexcept
+    # Slow the writers of caches if eviction has fallen behind, or let them go faster.
+    cdef void pace(self, bint is_behind) noexcept
+    cdef int64_t room(self, uint8_t db, int scope) noexcept
+    cdef bint is_nearly_full(self, uint8_t db) noexcept
+    cdef dict measure(self, dict undo)
+    cdef int admit(self, uint8_t db, int lasting_types) except -1
+    cdef object refusal(self, uint8_t db)

@@ -1,0 +1,210 @@
+"""Refuses the requests that would add data to a database that is *full*: at a quota, or on a full disk.
+
+The leader runs a request first and then measures its changes, so any command or script that adds nothing succeeds.
+
+The workers of a job queue must write in order to drain it: they register, lock jobs, and record results. A full
+database therefore has some *credit* for such writes, and each removed element earns more. Credit never pays for a
+request that only appends to a list or a stream without an expiry, which is what producers do (docs/adr/0071).
+"""
+
+cimport cython
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.string cimport memset
+
+from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES, Status
+from fastkv._core.internal_key cimport ESCAPE_BYTES, db_of, to_user
+from fastkv._core.record cimport record_type
+from fastkv._core.redis.workspace cimport UNCHANGED, Value, Workspace, id_of, stored_value
+from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian
+from fastkv._core.state.quotas cimport CLUSTER
+
+from fastkv._core.redis.errors import Abort
+from fastkv._core.redis.events import KeyEvent
+
+cdef enum:
+    STARTING_CREDIT = 64 << 10      # lets a worker register; it pays for no string without a TTL
+    CREDIT_PER_REMOVAL = 16 << 10
+    MAX_CREDIT = 16 << 20
+    CREDIT_SHARE = 4                # credit may exceed a quota by this fraction of it
+    NEAR_SHARE = 8                  # a database earns credit once it is within this fraction of a quota
+    STRINGS = 1 << <int>KeyType.TYPE_STRING
+    QUEUES = 1 << <int>KeyType.TYPE_LIST | 1 << <int>KeyType.TYPE_STREAM
+    MIN_EVICTION_WORK = 48          # about what it takes to find and evict one key
+    MAX_EVICTION_WORK = 1024        # ... among many deleted keys; more would delay the other databases too much
+
+
+cdef uint64_t events_named(str names) except? 0:
+    return sum([1 << KeyEvent[f"EVENT_{name}"] for name in names.split()])
+
+
+cdef uint64_t REMOVALS = events_named(
+    "LPOP RPOP LREM SPOP SREM HDEL XDEL ZPOPMIN ZPOPMAX ZREM ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX")
+cdef uint64_t APPENDS = events_named("LPUSH RPUSH LINSERT XADD")
+# These may lengthen a record a little, but add no data. Reading, claiming and acknowledging entries have no event.
+cdef uint64_t HARMLESS = REMOVALS | events_named(
+    "DEL EXPIRE PERSIST LTRIM XTRIM XGROUP_CREATECONSUMER XGROUP_DELCONSUMER XGROUP_DESTROY XGROUP_SETID")
+
+
+@cython.final
+cdef class GrowthLimiter:
+    """The leader's view of the space that is left."""
+
+    def __init__(self, Workspace workspace not None):
+        cdef int db
+        self.workspace, self.quotas = workspace, workspace.table.quotas
+        self.eviction_work = MIN_EVICTION_WORK
+        for db in range(256):
+            self.credit[db] = STARTING_CREDIT
+
+    cdef void begin_entry(self) noexcept:
+        if self.is_active():
+            memset(self.pending, 0, sizeof(self.pending))
+
+    cdef void count(self, uint8_t db, int64_t nbytes) noexcept:
+        self.pending[db] += nbytes
+        self.pending[<int>CLUSTER] += nbytes
+        if nbytes > 0 and self.quotas.policies[db] and max(
+                self.quotas.excess(db) + self.pending[db],
+                self.quotas.excess(CLUSTER) + self.pending[<int>CLUSTER]) > 0:
+            self.workspace.work += self.eviction_work + nbytes // 64    # so that eviction keeps pace with the writers
+
+    cdef void pace(self, bint is_behind) noexcept:
+        if is_behind:
+            self.eviction_work = min(self.eviction_work + self.eviction_work // 4, <Py_ssize_t>MAX_EVICTION_WORK)
+        else:
+            self.eviction_work = max(self.eviction_work - self.eviction_work // 4, <Py_ssize_t>MIN_EVICTION_WORK)
+
+    cdef int64_t room(self, uint8_t db, int scope) noexcept:
+        """Return the room for a write to `db` in its own or the cluster's quota."""
+        cdef int64_t pending = self.pending[scope]
+        cdef int i
+        if scope == CLUSTER:        # what caches add is presumably evictable
+            for i in range(self.quotas.evicting_count):
+                pending -= self.pending[self.quotas.evicting[i]]
+        elif self.quotas.policies[db]:
+            pending = 0
+        return self.quotas.room(scope) - pending
+
+    cdef bint is_nearly_full(self, uint8_t db) noexcept:
+        return (
+            self.disk != DISK_FREE or self.room(db, db) <= self.quotas.limits[db] // NEAR_SHARE
+            or self.room(db, CLUSTER) <= self.quotas.limits[<int>CLUSTER] // NEAR_SHARE)
+
+    cdef bint admit_simple(self, uint8_t db, int64_t nbytes) noexcept:
+        if self.is_nearly_full(db):
+            return False
+        self.credit[db] = STARTING_CREDIT
+        self.count(db, nbytes)
+        return True
+
+    cdef int admit_request(self, bint forced) except -1:
+        cdef Workspace workspace = self.workspace
+        cdef dict databases
+        cdef uint8_t db
+        if workspace.outer_undo:
+            workspace.finish_command()
+        if not (workspace.outer_undo or workspace.undo):
+            return 0
+        databases = self.measure(workspace.outer_undo or workspace.undo)
+        for db, lasting_types in databases.items():
+            if not self.is_nearly_full(db):
+                self.credit[db] = STARTING_CREDIT
+            elif not forced:
+                self.admit(db, lasting_types)
+        for db in databases:
+            self.count(db, self.growth[db])
+        return 0
+
+    cdef dict measure(self, dict undo):
+        """Set `growth`. Return, for each changed database, a bit for each KeyType written without an expiry."""
+        cdef Workspace workspace = self.workspace
+        cdef dict databases = {}, owners = {}
+        cdef const uint8_t* old
+        cdef Py_ssize_t old_len = 0
+        cdef bytes key
+        cdef Value value
+        cdef uint8_t db
+        for key, before in undo.items():
+            if is_private(key, len(key)):
+                continue
+            db, value = db_of(key, len(key)), workspace.changes[key]
+            if db not in databases:
+                databases[db], self.growth[db] = 0, 0
+            if value is not None:
+                self.growth[db] += size_of(workspace, key, len(value.data), id_of(value))
+                if id_of(value):
+                    owners[id_of(value)] = db
+                if not value.lease:
+                    databases[db] |= 1 << value.key_type
+            if before is UNCHANGED:
+                old = stored_value(workspace.table, key, &old_len)
+                if old != NULL:
+                    self.growth[db] -= size_of(
+                        workspace, key, old_len,
+                        collection_id(old, old_len) if record_type(old - RECORD_HEADER_BYTES) else 0)
+            elif before is not None:
+                self.growth[db] -= size_of(workspace, key, len((<Value>before).data), id_of(before))
+        for key, before in undo.items() if owners else ():
+            if len(key) == PAGE_KEY_BYTES and is_private(key, len(key)) and key[2] == b"p":
+                owner = owners.get(load_big_endian(<const uint8_t*>key + PRIVATE_PREFIX_BYTES))
+                if owner is not None:       # otherwise the collection has lost its key, and all its pages are counted
+                    self.growth[<uint8_t>owner] += (
+                        page_size(workspace, key, workspace.changes[key]) - page_size(workspace, key, before))
+        return databases
+
+    cdef int admit(self, uint8_t db, int lasting_types) except -1:
+        """Raise Abort unless the request may change a database that is nearly full, and update its credit."""
+        cdef Workspace workspace = self.workspace
+        cdef int64_t growth = self.growth[db], credit = min(self.credit[db], <int64_t>MAX_CREDIT)
+        cdef int64_t own_room = self.room(db, db), shared_room = self.room(db, CLUSTER)
+        cdef uint64_t events = 0
+        cdef Py_ssize_t i
+        cdef bint removes
+        for i in range(1, len(workspace.events), 2):
+            events |= <uint64_t>1 << <int>workspace.events[i]
+        removes = events & REMOVALS or not events
+        if removes:
+            credit += CREDIT_PER_REMOVAL + max(0, -growth)
+        if growth > 0 and events & ~HARMLESS:
+            if self.disk != DISK_FREE and workspace.held_bytes - workspace.request_bytes > self.disk_room_bytes:
+                raise no_space()
+            if self.disk >= DISK_FULL or own_room <= 0 or shared_room <= 0:
+                credit -= growth
+                if (
+                    credit < (STARTING_CREDIT if lasting_types & STRINGS and not removes else 0)
+                    or events & APPENDS and lasting_types & QUEUES and not removes
+                    or self.disk == DISK_EXHAUSTED
+                    or own_room <= -(self.quotas.limits[db] // CREDIT_SHARE)
+                    or shared_room <= -(self.quotas.limits[<int>CLUSTER] // CREDIT_SHARE)
+                ):
+                    raise self.refusal(db)
+        self.credit[db] = credit
+        return 0
+
+    cdef object refusal(self, uint8_t db):
+        cdef int scope = db if self.room(db, db) <= 0 else <int>CLUSTER
+        if self.room(db, scope) > 0:
+            return no_space()
+        return Abort(
+            b"OOM command not allowed when used memory > 'maxmemory'. %b has reached its quota of %d bytes; delete "
+            b"keys, or raise it with `fastkv quota set`" % (
+                b"The cluster" if scope == CLUSTER else b"Database %d" % db, self.quotas.limits[scope]),
+            Status.QUOTA_EXCEEDED)
+
+
+cdef object no_space():
+    return Abort(b"MISCONF the disk is full; nothing was written, reads and deletions still work", Status.NO_SPACE)
+
+
+cdef inline int64_t size_of(Workspace workspace, bytes key, Py_ssize_t value_len, uint64_t collection) noexcept:
+    """Return the live bytes of a key, with the pages that its collection had before this entry."""
+    cdef int64_t record_bytes = to_user(key, len(key)).nbytes + RECORD_HEADER_BYTES + value_len
+    return record_bytes + workspace.table.usage.page_bytes(collection)
+
+
+cdef int64_t page_size(Workspace workspace, bytes key, object data) except -1:
+    """Return the live bytes of a page with this data. One that is only on disk counts as 0."""
+    cdef Py_ssize_t nbytes = 0
+    if data is None or data is UNCHANGED and stored_value(workspace.table, key, &nbytes) == NULL:
+        return 0
+    return PAGE_KEY_BYTES - ESCAPE_BYTES + RECORD_HEADER_BYTES + (nbytes if data is UNCHANGED else len(<bytes>data))

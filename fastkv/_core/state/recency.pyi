@@ -1,0 +1,9 @@
+from typing import final
+
+@final
+class Recency:
+    is_used: bool
+    reports: bool
+    def fit(self, keys: int, limit_bytes: int) -> None: ...
+    def take_report(self) -> bytes: ...
+    def add_report(self, report: bytes, revision: int) -> None: ...

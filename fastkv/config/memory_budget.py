@@ -1,0 +1,143 @@
+"""A node's memory budget, and the share of it that each part may use (docs/capacity.md).
+
+The default budget is the machine's RAM, the limit of the node's cgroup, or that of its heap, whichever is lowest. Most
+parts reach their usual size at 2 GiB, and do not grow beyond it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+CGROUPS = Path("/sys/fs/cgroup")
+MIB = 1 << 20
+MIN_BYTES = 256 * MIB
+"""A smaller budget is divided like this one, so the node may exceed it."""
+
+SETTING_SHARES = {
+    "storage.memtable_bytes": 32,
+    "raft.log_memory_bytes": 32,
+    "history.bytes": 32,
+    "limits.output_bytes": 128,
+    "limits.pipeline_bytes": 16,
+    "limits.subscriber_bytes": 32,
+    "limits.etcd_range_bytes": 8,
+}
+"""A setting's default is at most this fraction of the budget."""
+ETCD_HISTORY_BYTES = 512 * MIB
+"""etcd's clients resume watches and page through lists at old revisions, so they get more history."""
+LMDB_DIRTY_BYTES = 512 * MIB
+"""LMDB writes the pages of a transaction to the file once it has this many in memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryBudget:
+    """The limits that have no setting of their own."""
+
+    total_bytes: int
+
+    @classmethod
+    def of(cls, configured_bytes: int) -> MemoryBudget:
+        """Return the budget for the setting `limits.memory_bytes`."""
+        return cls(configured_bytes or usable_bytes())
+
+    def share(self, fraction: int, most_bytes: int = sys.maxsize) -> int:
+        """Return a fraction of the budget, in whole MiB."""
+        return min(max(self.total_bytes, MIN_BYTES) // fraction // MIB * MIB, most_bytes)
+
+    def large_share(self, fraction: int) -> int:
+        """Return a fraction of a large budget. The process itself takes much of a small one, which gives only half."""
+        return self.share(fraction if self.total_bytes >= 4 * MIN_BYTES else 2 * fraction)
+
+    @property
+    def warning(self) -> str:
+        """What to tell the operator at startup; empty if the budget is sufficient."""
+        if self.total_bytes >= MIN_BYTES:
+            return ""
+        return (
+            f"the memory budget of {self.total_bytes // MIB} MiB is below the minimum of {MIN_BYTES // MIB} MiB, so "
+            "the node may run out of memory under load; raise its memory limit, or limits.memory_bytes if that is set"
+        )
+
+    @property
+    def etcd_history_bytes(self) -> int:
+        """The default of `history.bytes` with the etcd port."""
+        return min(self.large_share(8), ETCD_HISTORY_BYTES)
+
+    @property
+    def cache_bytes(self) -> int:
+        """The default of `storage.cache_bytes`."""
+        return self.large_share(8)
+
+    @property
+    def max_memtable_bytes(self) -> int:
+        """The size to which the memtable of a large store grows."""
+        return self.share(20) if self.checkpoint_bytes == sys.maxsize else 0
+
+    @property
+    def checkpoint_bytes(self) -> int:
+        """The pages of the store that checkpoints may change, which LMDB holds in memory."""
+        return self.share(8) if self.share(8) < LMDB_DIRTY_BYTES else sys.maxsize
+
+    @property
+    def prev_values_bytes(self) -> int:
+        """The previous values that the history keeps of one entry."""
+        return self.share(16)
+
+    @property
+    def queue_bytes(self) -> int:
+        """The size of each queue or temporary buffer, such as the writes that wait for the leader."""
+        return self.share(16)
+
+    @property
+    def scan_bytes(self) -> int:
+        """The old memtables that open scans keep alive."""
+        return self.share(8)
+
+    @property
+    def recency_bytes(self) -> int:
+        """The read times for LRU eviction."""
+        return self.share(64)
+
+    @property
+    def client_bytes(self) -> int:
+        """The buffers of all clients together, once the process uses more than `pressure_bytes`."""
+        return self.share(8)
+
+    @property
+    def pressure_bytes(self) -> int:
+        """The memory use at which clients are held to their share."""
+        return self.share(4) * 3
+
+
+def usable_bytes(cgroups: Path = CGROUPS, own: Path = Path("/proc/self/cgroup")) -> int:
+    """Return the lowest memory limit that applies. In a container, the process's cgroup appears as the root."""
+    if sys.platform != "linux":
+        return sys.maxsize          # no node runs here, but its configuration may be read
+    import resource
+
+    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    if (heap_bytes := resource.getrlimit(resource.RLIMIT_DATA)[0]) != resource.RLIM_INFINITY:
+        limits.append(heap_bytes)
+    paths = [cgroups / "memory.max", cgroups / "memory/memory.limit_in_bytes"]
+    for line in _text(own).splitlines():
+        _, controllers, name = line.split(":", 2)
+        groups = Path(name.strip("/")), *Path(name.strip("/")).parents
+        if not controllers:
+            paths += [cgroups / group / "memory.max" for group in groups]
+        elif "memory" in controllers.split(","):        # cgroup v1
+            paths += [cgroups / "memory" / group / "memory.limit_in_bytes" for group in groups]
+    for path in paths:      # the limit of a parent, such as a systemd slice, applies too
+        value = _text(path).strip()
+        if value.isdigit():          # "max" means unlimited
+            limits.append(int(value))
+    return min(limits)
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text()
+    except OSError:
+        return ""       # another cgroup version, or no cgroups

@@ -1,0 +1,79 @@
+"""Keeps the buffers of all clients together within the memory budget, like `maxmemory-clients` in Redis.
+
+Each connection has its own limits, but a thousand of them can still exhaust the memory. Adding up their buffers takes
+time, so that happens only while the process is near its budget.
+"""
+
+from __future__ import annotations
+
+import logging
+import mmap
+import os
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, Protocol
+
+from fastkv.config.memory_budget import MemoryBudget
+from fastkv.server import malloc_tuning
+
+log = logging.getLogger(__name__)
+
+CHECK_S = 0.01
+SWEEP_SHARE = 20
+"""Sweeps take at most this fraction of the time."""
+
+
+class Buffering(Protocol):
+    """A client's connection."""
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The memory for the requests that it has not handled and the replies that it has not sent."""
+
+    def get_extra_info(self, name: str) -> Any:
+        """Return a property of the transport."""
+
+    def abort(self) -> None:
+        """Close the connection immediately."""
+
+
+class ClientMemory:
+    """Disconnects the clients with the largest buffers. `connections()` returns those of all APIs."""
+
+    def __init__(self, budget: MemoryBudget, connections: Callable[[], Iterable[Buffering]]) -> None:
+        self._budget, self._connections = budget, connections
+        self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
+        self._next_check = 0.0
+        self.evicted = 0
+        """The number of connections that were closed."""
+
+    def check(self) -> None:
+        """Close connections and release freed memory if the memory is short. Call it often."""
+        began = time.monotonic()
+        if began < self._next_check:
+            return
+        _, resident, shared, *_ = map(int, os.pread(self._statm, 256, 0).split())
+        if (resident - shared) * mmap.PAGESIZE > self._budget.pressure_bytes:       # the kernel can drop shared pages
+            self._sweep()
+            malloc_tuning.release_freed_memory()
+        self._next_check = began + max(CHECK_S, SWEEP_SHARE * (time.monotonic() - began))
+
+    def _sweep(self) -> None:
+        held = [(nbytes, each) for each in self._connections() if (nbytes := each.buffered_bytes)]
+        total = sum(nbytes for nbytes, _ in held)
+        if total <= self._budget.client_bytes:
+            return
+        for nbytes, connection in sorted(held, key=lambda pair: -pair[0]):
+            if total <= self._budget.client_bytes:
+                break
+            log.warning(
+                "disconnecting the client at %s: it holds %d of %d bytes in client buffers, and the node is near "
+                "limits.memory_bytes", connection.get_extra_info("peername"), nbytes, total,
+            )  # fmt: skip
+            connection.abort()
+            total -= nbytes
+            self.evicted += 1
+
+    def close(self) -> None:
+        """Release the file descriptor."""
+        os.close(self._statm)

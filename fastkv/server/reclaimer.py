@@ -1,0 +1,182 @@
+"""Returns disk space to the file system: on request, when most of the store's file is unused, and when the log is idle.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Callable
+
+from fastkv.errors import FastKVError, NoSpace, StorageError
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node import Node
+from fastkv.service.maintenance import Defragmented
+from fastkv.storage.lmdb.compact_copy import CompactCopy
+from fastkv.storage.lmdb.errors import is_io_error, is_no_space
+from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.wal.wal import Wal
+
+log = logging.getLogger(__name__)
+
+MIB = 1 << 20
+CHECK_S = 1.0
+POLL_S = 0.01
+WINDOW_CHECKS = 20
+"""Space that was needed within this many checks is expected to be needed again."""
+IDLE_LOG_BYTES = 1 * MIB
+"""A log that has written less in that time shrinks to its minimum."""
+MIN_GAIN_BYTES = 16 * MIB
+RECORD_OVERHEAD_BYTES = 12
+"""What LMDB adds to each record."""
+SPARE_BYTES = 1 * MIB
+"""What a copy needs beside its records."""
+RETRY_S = 60.0
+"""The pause after an automatic attempt has failed, unless the data shrinks by half."""
+GARBAGE_PATIENCE_S = 1.0
+SCAN_PATIENCE_S = 30.0
+"""How long a finished copy waits for a moment without open scans. Then it ends them."""
+
+
+class Reclaimer:
+    """The space of one node. Runs on its event loop. `on_fatal` is called if the store cannot be reopened."""
+
+    def __init__(
+        self,
+        node: Node,
+        machine: StateMachine,
+        store: LmdbStore,
+        wal: Wal,
+        *,
+        automatic: bool,
+        on_fatal: Callable[[BaseException], None],
+    ) -> None:
+        self._node, self._machine, self._store, self._wal = node, machine, store, wal
+        self._automatic, self._on_fatal = automatic, on_fatal
+        self._recent: deque[tuple[int, int]] = deque(maxlen=WINDOW_CHECKS)
+        """The log's total writes and the size of the next checkpoint, at the latest checks."""
+        self._overhead = 1.0
+        """The size of the last copy, relative to its records."""
+        self._failure = (-RETRY_S, 0)
+        """The time of the last failure, and the size of the records then."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._running: asyncio.Task[Defragmented] | None = None
+        self.count = 0
+        """The number of completed defragmentations."""
+
+    def start(self) -> None:
+        """Start the periodic checks."""
+        self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
+
+    async def close(self) -> None:
+        """Stop the checks, and abandon a defragmentation."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._running is not None:
+            self._running.cancel()
+            await asyncio.wait([self._running])
+
+    @property
+    def _record_bytes(self) -> int:
+        table = self._machine.table
+        return table.usage.live_bytes + table.usage.garbage_bytes + RECORD_OVERHEAD_BYTES * table.key_count
+
+    @property
+    def needed_bytes(self) -> int:
+        """An estimate of the size of the store's file after a defragmentation."""
+        return round(self._overhead * self._record_bytes) + self._store.system_bytes
+
+    def _check(self) -> None:
+        self.start()
+        self._recent.append((self._wal.written_bytes, self._machine.unstored_bytes))
+        is_full = self._node.disk_full
+        self._store.remove_snapshot(before=self._machine.applied_index + 1 if is_full else self._wal.first_index - 1)
+        if len(self._recent) < WINDOW_CHECKS and not is_full:
+            return
+        if is_full or self._recent[-1][0] - self._recent[0][0] < IDLE_LOG_BYTES:
+            self._wal.minimize()
+        # Checkpoints copy the pages that they change, so a busy store needs free pages.
+        working_bytes = 0 if is_full else 3 * max(nbytes for _, nbytes in self._recent)
+        is_wasteful = self._store.bytes_on_disk > 2 * self.needed_bytes + working_bytes + MIN_GAIN_BYTES
+        may_retry = time.monotonic() >= self._failure[0] + RETRY_S or 2 * self._record_bytes < self._failure[1]
+        if self._automatic and is_wasteful and may_retry and not self._node.alarm:
+            self.defragment()
+
+    def defragment(self) -> asyncio.Task[Defragmented]:
+        """Start a defragmentation, or return the running one. It raises NoSpace or StorageError, and logs both."""
+        if self._running is None:
+            self._running = asyncio.get_running_loop().create_task(self._defragment())
+            self._running.add_done_callback(self._ended)
+        return self._running
+
+    def _ended(self, task: asyncio.Task[Defragmented]) -> None:
+        self._running = None
+        if task.cancelled():
+            return
+        if (error := task.exception()) is not None:
+            self._failure = time.monotonic(), self._record_bytes
+            log.warning("%s", error, exc_info=None if isinstance(error, FastKVError) else error)
+        else:
+            self.count += 1
+            log.info("defragmented the store from %(bytes_before)d to %(bytes_after)d bytes", task.result())
+
+    async def _defragment(self) -> Defragmented:
+        store, before, budget = self._store, self._store.bytes_on_disk, self._node.disk_budget
+        await self._wait_for_garbage()
+        self._wal.minimize()
+        await self._checkpoint()
+        store.remove_snapshot(before=self._machine.applied_index + 1)
+        record_bytes = self._record_bytes
+        needed, free = min(self.needed_bytes, store.used_bytes) + SPARE_BYTES, budget.room_for_copy_bytes
+        if needed > free:
+            raise NoSpace(
+                f"cannot defragment: a copy of the store needs about {-(-needed // MIB)} MiB, but the disk has "
+                f"{free // MIB} MiB to spare; nothing was changed. Delete more data, or free space on the disk"
+            )
+        try:
+            if needed > budget.usage.free_bytes:
+                budget.lent_bytes = needed
+                await asyncio.sleep(CHECK_S)        # until the node has released that space
+            await self._install(store.start_copy())
+        finally:
+            budget.lent_bytes = 0
+            store.discard_copy()
+        if record_bytes >= MIN_GAIN_BYTES:
+            self._overhead = max(1.0, (store.used_bytes - store.system_bytes) / max(record_bytes, self._record_bytes))
+        return Defragmented(bytes_before=before, bytes_after=store.bytes_on_disk)
+
+    async def _wait_for_garbage(self) -> None:
+        """Wait while the leader is deleting the pages of deleted collections, as long as their amount falls."""
+        lowest, since = self._machine.table.usage.garbage_bytes, time.monotonic()
+        while lowest and time.monotonic() - since < GARBAGE_PATIENCE_S:
+            await asyncio.sleep(POLL_S)
+            if (garbage_bytes := self._machine.table.usage.garbage_bytes) < lowest:
+                lowest, since = garbage_bytes, time.monotonic()
+
+    async def _checkpoint(self) -> None:
+        stored: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
+        self._machine.checkpoint_soon(lambda error: None if stored.done() else stored.set_result(error))
+        if (error := await stored) is not None:
+            raise NoSpace(f"cannot defragment: {error}; nothing was changed") from error
+
+    async def _install(self, copy: CompactCopy) -> None:
+        """Wait for the copy, and for a moment in which nothing uses the store's file."""
+        deadline = time.monotonic() + SCAN_PATIENCE_S
+        while (failure := copy.failure) is None:
+            if not copy.is_verified:
+                deadline = time.monotonic() + SCAN_PATIENCE_S
+            elif time.monotonic() > deadline:
+                self._machine.scan_views.close()
+            try:
+                if self._store.replace_with_copy():
+                    return
+            except Exception as error:
+                self._on_fatal(error)
+            await asyncio.sleep(POLL_S)
+        if is_no_space(failure) or is_io_error(failure):        # LMDB reports a short write as an I/O error
+            raise NoSpace(
+                f"cannot defragment: the disk cannot take a copy of the store ({failure}); nothing was changed. Delete "
+                "more data, or free space on the disk"
+            ) from failure
+        raise StorageError(f"cannot defragment: {failure}; nothing was changed") from failure

@@ -1,0 +1,87 @@
+"""Helpers for the tests of disk space, quotas and memory."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from tests.e2e.cluster import Cluster, Node
+
+MIB = 1 << 20
+
+
+def client(node: Node, db: int = 0) -> redis.Redis:
+    """Return a Redis client that repeats no command."""
+    return redis.Redis("127.0.0.1", node.raft_port, db=db, socket_timeout=60, retry=Retry(NoBackoff(), 0))
+
+
+def metric(node: Node, name: str) -> float:
+    """Return a metric, which is given without `fastkv_` and with its labels."""
+    text = node.request("GET", "/metrics")[1]
+    lines = (text.decode() if isinstance(text, bytes) else text).splitlines()
+    return float(next(line for line in lines if line.startswith(f"fastkv_{name} ")).rpartition(" ")[2])
+
+
+def problems(node: Node) -> str:
+    return "; ".join(node.request("GET", "/health")[1]["problems"])
+
+
+def directory_bytes(path: Path) -> int:
+    """Return the allocated size of a directory whose files may come and go."""
+    output = subprocess.run(["du", "-s", "--block-size=1", str(path)], capture_output=True, text=True, check=False)
+    return int(output.stdout.split()[0])
+
+
+def etcdctl(port: int, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = ["etcdctl", f"--endpoints=127.0.0.1:{port}", "--command-timeout=60s", *arguments]
+    environment = {**os.environ, "ETCDCTL_API": "3"}
+    return subprocess.run(command, capture_output=True, text=True, errors="replace", check=False, env=environment)
+
+
+@contextmanager
+def mounted(path: Path, nbytes: int, kind: str = "tmpfs") -> Iterator[None]:
+    """Mount a new tmpfs or ext4 file system, or skip the test."""
+    path.mkdir(parents=True)
+    command = ["mount", "-t", "tmpfs", "-o", f"size={nbytes}", "fastkv-test", str(path)]
+    if kind == "ext4":
+        image = path.with_suffix(".image")
+        with image.open("wb") as file:
+            file.truncate(nbytes)
+        subprocess.run(["/sbin/mkfs.ext4", "-q", "-m", "0", "-b", "4096", "-J", "size=4", str(image)], check=True)
+        command = ["mount", "-o", "loop", str(image), str(path)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.skip(f"cannot mount a small {kind} file system: {done.stderr.strip()}")
+    try:
+        if kind == "ext4":
+            (path / "lost+found").rmdir()
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", str(path)], check=True)
+
+
+@contextmanager
+def on_small_disks(directory: Path, sizes: list[int], *, kind: str = "tmpfs", extra: str = "") -> Iterator[Cluster]:
+    """Run a cluster in which each node has a file system of its own."""
+    cluster = Cluster(directory, len(sizes), extra=extra)
+    with ExitStack() as stack:
+        for node, nbytes in zip(cluster, sizes, strict=True):
+            stack.enter_context(mounted(node.data_path, nbytes, kind))
+        stack.callback(cluster.close)
+        cluster.start()
+        yield cluster
+
+
+def fill_disk(path: Path) -> None:
+    """Write a file until its disk is full, as another program would."""
+    with path.open("ab", buffering=0) as file, pytest.raises(OSError, match="No space left"):  # noqa: PT012
+        while True:
+            file.write(bytes(MIB))

@@ -1,0 +1,143 @@
+"""With default settings, nodes stay within a small cgroup limit while they store ten times as much."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import socket
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+import fastkv
+from fastkv.chaos.ports import free_ports
+from tests.cli.test_commands import run
+from tests.e2e.capacity import MIB, client, etcdctl, metric
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
+
+CGROUPS = Path("/sys/fs/cgroup")
+
+
+@contextmanager
+def cgroup(limit_bytes: int) -> Iterator[tuple[str, ...]]:
+    """Create a memory cgroup, and yield the command that runs a program in it."""
+    is_v1 = (CGROUPS / "memory").is_dir()
+    own = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
+    parent = CGROUPS / "memory" / next(name for _, kind, name in own if kind == "memory")[1:] if is_v1 else CGROUPS
+    path = parent / f"fastkv-test-{os.urandom(4).hex()}"
+    try:
+        path.mkdir()
+    except OSError as error:
+        pytest.skip(f"cannot create a cgroup: {error}")
+    try:
+        (path / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(limit_bytes))
+        (path / ("memory.swappiness" if is_v1 else "memory.swap.max")).write_text("0")
+        yield "sh", "-c", f'echo $$ > {path}/cgroup.procs && exec "$@"', "sh"
+    finally:
+        eventually(lambda: not (path / "cgroup.procs").read_text(), within_s=60, what="an empty cgroup")
+        path.rmdir()
+
+
+@contextmanager
+def limited_cluster(directory: Path, nodes: int, limit_bytes: int) -> Iterator[tuple[Cluster, int, dict]]:
+    """Yield a cluster, the etcd port of its first node, and the arguments with which each node was started."""
+    cluster, ports = Cluster(directory, nodes), free_ports(nodes)
+    with ExitStack() as stack:
+        options = {
+            node: {"wrap": stack.enter_context(cgroup(limit_bytes)), "environment": {"KV_ETCD_PORT": str(port)}}
+            for node, port in zip(cluster, ports, strict=True)
+        }
+        stack.callback(cluster.close)
+        for node in cluster:
+            node.start(**options[node])
+        cluster.leader()
+        yield cluster, ports[0], options
+
+
+def put_keys(cluster: Cluster, prefix: str, value_bytes: int, total_bytes: int, clients: int) -> None:
+    async def put_all() -> None:
+        value, numbers = os.urandom(value_bytes), iter(range(total_bytes // value_bytes))
+        async with fastkv.AsyncClient(cluster.endpoints, timeout=120) as kv:
+
+            async def put() -> None:
+                for number in numbers:
+                    await kv.put(f"{prefix}/{number:08}", value)
+
+            await asyncio.gather(*(put() for _ in range(clients)))
+
+    asyncio.run(put_all())
+
+
+def use_collections(node: Node, total_bytes: int) -> None:
+    rng, job = random.Random(1), os.urandom(500)
+    with client(node) as connection:
+        for _ in range(total_bytes // (300 * len(job))):
+            pipeline = connection.pipeline(transaction=False).rpush("queue", *[job] * 200)
+            pipeline.hset(f"hash:{rng.randrange(50)}", mapping={rng.random(): job for _ in range(100)}).execute()
+
+
+def use_other_apis(node: Node, port: int) -> None:
+    for number in range(20):
+        assert node.put(f"http/{number}", "x" * MIB)[0] == 201
+        assert node.request("GET", "/kv?prefix=small/&limit=1000")[0] == 200
+        assert etcdctl(port, "put", f"etcd/{number}", "x" * 100_000).returncode == 0
+        assert etcdctl(port, "get", "--prefix", "small/", "--limit=2000").returncode == 0
+
+
+@pytest.mark.long
+@pytest.mark.needs("etcdctl")
+@pytest.mark.parametrize(("nodes", "limit_mib"), [(3, 256), (1, 512)])
+def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mib: int) -> None:
+    limit = limit_mib * MIB
+    with limited_cluster(tmp_path, nodes, limit) as (cluster, port, options):
+        first, last = cluster.nodes["node-1"], list(cluster)[-1]
+        assert metric(first, "memory_budget_bytes") == limit
+        put_keys(cluster, "small", 200, limit // 2, clients=500)
+        with ThreadPoolExecutor(3) as pool:
+            for work in [
+                pool.submit(put_keys, cluster, "medium", 10_000, 4 * limit, clients=100),
+                pool.submit(use_collections, last, limit // 2),
+                pool.submit(use_other_apis, first, port),
+            ]:
+                work.result()
+        put_keys(cluster, "large", 2 * MIB, 5 * limit, clients=8)
+        assert metric(cluster.leader(), "live_bytes") > 10 * limit
+
+        last.kill()
+        last.start(**options[last])
+        cluster.leader(within_s=300)
+        with fastkv.connect(last.endpoint, timeout=120) as kv:
+            assert sum(len(item.value) for item in kv.scan("medium/")) > 3.9 * limit
+        assert run("snapshot", "save", str(tmp_path / "backup"), "--endpoints", first.endpoint).exit_code == 0
+        (tmp_path / "backup").unlink()
+        with client(first) as connection:
+            assert connection.flushall()
+        assert run("defrag", "--endpoints", cluster.endpoints).exit_code == 0
+        assert all(node.running for node in cluster)
+
+
+@pytest.mark.long
+def test_clients_that_do_not_read_are_disconnected_before_the_memory_runs_out(tmp_path: Path) -> None:
+    with limited_cluster(tmp_path, 1, 256 * MIB) as (cluster, _, _), ExitStack() as stack:
+        (node,) = cluster
+        connection = stack.enter_context(client(node))
+        connection.set("large", bytes(MIB))
+        for _ in range(300):
+            lazy = stack.enter_context(socket.socket())
+            lazy.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            lazy.connect(("127.0.0.1", node.raft_port))
+            lazy.sendall(b"GET large\r\n" * 50)
+            assert connection.ping()
+        eventually(lambda: metric(node, "clients_evicted_total"), within_s=60, what="a disconnected client")
+        assert connection.strlen("large") == MIB
+
+
+def test_a_budget_below_the_minimum_is_reported(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra="limits: {memory_bytes: 128MiB}") as cluster:
+        assert "the memory budget of 128 MiB is below the minimum of 256 MiB" in cluster.leader().log_text()

@@ -1,0 +1,126 @@
+"""Quotas and eviction on three nodes, through every API."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import redis
+
+import fastkv
+from fastkv.chaos.ports import free_ports
+from tests.cli.test_commands import run
+from tests.e2e.capacity import MIB, client, etcdctl, metric, problems
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+
+pytestmark = pytest.mark.e2e
+
+VALUE = b"v" * 10_000
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as started:
+        yield started
+
+
+@pytest.fixture
+def cluster(shared_cluster: Cluster) -> Cluster:
+    leader = shared_cluster.leader()
+    for request in {"bytes": 0}, *({"db": db, "bytes": 0, "policy": "noeviction"} for db in range(2)):
+        assert set_quota(leader, request)[0] == 200
+    with client(leader) as connection:
+        connection.flushall()
+    return shared_cluster
+
+
+def set_quota(node: Node, request: dict[str, object]) -> tuple[int, dict]:
+    return node.request("POST", "/cluster/quotas", json.dumps(request).encode())
+
+
+def test_each_api_reports_a_reached_quota_until_data_is_deleted(cluster: Cluster) -> None:
+    first, second = cluster.followers()
+    assert "1.0 MiB" in run("quota", "set", "1MiB", "--endpoints", first.endpoint).output
+    with fastkv.connect(first.endpoint, timeout=60, follow_leader=False) as kv, client(second, 1) as connection:
+        kv.put("large", bytes(MIB))
+        with pytest.raises(fastkv.QuotaExceeded):
+            kv.put("more", "x")
+        with pytest.raises(redis.OutOfMemoryError, match="The cluster has reached its quota of 1048576 bytes"):
+            connection.set("more", "x")
+        retry = {"Idempotency-Key": "once"}
+        status, body = second.request("PUT", "/kv/more", b"x", headers=retry)
+        assert (status, body["code"]) == (507, "QUOTA_EXCEEDED")
+        assert second.request("GET", "/cluster/quotas")[1]["cluster"] == {
+            "live_bytes": MIB + 37, "quota_bytes": MIB, "full": True,
+        }  # fmt: skip
+        assert "the cluster has reached its quota" in problems(second)
+        assert metric(second, 'database_live_bytes{db="0"}') == MIB + 37
+        assert connection.info()["space_db0"]["live_bytes"] == connection.info()["used_memory"] == MIB + 37
+        kv.put("large", "smaller")
+        assert connection.set("more", "x")
+        assert second.request("PUT", "/kv/more", b"x", headers=retry)[0] == 201
+
+
+@pytest.mark.parametrize(
+    ("request_body", "message"),
+    [
+        ({}, 'at least one of "bytes" and "policy"'),
+        ({"bytes": -1}, '"bytes" must be a size'),
+        ({"bytes": "1G"}, "64MiB or 64MB"),
+        ({"bytes": 1, "db": 16}, '"db" must be a number from 0 to 15'),
+        ({"policy": "allkeys-lru"}, '"policy" needs "db"'),
+        ({"db": 0, "policy": "allkeys-lfu"}, "must be one of noeviction, volatile-ttl"),
+    ],
+)
+def test_an_invalid_quota_is_explained(shared_cluster: Cluster, request_body: dict, message: str) -> None:
+    status, body = set_quota(shared_cluster.leader(), request_body)
+    assert status == 400
+    assert message in body["error"]
+
+
+def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases(cluster: Cluster) -> None:
+    reader, writer = cluster.followers()
+    with client(reader, 1) as reads, client(writer, 1) as cache, client(writer) as queue, cache.pubsub() as events:
+        assert cache.config_set("maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
+        assert cache.config_get("maxmemory*") == {"maxmemory": str(MIB), "maxmemory-policy": "allkeys-lru"}
+        assert queue.config_get("maxmemory*") == {"maxmemory": "0", "maxmemory-policy": "noeviction"}
+        events.subscribe("__keyevent@1__:evicted")
+        assert events.get_message(timeout=60)["type"] == "subscribe"
+        before = cache.info()["evicted_keys"]
+        queue.rpush("jobs", *[VALUE] * 200)
+        cache.set("hot", VALUE)
+        with fastkv.connect(cluster.endpoints, timeout=60, db=1) as kv:
+            kv.put("leased", VALUE, lease=kv.grant(3600))
+            for number in range(400):
+                assert reads.get("hot") == VALUE
+                (kv.put if number % 2 else cache.set)(f"cold:{number}", VALUE)
+            eventually(lambda: cache.info()["used_memory"] <= MIB, within_s=60, what="the last eviction")
+            assert kv.get("leased").value == VALUE
+        assert events.get_message(timeout=60)["data"].startswith(b"cold:")
+        assert cache.dbsize() + cache.info()["evicted_keys"] - before == 402
+        assert queue.llen("jobs") == 200
+
+
+@pytest.mark.needs("etcdctl")
+def test_quotas_survive_a_restart_and_a_restore_and_raise_etcds_alarm(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    with running_cluster(tmp_path, 1, extra=f"server: {{etcd_port: {port}}}") as cluster:
+        (node,) = cluster
+        with client(node) as connection, client(node, 3) as other:
+            connection.rpush("jobs", *[VALUE] * 20)
+            other.hset(b"\xff" * 600, mapping=dict.fromkeys(range(100), VALUE))
+            connection.set(b"\xff", 1)
+        expected = set_quota(node, {"db": 0, "bytes": "100kB"})[1]
+        assert run("snapshot", "save", str(tmp_path / "backup"), "--endpoints", node.endpoint).exit_code == 0
+        for restores in (False, True):
+            assert node.stop() == 0
+            if restores:
+                node.data_path.rename(tmp_path / "old")
+                arguments = str(tmp_path / "backup"), "--config", str(node.config), "--keep-name"
+                assert run("snapshot", "restore", *arguments).exit_code == 0
+            cluster.start()
+            assert node.request("GET", "/cluster/quotas")[1] == expected
+            assert "database space exceeded" in etcdctl(port, "put", "more", "data").stderr
+            assert "NOSPACE" in etcdctl(port, "alarm", "list").stdout
