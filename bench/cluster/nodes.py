@@ -129,6 +129,10 @@ class Nodes:
 
     # -- queries -------------------------------------------------------------------------------------------------------
 
+    def data_path(self, name: str) -> Path:
+        """Return a node's data directory."""
+        return self._data / name
+
     def address(self, name: str) -> str:
         """Return a node's binary protocol address."""
         return f"127.0.0.1:{self.raft_ports[name]}"
