@@ -32,7 +32,8 @@ REDIS_OPEN = {
     "needs permissions on keys": "flushall flushdb keys psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
     "randomkey scan subscribe watch",
     "covers only the user's connections": "client|kill client|list client|unblock",
-    "changes nothing": "cluster config|set debug function|flush script|kill swapdb",
+    "changes nothing": "cluster debug function|flush script|kill swapdb",
+    "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
     "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
     "command|list config|get dbsize info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
@@ -45,16 +46,17 @@ HTTP_BODIES = {
     "transfer": b"{}",
     "member_add": b'{"id": "node-9", "raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',
     "member_update": b'{"raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',
+    "quota_set": b'{"bytes": 1}',
     "access_change": b'{"set": "role", "name": "other"}',
 }
 ETCD_KEYS = ("KV/", "Lease/", "Watch/", "Lock/", "Election/", "Health/")
-ETCD_OPEN = {"Cluster/MemberList", "Maintenance/Status", "Maintenance/Alarm", "Maintenance/Defragment"}
-ETCD_OPEN |= {"Auth/Authenticate", "Auth/AuthStatus"}
+ETCD_OPEN = {"Cluster/MemberList", "Maintenance/Status", "Maintenance/Alarm", "Auth/Authenticate", "Auth/AuthStatus"}
 """None of them changes anything."""
 BINARY_KEYS = "GET PUT DELETE SCAN INCR TXN WATCH LEASE LEASES SESSION APPEND_VALUE GET_AND_SET GET_AND_DELETE "
 BINARY_KEYS += "DELETE_RANGE COMPACT"
 BINARY_OPEN = "HELLO PING STATUS"
 ADMIN_ACTIONS = ("add", "promote", "remove", "update", "transfer", "rules", "access", "unknown")
+ADMIN_ACTIONS += ("quotas", "quota", "defrag")
 
 
 @pytest.fixture(scope="module")
@@ -106,6 +108,17 @@ def test_redis_commands(node: Node, name: str) -> None:
         assert admin.pipeline().execute_command(*words).execute()
 
 
+def test_only_an_administrator_sets_maxmemory(node: Node) -> None:
+    with as_redis(node, "app") as app, as_redis(node, "admin") as admin:
+        assert app.config_set("maxmemory-policy", "noeviction")
+        assert admin.config_set("maxmemory", "1gb")
+        for name, value in ("maxmemory", "0"), ("maxmemory-policy", "allkeys-lru"):
+            with pytest.raises(redis.exceptions.NoPermissionError, match="members"):
+                app.config_set(name, value)
+        assert app.config_get("maxmemory*")["maxmemory"] == str(1 << 30)
+        assert admin.config_set("maxmemory", "0")
+
+
 def test_http_routes(node: Node) -> None:
     table = {path: route for path, route in routes.ROUTES.items() if path not in {*HTTP_KEYS, *console.FILES}}
     table |= {b"/cluster/members/node-9": routes.MEMBER, b"/cluster/members/node-9/promote": routes.PROMOTION}
@@ -124,8 +137,9 @@ def test_etcd_methods(node: Node, etcd_port: int, tmp_path: Any) -> None:
     gateway = Node("etcd", None, etcd_port, 0, tmp_path)
     gateway.headers = node.headers
     served = {name: method.route for name, method in METHODS.items() if not name.startswith(ETCD_KEYS)}
-    assert set(served) - ETCD_OPEN == {"Maintenance/Snapshot"}
-    assert "permission denied" in str(gateway.request("POST", f"/v3/{served['Maintenance/Snapshot']}", b"{}")[1])
+    assert set(served) - ETCD_OPEN == {"Maintenance/Snapshot", "Maintenance/Defragment"}
+    for name in set(served) - ETCD_OPEN:
+        assert "permission denied" in str(gateway.request("POST", f"/v3/{served[name]}", b"{}")[1])
     assert gateway.request("POST", "/v3/maintenance/alarm", b'{"action": "ACTIVATE", "alarm": "NOSPACE"}')[0] == 501
     assert {gateway.request("POST", f"/v3/{route}", b"{}")[0] for route in PATHS_BY_ROUTE} == {501}
 

@@ -231,7 +231,7 @@ def test_an_unknown_cursor_is_reported_as_expired(harness: Harness, cursor: byte
 def test_view_ids_wrap_around() -> None:
     harness = Harness()
     harness.machine.scan_views = type(harness.machine.scan_views)(
-        limit=4, ttl_ticks=5, first_id=2**64 - 1, renew=harness.machine.table.renew
+        limit=4, limit_bytes=1 << 30, ttl_ticks=5, first_id=2**64 - 1, renew=harness.machine.table.renew
     )
     harness.fill(b"a", b"b")
     cursors = begin_in_views_of_their_own(harness, 2)

@@ -69,6 +69,19 @@ def test_a_stopping_node_answers_a_waiting_read(bench: Bench, kind: str) -> None
     assert [answer[0] for answer in cold] == [Status.SHUTTING_DOWN]
 
 
+def test_entries_behind_a_fetch_stay_in_the_log(bench: Bench) -> None:
+    answers = []
+    for key in b"cold", *[b"warm"] * 20:
+        answers.append(bench.put(key))
+        bench.node.pump()
+        bench.sync()
+    assert not any(answers)
+    assert len(bench.node._applier.committed) == 1
+    bench.store.step()
+    bench.ticks(1)
+    assert [answer[0] for (answer,) in answers] == [Status.OK] * 21
+
+
 def test_waiting_reads_are_limited(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disk_reads, "MAX_DEFERRED_READS", 2)
     asked = [READS["stale"](bench) for _ in range(3)]

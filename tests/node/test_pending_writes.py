@@ -359,6 +359,22 @@ def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pyt
     assert (code, forward_id) == (Status.OK, 4)
 
 
+def test_a_write_waits_out_a_slow_checkpoint_but_not_beyond_its_timeout(
+    single: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    single.lead()
+    monkeypatch.setattr(StateMachine, "waits_for_store", True)
+    first = single.put(b"a")
+    single.ticks(single.node.parameters.request_timeout_ticks // 2)
+    second = single.put(b"b")
+    single.ticks(single.node.parameters.request_timeout_ticks // 2)
+    assert (first[0][0], second) == (Status.OVERLOADED, [])
+    monkeypatch.setattr(StateMachine, "waits_for_store", False)
+    single.ticks(1)
+    single.sync()
+    assert second[0][0] == Status.OK
+
+
 def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:

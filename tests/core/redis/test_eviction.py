@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from fastkv._core.state.quotas import CLUSTER, POLICY_NAMES
@@ -86,6 +88,15 @@ def test_a_pipeline_that_is_larger_than_the_quota_succeeds():
     redis.run()
     assert {request.reply for request in requests} == {OK}
     assert redis.table.usage.live_bytes == QUOTA
+
+
+def test_eviction_keeps_pace_although_it_walks_over_many_deleted_keys():
+    redis, sizes = cache("allkeys-lru"), []
+    redis.on_entry = lambda entry: sizes.append(redis.follower.usage.live_bytes)
+    for number in random.Random(1).sample(range(1 << 30), 40 * KEYS):
+        redis.submit([words(["set", number, VALUE])])
+    redis.run()
+    assert max(sizes) < 2 * QUOTA
 
 
 def test_a_lower_quota_evicts_without_a_write():
