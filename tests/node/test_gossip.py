@@ -46,7 +46,7 @@ def gossip(sent: Sent, **options: Any) -> Gossip:
 
 def told(**options: Any) -> bytes:
     sent = Sent()
-    gossip(sent, **options).broadcast(0, disks={}, has_space=True, time=(1, 3))
+    gossip(sent, **options).broadcast(0, disks={}, disk_state=0, time=(1, 3))
     (body,) = sent.bodies
     return body
 

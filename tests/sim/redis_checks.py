@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 Attempt = tuple[int, int]
 
+GROWING = (b"RPUSH", b"INCR", b"LMOVE", b"BLMOVE")
+"""The commands that the leader may refuse on a full disk."""
+
 
 def bulk(value: bytes | None) -> bytes:
     """Encode a string in RESP2."""
@@ -119,6 +122,9 @@ class Replay:
     def _execute(self, index: int, attempt: Attempt, request: RedisRequest, reply: tuple[int, bytes]) -> None:
         if request in self.executed:
             raise Violation(f"{request} is executed twice, in entries {self.executed[request][0]} and {index}")
+        if reply[0] == Status.NO_SPACE and any(command[0] in GROWING for command in request.commands):
+            self._waiting.pop(attempt, None)
+            return
         if attempt in self._overtaken:
             raise Violation(f"{self._overtaken[attempt]} got an element before {request}, which was waiting for it")
         has_waited = attempt in self._waiting or attempt in self._overtaken
