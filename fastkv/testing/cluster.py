@@ -28,7 +28,7 @@ from fastkv.errors import FastKVError, Timeout, Unavailable
 
 SETTINGS: dict[str, dict[str, Any]] = {
     "raft": {"election_timeout_ms": 500, "heartbeat_timeout_ms": 50},     # no spurious elections on a busy CI machine
-    "storage": {"segment_bytes": 1 << 20},      # log files are preallocated
+    "storage": {"segment_bytes": 1 << 20, "reserve_bytes": 3 << 20},      # both are preallocated
 }
 NOT_INHERITED = ("KV_", "RAFT_")
 """The prefixes of variables that could point a node at the user's real data, database or ports."""

@@ -186,11 +186,8 @@ def test_writes_show_in_log_store_and_indexes(cluster: Cluster) -> None:
         assert new["wal_fsync_duration_seconds_sum"] > old["wal_fsync_duration_seconds_sum"]
         assert new["wal_batch_entries_count"] > old["wal_batch_entries_count"]
         assert new["checkpoint_duration_seconds_sum"] > old["checkpoint_duration_seconds_sum"]
-        until(
-            node,
-            lambda now, node=node: now["store_bytes"] == (node.data_path / "store" / "data.mdb").stat().st_blocks * 512,
-            "the size of the store",
-        )
+        file = node.data_path / "store" / "data.mdb"
+        until(node, lambda now, file=file: now["store_bytes"] == file.stat().st_size, "the size of the store")
         assert new["wal_bytes"] > 0
         assert 0 < new["disk_free_bytes"] < new["disk_bytes"]
         assert (new["raft_proposals_pending"], new["server_refuses_writes"], new["state_alarm"]) == (0, 0, 0)
