@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 import yaml
 
 import fastkv
@@ -134,12 +135,18 @@ def test_it_counts_what_clients_do(cluster: Cluster, prometheus: Prometheus) -> 
     prometheus.until("max(fastkv_raft_commit_index) - min(fastkv_raft_applied_index)", 0)
 
 
-def test_the_dashboard_has_something_to_show(prometheus: Prometheus) -> None:
+def test_the_dashboard_has_something_to_show(cluster: Cluster, prometheus: Prometheus) -> None:
     """What has no value here is what has not happened: no snapshot was sent, nothing failed."""
     def shown(expression: str) -> bool:
         asked = as_prometheus_gets_it(expression).replace("[5m]", RANGE).replace("[15m]", RANGE)
         return bool(prometheus.query(asked))
 
+    leader = cluster.leader()
+    for quota in {"bytes": 1 << 30}, {"db": 1, "bytes": 10_000, "policy": "allkeys-lru"}:
+        assert leader.request("POST", "/cluster/quotas", json.dumps(quota).encode())[0] == 200
+    with redis.Redis("127.0.0.1", leader.raft_port, db=1) as cache:
+        for number in range(20):
+            cache.set(str(number), bytes(1000))
     for expression in EXPRESSIONS:
         if 'code!="OK"' not in expression:
             eventually(lambda asked=expression: shown(asked), within_s=WITHIN_S, what=f"a value of {expression}")
