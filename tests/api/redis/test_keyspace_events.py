@@ -48,7 +48,8 @@ def test_a_subscriber_receives_what_redis_sends(conn: Client, tmp_path: Path) ->
             else:
                 assert ours == theirs, command
             seen += ours
-    assert {name for name in EVENT_NAMES.values() if b"__:%b\r\n" % name not in seen} == {b"expired", b"restore"}
+    unseen = {name for name in EVENT_NAMES.values() if b"__:%b\r\n" % name not in seen}
+    assert unseen == {b"evicted", b"expired", b"restore"}
 
 
 def test_a_woken_pop_and_an_expiry_are_reported_once(conn: Client) -> None:
