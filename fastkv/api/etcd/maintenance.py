@@ -72,7 +72,7 @@ def handlers(context: Context) -> dict[str, Handler]:
             if call.is_finished:
                 return
             if status == Status.OK:
-                call.respond(pb.HeaderResponse(header=context.header()).SerializeToString())
+                call.respond(b"")       # like etcd, without a header
             elif status in (Status.NO_SPACE, Status.CHANGE_REFUSED):        # etcd's text would hide the cause
                 code = Code.RESOURCE_EXHAUSTED if status == Status.NO_SPACE else Code.INTERNAL
                 call.finish(code, f"fastkv: {response['error']}")
