@@ -8,12 +8,12 @@
 #                       three real nodes with a killed leader. Installs no system package and needs no root
 #   --quick             the short tier without type checks, coverage and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
-#                       the executed documentation, and samples of crash points and boundary arguments on the debug build.
+#                       the executed documentation, and samples of crash points and boundary arguments.
 #                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs
 #                       Kubernetes with micromamba into ~/.cache/fastkv, unless FASTKV_KUBERNETES_BIN is a directory
 #                       with its programs
 #   --integration-only  only what --integration adds
-#   --all               everything, including packaging, Docker, the fault sweeps and the benchmarks' tests
+#   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -202,7 +202,10 @@ background_steps() {
     fi
     step "tests on interpreted sources" interpreted_tests tests
     step "client tests without extension modules" pure_client_tests
-    if selected integration; then
+    if selected integration && ! selected long; then # which runs them with the other tests
+        step "crash points" run_pytest --tier=long -p no:cacheprovider tests/faults/test_crash_points.py
+    fi
+    if selected long; then
         step "debug build" build_for_debugging
         step "simulations on the debug build" on_debug_build python -m tests.sim --seed 900000 --count 3 --quiet
         step "boundary arguments on the debug build" on_debug_build run_pytest tests/boundaries
