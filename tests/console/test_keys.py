@@ -49,8 +49,9 @@ def opened(page: Page, node: Node) -> None:
 
 
 def listed(page: Page, prefix: str, note: str) -> None:
-    """Wait until the keys with the prefix are listed, and only these."""
+    """Wait until the keys with the prefix are listed, and only these. The previous search may have had the same."""
     page.until(
+        "!document.querySelector('#more').disabled && "
         f"document.querySelector('#listing-note').innerText.startsWith({json.dumps(note)}) && "
         "[...document.querySelectorAll('#list .key')].every(e => e.textContent.startsWith("
         f"{json.dumps(prefix)}))"
