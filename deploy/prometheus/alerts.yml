@@ -185,13 +185,13 @@ groups:
             on it. Writes resume without a restart.
           runbook: "docs/failures.md#fastkvdiskfull"
 
-      # A cache is meant to stay at its quota. No metric has the policy, so past evictions identify a cache.
+      # A cache is meant to stay at its quota, so only the bytes that cannot be evicted count.
       - alert: FastkvQuotaFilling
         expr: >-
-          (max by (job, db) (fastkv_database_live_bytes / (fastkv_database_quota_bytes > 0)) > 0.9
-          unless on (job, db) fastkv_keys_evicted_total > 0)
-          or (max by (job) (fastkv_live_bytes / (fastkv_quota_bytes > 0)) > 0.9
-          unless on (job) fastkv_keys_evicted_total > 0)
+          max by (job, db) ((fastkv_database_live_bytes - fastkv_database_evictable_bytes)
+          / (fastkv_database_quota_bytes > 0)) > 0.9
+          or max by (job) ((fastkv_live_bytes - sum without (db) (fastkv_database_evictable_bytes))
+          / (fastkv_quota_bytes > 0)) > 0.9
         for: 15m
         labels:
           severity: warning
@@ -200,9 +200,9 @@ groups:
             {{ with $labels.db }}Database {{ . }} of {{ end }}{{ $labels.job }} uses
             {{ $value | humanizePercentage }} of its quota
           description: >-
-            At the quota, writes that add data fail, unless the database has an eviction policy.
-            What to do: run "fastkv quota list". Unless the database is a cache, delete data, check that the workers of
-            its queues are running, or raise the quota with "fastkv quota set".
+            Keys that may be evicted do not count. At the quota, writes that add data fail.
+            What to do: run "fastkv quota list". Delete data, check that the workers of its queues are running, or
+            raise the quota with "fastkv quota set".
           runbook: "docs/failures.md#fastkvquotafilling"
 
       - alert: FastkvQuotaReached

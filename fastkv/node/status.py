@@ -83,6 +83,8 @@ class NodeStatus:
     """Clients of this node may use the databases with lower numbers."""
     live_bytes: Mapping[int, int] = field(default_factory=dict)
     """The size of the keys and values of each database that has any."""
+    evictable_bytes: Mapping[int, int] = field(default_factory=dict)
+    """The part of them that may be evicted, for each database with a policy."""
     garbage_bytes: int = 0
     """The pages of deleted collections that await deletion."""
     quotas: Mapping[int, tuple[int, str]] = field(default_factory=dict)
@@ -215,6 +217,7 @@ class StatusBuilder:
             databases=machine.table.keys_by_db,
             database_limit=self._parameters.databases,
             live_bytes=usage.bytes_by_db,
+            evictable_bytes=quotas.evictable_by_db,
             garbage_bytes=usage.garbage_bytes,
             quotas=quotas.settings,
             full_scopes=tuple(quotas.full_scopes),

@@ -191,12 +191,14 @@ def _space(stats: NodeStats) -> Iterator[Metric]:
     yield _gauge("quotas_reached", "Quotas at which writes that add data are refused.", len(node.full_scopes))
     live = GaugeMetricFamily(f"{PREFIX}_database_live_bytes", "Bytes of a database's keys and values.", labels=("db",))
     quota = GaugeMetricFamily(f"{PREFIX}_database_quota_bytes", "A database's quota; 0 if none.", labels=("db",))
+    evictable = GaugeMetricFamily(f"{PREFIX}_database_evictable_bytes", "Evictable live bytes.", labels=("db",))
     evicted = CounterMetricFamily(f"{PREFIX}_keys_evicted", "Keys evicted from a database.", labels=("db",))
     for db in sorted({0, *node.live_bytes, *node.quotas, *node.keys_evicted} - {CLUSTER}):
         live.add_metric((str(db),), node.live_bytes.get(db, 0))
         quota.add_metric((str(db),), node.quotas.get(db, (0, ""))[0])
+        evictable.add_metric((str(db),), node.evictable_bytes.get(db, 0))
         evicted.add_metric((str(db),), node.keys_evicted.get(db, 0))
-    yield from (live, quota, evicted)
+    yield from (live, quota, evictable, evicted)
 
 
 def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:

@@ -40,14 +40,15 @@ def disk(free: str, size: str = "100+0x200") -> dict[str, str]:
     return {on("fastkv_disk_free_bytes", "n1"): free, on("fastkv_disk_bytes", "n1"): size}
 
 
-def quota(live: str, limit: str = "100+0x30", evicted: str = "0+0x30", db: str = "") -> dict[str, str]:
-    """Return the series of a database's quota, or of the cluster's, on two nodes. Evictions are in database 1."""
+def quota(live: str, limit: str = "100+0x30", evictable: str = "0+0x30", db: str = "") -> dict[str, str]:
+    """Return the series of a database's quota, or of the cluster's, on two nodes. Only database 1 has a policy."""
     prefix, labels = ("fastkv_database", {"db": db}) if db else ("fastkv", {})
     series = {}
     for node in ("n1", "n2"):
         series[on(f"{prefix}_live_bytes", node, **labels)] = live
         series[on(f"{prefix}_quota_bytes", node, **labels)] = limit
-        series[on("fastkv_keys_evicted_total", node, db="1")] = evicted
+        series[on("fastkv_database_evictable_bytes", node, db="0")] = "0+0x30"
+        series[on("fastkv_database_evictable_bytes", node, db="1")] = evictable
     return series
 
 
@@ -183,15 +184,16 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires("20m", quota("95+0x30", db="1"), {"{db=1}": "Database 1 of fastkv uses 95% of its quota"}),
         Fires(
             "20m",
-            quota("95+0x30", evicted="0+5x30", db="0"),     # another database is the cache
+            quota("95+0x30", evictable="50+0x30", db="0"),     # another database is the cache
             {"{db=0}": "Database 0 of fastkv uses 95% of its quota"},
         ),
         Fires("20m", quota("95+0x30"), {"{}": "fastkv uses 95% of its quota"}),
+        Fires("20m", quota("100+0x30", evictable="5+0x30"), {"{}": "fastkv uses 95% of its quota"}),
         Quiet("20m", quota("80+0x30", db="1")),
         Quiet("20m", quota("95+0x30", limit="0+0x30", db="1")),
         Quiet("20m", quota("95+0x30", limit="0+0x30")),
-        Quiet("20m", quota("100+0x30", evicted="7+0x30", db="1")),      # an idle cache
-        Quiet("20m", quota("100+0x30", evicted="0+5x30")),
+        Quiet("20m", quota("100+0x30", evictable="100+0x30", db="1")),
+        Quiet("20m", quota("100+0x30", evictable="50+0x30")),
     ],
     "FastkvQuotaReached": [
         Fires(
@@ -200,7 +202,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
             {"{}": "fastkv has reached a quota"},
         ),
         Quiet("5m", {on("fastkv_quotas_reached", "n1"): "0 1 0 1 0 0 0"}),
-        Quiet("5m", {**quota("100+0x30", evicted="0+5x30", db="1"), on("fastkv_quotas_reached", "n1"): "0+0x9"}),
+        Quiet("5m", {**quota("100+0x30", evictable="50+0x30", db="1"), on("fastkv_quotas_reached", "n1"): "0+0x9"}),
     ],
     "FastkvWritesFail": [
         Fires("20m", writes("0+95x30", "0+5x30"), {"{}": "5% of the writes to fastkv fail"}),

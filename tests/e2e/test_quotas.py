@@ -101,6 +101,8 @@ def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases
         assert events.get_message(timeout=60)["data"].startswith(b"cold:")
         assert cache.dbsize() + cache.info()["evicted_keys"] - before == 402
         assert queue.llen("jobs") == 200
+        live, evictable = (metric(writer, f'database_{kind}_bytes{{db="1"}}') for kind in ("live", "evictable"))
+        assert len(VALUE) < live - evictable < 2 * len(VALUE)
 
 
 @pytest.mark.needs("etcdctl")

@@ -61,6 +61,7 @@ PROMISED = {
     "quotas_reached": "gauge",
     "database_live_bytes": "gauge",
     "database_quota_bytes": "gauge",
+    "database_evictable_bytes": "gauge",
     "keys_evicted_total": "counter",
     "leases": "gauge",
     "database_keys": "gauge",

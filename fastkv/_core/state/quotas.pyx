@@ -100,6 +100,12 @@ cdef class Quotas:
         return [scope for scope in range(256) if self.room(scope) <= 0] if self.any_limit else []
 
     @property
+    def evictable_by_db(self):
+        """The live bytes that may be evicted, for each database with a policy."""
+        cdef int i
+        return {self.evicting[i]: self.evictable(self.evicting[i]) for i in range(self.evicting_count)}
+
+    @property
     def evicted_by_db(self):
         """The number of evictions that this node has applied, for each database that has had any."""
         cdef int db
