@@ -11,7 +11,6 @@
 from __future__ import annotations
 
 import argparse
-import shutil
 import sys
 from pathlib import Path
 
@@ -47,9 +46,7 @@ def parse_options() -> argparse.Namespace:
     if options.only != "hits" and (missing := redis_benchmark.missing()):
         parser.error(f"not installed: {missing}")
     if options.only != "writes":
-        if not (program := shutil.which(options.valkey)):
-            parser.error(f"{options.valkey} is not installed: give its path, or redis-server, with --valkey")
-        options.valkey = str(Path(program).absolute())
+        options.valkey = common.find_valkey(parser, options.valkey)
     return options
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -31,6 +32,13 @@ def add_postgres_option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--postgres", metavar="DSN", help="store the nodes' data in this database: postgresql://USER:PASSWORD@HOST/NAME"
     )
+
+
+def find_valkey(parser: argparse.ArgumentParser, program: str) -> str:
+    """Return the absolute path of the program that --valkey names, or exit."""
+    if not (path := shutil.which(program)):
+        parser.error(f"{program} is not installed: give the path of valkey-server or redis-server with --valkey")
+    return str(Path(path).absolute())
 
 
 def storage_settings(options: argparse.Namespace) -> dict[str, Any]:

@@ -18,7 +18,6 @@ Keys have 16 bytes, values and list elements 128, and fields and members 16 or 2
 from __future__ import annotations
 
 import argparse
-import shutil
 import statistics
 import sys
 import tempfile
@@ -139,9 +138,7 @@ def parse_options() -> argparse.Namespace:
     if missing := redis_benchmark.missing():
         parser.error(f"not installed: {missing}")
     if "valkey" in options.systems:
-        if not (program := shutil.which(options.valkey)):
-            parser.error(f"{options.valkey} is not installed: give its path with --valkey, or use --systems fastkv")
-        options.valkey = str(Path(program).absolute())
+        options.valkey = common.find_valkey(parser, options.valkey)
     return options
 
 
