@@ -276,6 +276,7 @@ class StateMachine:
                 end = min(end, last_key)
             else:
                 start = max(start, last_key + b"\0")
+        # A view reads whole records, so their size also ends a page that has only keys.
         span = Span(start, end, request.reverse, limit, MAX_BYTES_PER_ENTRY if request.keys_only else limit_bytes)
         if not blocking and not self._store.is_warm(span):
             raise WouldBlock(span)
@@ -288,7 +289,7 @@ class StateMachine:
             view = shared or self.open_view()
             revision = view.revision
         items, count, last_key, more = view.scan(
-            start, end, limit, limit_bytes, request.reverse, request.keys_only, revision
+            start, end, limit, limit_bytes, request.reverse, request.keys_only, revision, MAX_BYTES_PER_ENTRY
         )
         _, last_key = split_key(last_key)
         if request.cursor:

@@ -18,9 +18,9 @@ from tests.e2e.cluster import Cluster, Node
 MIB = 1 << 20
 
 
-def client(node: Node, db: int = 0) -> redis.Redis:
+def client(node: Node, db: int = 0, timeout_s: float = 60) -> redis.Redis:
     """Return a Redis client that repeats no command."""
-    return redis.Redis("127.0.0.1", node.raft_port, db=db, socket_timeout=60, retry=Retry(NoBackoff(), 0))
+    return redis.Redis("127.0.0.1", node.raft_port, db=db, socket_timeout=timeout_s, retry=Retry(NoBackoff(), 0))
 
 
 def metric(node: Node, name: str) -> float:

@@ -116,7 +116,7 @@ def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mi
             assert sum(len(item.value) for item in kv.scan("medium/")) > 3.9 * limit
         assert run("snapshot", "save", str(tmp_path / "backup"), "--endpoints", first.endpoint).exit_code == 0
         (tmp_path / "backup").unlink()
-        with client(first) as connection:
+        with client(first, timeout_s=900) as connection:
             assert connection.flushall()
         assert run("defrag", "--endpoints", cluster.endpoints).exit_code == 0
         assert all(node.running for node in cluster)

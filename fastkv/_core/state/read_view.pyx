@@ -82,26 +82,27 @@ cdef class TableView:
 
     def scan(
         self, bytes start not None, bytes end not None, Py_ssize_t limit, Py_ssize_t limit_bytes,
-        bint reverse=False, bint keys_only=False, revision=None,
+        bint reverse=False, bint keys_only=False, revision=None, Py_ssize_t max_read_bytes=0,
     ):
         """Read one page of [start, end), in order or in reverse. An empty `end` means unbounded.
 
         `revision` selects a revision that this view had before it was renewed. The page ends after `limit` items, or
-        with the item that reaches `limit_bytes`.
+        with the item that reaches `limit_bytes` or whose record reaches `max_read_bytes`. 0 means no limit on bytes.
 
         Returns (items, count, last key, whether there are more). Items are encoded as in a SCAN response:
         `u16 key length | u16 0 | u32 value length | record header | key | value`.
         """
         cdef WriteBuffer out = WriteBuffer()
         cdef Merge merge = Merge(self, self.revision if revision is None else revision, start, end, reverse)
-        cdef Py_ssize_t count = 0
+        cdef Py_ssize_t count = 0, read_bytes = 0
         cdef bytes last = b""
         while merge.advance():
-            if count == limit or out.length >= limit_bytes > 0:
+            if count == limit or out.length >= limit_bytes > 0 or read_bytes >= max_read_bytes > 0:
                 return out.take(), count, last, True
             encode_item(out, merge.key, merge.record, keys_only)
             last = merge.key
             count += 1
+            read_bytes += merge.record.nbytes
         return out.take(), count, last, False
 
     def records(self, bytes start not None, bytes end not None, Py_ssize_t limit, Py_ssize_t limit_bytes):
