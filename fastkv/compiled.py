@@ -15,11 +15,12 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 _BY_DIRECTORY = {
     "": "raft_log_types",
     "api/http": "body_parser kv params parser protocol records request responses routes",
+    "kv": "state_machine",
     "node": "admission applier auth_guard batching cluster_time command_leader command_path disk_budget "
     "eligibility gossip hash_check idle interfaces node pending_writes persistence raft_io reads recent_reads "
     "snapshot_install staleness watches write_path",
-    "raft": "election follower leader leader_lease leader_state leader_transfer log messages progress quorum raft "
-    "read_index ready thrifty unstable",
+    "raft": "conf_change election follower leader leader_lease leader_state leader_transfer log messages progress "
+    "quorum raft read_index ready thrifty unstable",
     "server": "peer_link scheduler ticker",
     "service": "key_value request_metrics results",
     "storage/wal": "format index wal",

@@ -156,6 +156,8 @@ class StateMachine:
             renew=self.table.renew,
         )
         self.ranges = RangeReaders(store, self.table, self.disk_reader, view_ttl_ticks, buffer_bytes)
+        self.on_applied: Callable[[Segment, int, int], object] | None = None
+        """If set, receives the segment and the first and last index of the entries that `apply` has applied."""
         self.checkpoints = 0
         self.checkpoint_error: BaseException | None = None
         self._fatal: BaseException | None = None
@@ -221,6 +223,8 @@ class StateMachine:
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
         self._log_bytes += segment.nbytes * (last - first + 1) // batch.count
+        if self.on_applied is not None:
+            self.on_applied(segment, first, last)
         return last
 
     @property

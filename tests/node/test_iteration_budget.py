@@ -155,6 +155,7 @@ def test_small_entries_wait_for_a_checkpoint_once_they_have_filled_the_memtable(
     assert {answer[0] for (answer,) in answers} == {Status.OK}
 
 
+@pytest.mark.interpreted
 def test_small_entries_cannot_exhaust_memory_while_checkpoints_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fastkv.kv.state_machine.IN_FLIGHT_MARGIN_BYTES", 6 << 20)
     bench = with_large_values(20, slice_work=1 << 20, memtable_bytes=2 << 20)

@@ -340,6 +340,7 @@ def test_a_full_disk_refuses_writes_serves_reads_and_recovers(single: Bench) -> 
     assert accepted[0][0] == Status.OK
 
 
+@pytest.mark.interpreted
 def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     three.lead()
     monkeypatch.setattr(StateMachine, "over_limit", True)
@@ -359,6 +360,7 @@ def test_writes_wait_in_order_for_a_lagging_store(three: Bench, monkeypatch: pyt
     assert (code, forward_id) == (Status.OK, 4)
 
 
+@pytest.mark.interpreted
 def test_a_write_waits_out_a_slow_checkpoint_but_not_beyond_its_timeout(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -375,6 +377,7 @@ def test_a_write_waits_out_a_slow_checkpoint_but_not_beyond_its_timeout(
     assert second[0][0] == Status.OK
 
 
+@pytest.mark.interpreted
 def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -442,6 +445,7 @@ def test_a_stopping_node_answers_all_requests(three: Bench) -> None:
     assert refused[0][0] == Status.SHUTTING_DOWN
 
 
+@pytest.mark.interpreted
 def test_a_node_that_cannot_checkpoint_keeps_committed_entries_in_its_log(
     single: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:

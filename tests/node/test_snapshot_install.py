@@ -9,6 +9,7 @@ import pytest
 from fastkv.kv.store import SnapshotInfo
 from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.raft.messages import APPEND_REPLY, Message
+from tests.kv.machine import Harness
 from tests.raft.single_node import SingleNode
 from tests.sim.memory_store import MemoryStore, StoredState
 
@@ -30,19 +31,13 @@ class Log:
         return True
 
 
-class Machine:
-    """It writes no checkpoint."""
-
-    checkpointing = False
-
-
 @pytest.mark.parametrize(("index", "begins"), [(2, False), (3, False), (4, True)])
 def test_locally_committed_entries_need_no_snapshot(index: int, begins: bool) -> None:
     """Though it is not applied yet: the next turn may do that, while the log is being replaced."""
     member = SingleNode(1, 1, 1, commit=3)
     assert member.raft.applied_index < 2
     log: Any = Log()
-    machine: Any = Machine()
+    machine = Harness().machine
     store = MemoryStore(StoredState())
     installation = SnapshotInstaller(member.raft, machine, store, log, keep_bytes=0, on_installed=lambda: None)
     installation.fetched(SnapshotInfo(index, 1, 0, 0, ""))

@@ -288,24 +288,29 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(ClusterTime, "_catch_up", catch_up)
 
 
-@bug("half-a-transaction", "a node that begins a checkpoint in the middle of a transaction keeps its first step only")
-def _() -> AbstractContextManager[Any]:
+def _misapply(change: Callable[[StateMachine, int, bytes], bytes]) -> AbstractContextManager[Any]:
+    """Apply the bodies that `change(machine, kind, body)` returns. The oracle still sees the committed entries."""
     apply = StateMachine.apply
 
+    def apply_changed(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
+        builder = BatchBuilder()
+        for kind, body in segment.batch.entries():
+            builder.append(kind, change(self, kind, body))
+        report = self.on_applied
+        with mock.patch.object(self, "on_applied", lambda _, *indexes: report(segment, *indexes)):
+            return apply(self, Segment(segment.first_index, segment.term, builder.take()), first, last, results)
+
+    return mock.patch.object(StateMachine, "apply", apply_changed)
+
+
+@bug("half-a-transaction", "a node that begins a checkpoint in the middle of a transaction keeps its first step only")
+def _() -> AbstractContextManager[Any]:
     def halve(body: bytes) -> bytes:
         kind, _, value, _, _, session, db, *_ = decode_command(Kind.ENTRY_TXN, body)
         compares, then, otherwise, _ = decode(value)
         return encode_command(kind, b"", Transaction(compares, then[:1], otherwise).encode(), session=session, db=db)
 
-    def apply_half(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
-        if self.checkpoint_due:
-            builder = BatchBuilder()
-            for entry in segment.batch.entries():
-                builder.append(entry.kind, halve(entry.body) if entry.kind == Kind.ENTRY_TXN else entry.body)
-            segment = Segment(segment.first_index, segment.term, builder.take())
-        return apply(self, segment, first, last, results)
-
-    return mock.patch.object(StateMachine, "apply", apply_half)
+    return _misapply(lambda self, kind, body: halve(body) if kind == Kind.ENTRY_TXN and self.checkpoint_due else body)
 
 
 @bug("watch-skips-a-revision", "a watch that has caught up does not hear of what was applied in that turn")
@@ -321,15 +326,7 @@ def _() -> AbstractContextManager[Any]:
 
 @bug("put-ignores-database", "every node applies a put to database 0", extended_keys=True)
 def _() -> AbstractContextManager[Any]:
-    apply = StateMachine.apply
-
-    def apply_to_db0(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
-        builder = BatchBuilder()
-        for kind, body in segment.batch.entries():
-            builder.append(kind, body[:3] + b"\0" + body[4:] if kind == Kind.ENTRY_PUT else body)
-        return apply(self, Segment(segment.first_index, segment.term, builder.take()), first, last, results)
-
-    return mock.patch.object(StateMachine, "apply", apply_to_db0)
+    return _misapply(lambda _, kind, body: body[:3] + b"\0" + body[4:] if kind == Kind.ENTRY_PUT else body)
 
 
 @bug("watch-leaves-database", "a watch without an end includes the later databases", extended_keys=True, watchers=15)

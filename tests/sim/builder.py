@@ -5,7 +5,8 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING
 
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
@@ -20,18 +21,6 @@ from tests.sim.oracle import Oracle
 if TYPE_CHECKING:
     from tests.sim.process import Process
     from tests.sim.real_store import RealStore
-
-
-class ObservedMachine(StateMachine):
-    """The production state machine, which also reports every applied entry to the oracle."""
-
-    def observe(self, node: str, oracle: Oracle) -> None:
-        self._node, self._oracle = node, oracle
-
-    def apply(self, segment: Segment, first: int, last: int, results: Any) -> int:
-        applied = super().apply(segment, first, last, results)
-        self._oracle.on_apply(self._node, segment, first, applied)
-        return applied
 
 
 class ObservedLog(MemoryLogStore):
@@ -57,7 +46,7 @@ class NodeParts:
     """The components of one process of a node."""
 
     store: MemoryStore | RealStore
-    state: ObservedMachine
+    state: StateMachine
     log: ObservedLog
     raft: Raft
     node: Node
@@ -80,7 +69,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         MemoryLogStore(machine.disk, keep_above=pending[0], restart_at=pending)
     is_cold = cold_key_predicate(disk)
     store = real.open(machine.node_id, disk, is_cold) if real else MemoryStore(machine.stored, is_cold=is_cold)
-    state = ObservedMachine(
+    state = StateMachine(
         store,
         memtable_bytes=1 << 19,         # two arena chunks; the log's length triggers the checkpoints
         checkpoint_log_bytes=plan.checkpoint_log_bytes,
@@ -95,7 +84,7 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
     )
     if disk % 4 == 2:
         state.table.max_prev_bytes = 1      # the history omits all previous values of an entry but the first
-    state.observe(machine.node_id, world.oracle)
+    state.on_applied = partial(world.oracle.on_apply, machine.node_id)
     log = ObservedLog(machine.disk, machine.node_id, world.oracle, keep_above=state.applied_index)
     recovered = log.recovered
     raft = Raft(
