@@ -250,6 +250,8 @@ def test_an_idle_node_notices_an_older_database(server: Server, tmp_path: Path) 
         (node,) = cluster
         node.put("early", "1")
         until_shown(server, [node], {"early": "1"})
+        # --clean drops only what the dump has, and a new node adds this view in a later checkpoint.
+        eventually(lambda: server.ask("SELECT to_regclass('node_1.all_kv')")[0][0], within_s=60, what="all views")
         server.client("pg_dump", "--format=custom", "--schema=node_1", f"--file={tmp_path / 'dump'}")
         node.put("late", "2")
         until_shown(server, [node], {"early": "1", "late": "2"})
