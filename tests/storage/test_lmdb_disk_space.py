@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from tests.e2e.cluster import eventually
 from tests.storage.stores import OpenStore
@@ -33,14 +34,36 @@ def test_it_reports_the_file_system_and_the_free_pages(tmp_path: Path, opened: O
     assert (usage.store_bytes // MIB, usage.reusable_bytes // MIB, usage.reserved_bytes // MIB) == (1, 2, 0)
 
 
-def test_the_reserve_grows_and_shrinks_without_changing_the_file(opened: OpenStore) -> None:
+def reserve(space: DiskSpace, mib: int) -> None:
+    space.reserve(mib * MIB, 0)
+    eventually(lambda: round(space.usage.reserved_bytes / MIB) == mib, within_s=30, what="the reserve")
+
+
+def test_the_reserve_grows_and_shrinks_without_changing_the_pages(opened: OpenStore) -> None:
     opened.write({b"key": b"value"}, 1)
     content = opened.store.file.read_bytes()
     with closing(DiskSpace(opened.store)) as space:
-        for mib in (8, 3):
-            space.reserve(mib * MIB, 0)
-            eventually(lambda mib=mib: round(space.usage.reserved_bytes / MIB) == mib, within_s=30, what="the reserve")
-    assert opened.store.file.read_bytes() == content
+        for mib in (8, 5, 2, 6):
+            reserve(space, mib)
+            assert space.usage.reusable_bytes < MIB
+    assert opened.store.file.read_bytes().startswith(content)
+    opened.write({b"other": b"value"}, 2)
+    assert opened.store.bytes_on_disk < MIB
+
+
+def test_a_shrinking_reserve_keeps_the_rest_throughout(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(DiskSpace(opened.store)) as space:
+        reserve(space, 8)
+        monkeypatch.setattr(preallocation, "allocate", lambda fd, nbytes: None)     # another program is faster
+        reserve(space, 3)
+
+
+def test_a_defragmented_store_takes_over_the_reserve(opened: OpenStore) -> None:
+    with closing(DiskSpace(opened.store)) as space:
+        reserve(space, 8)
+    opened.store.start_copy()
+    eventually(opened.store.replace_with_copy, within_s=60, what="the copy")
+    eventually(lambda: opened.store.file.stat().st_blocks * 512 >= 8 * MIB, within_s=30, what="the reserve")
 
 
 def test_a_hung_disk_blocks_nothing(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:

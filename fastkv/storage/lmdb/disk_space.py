@@ -1,31 +1,23 @@
 """Measures the space on the store's disk, and reserves some of it for the next checkpoints.
 
-The reserve is allocated beyond the end of the store's file, so LMDB grows into it, and no other program can take it.
 Both jobs can block on a hung disk. They run on a thread, and callers get the latest result.
 """
 
 from __future__ import annotations
 
-import ctypes
 import logging
 import os
 import threading
 from collections.abc import Callable
 
 from fastkv.storage.interfaces import DiskUsage
+from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.store import LmdbStore
 
 log = logging.getLogger(__name__)
 
-KEEP_SIZE = 1
-"""FALLOC_FL_KEEP_SIZE of fallocate(2), which `os` does not offer."""
-BLOCK_BYTES = 512
-"""The unit of `st_blocks`."""
 STEP_BYTES = 1 << 20
 """A reserve within this distance of the wanted size is left alone."""
-
-_libc = ctypes.CDLL(None)
-_libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
 class DiskSpace:
@@ -66,29 +58,32 @@ class DiskSpace:
                 self.on_measured()
 
     def _measure(self) -> DiskUsage:
-        used_bytes, file = self._store.used_bytes, self._store.file.stat()
+        used_bytes = self._store.used_bytes
+        with self._store.file.open("rb") as file:
+            end, reserved_bytes = preallocation.pages_end(file.fileno()), preallocation.allocated_bytes(file.fileno())
         released_bytes, system = self._store.released_bytes, os.statvfs(self._store.file)
         return DiskUsage(
             total_bytes=system.f_blocks * system.f_frsize,
             free_bytes=system.f_bavail * system.f_frsize,
-            reserved_bytes=max(0, file.st_blocks * BLOCK_BYTES - file.st_size),
-            reusable_bytes=max(0, file.st_size - used_bytes) + released_bytes,
+            reserved_bytes=reserved_bytes,
+            reusable_bytes=max(0, end - used_bytes) + released_bytes,
             store_bytes=used_bytes,
         )
 
     def _adjust(self, usage: DiskUsage, nbytes: int, leave_bytes: int) -> bool:
-        """Grow or trim the reserve, and return whether that was tried. It is a precaution, so a refusal is no error."""
-        is_excessive = usage.reserved_bytes > nbytes + STEP_BYTES
+        """Trim or grow the reserve, and return whether that was tried."""
+        if usage.reserved_bytes > nbytes + STEP_BYTES:
+            if not self._store.write_lock.acquire(blocking=False):      # a checkpoint may be extending the file
+                return False
+            try:
+                with self._store.file.open("r+b") as file:
+                    preallocation.trim(file.fileno(), min(nbytes, preallocation.allocated_bytes(file.fileno())))
+            finally:
+                self._store.write_lock.release()
+            return True
         nbytes = min(nbytes, usage.reserved_bytes + max(0, usage.free_bytes - leave_bytes))
-        if not is_excessive and nbytes < usage.reserved_bytes + STEP_BYTES:
+        if nbytes < usage.reserved_bytes + STEP_BYTES:
             return False
         with self._store.file.open("r+b") as file:
-            if is_excessive:
-                if not self._store.write_lock.acquire(blocking=False):      # a checkpoint may be extending the file
-                    return False
-                try:
-                    file.truncate(os.fstat(file.fileno()).st_size)
-                finally:
-                    self._store.write_lock.release()
-            _libc.fallocate(file.fileno(), KEEP_SIZE, os.fstat(file.fileno()).st_size, nbytes)
+            preallocation.allocate(file.fileno(), nbytes)
         return True

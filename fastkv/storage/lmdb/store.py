@@ -42,7 +42,7 @@ from fastkv.kv.store import (
     StoreUnavailable,
 )
 from fastkv.storage.fsync import is_disk_full
-from fastkv.storage.lmdb import startup_check
+from fastkv.storage.lmdb import preallocation, startup_check
 from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.compact_copy import CompactCopy, directory_for
@@ -229,6 +229,7 @@ class LmdbStore:
         self._reader = self._environment.begin(db=self.data)
         sizes = attach_search(self.get, self._fd, self._reader.id())
         self.used_bytes, self.system_bytes = sum(sizes.values()), sizes[b"sessions"]
+        self._end = preallocation.pages_end(self._fd)
 
     def _open_meta(self, identity: bytes) -> StoreMeta:
         with self._environment.begin(db=self._meta_db) as transaction:
@@ -256,9 +257,8 @@ class LmdbStore:
 
     @property
     def bytes_on_disk(self) -> int:
-        """The disk space of the store's file, without what is reserved beyond its end."""
-        stat = self.file.stat()
-        return min(stat.st_blocks * 512, stat.st_size)
+        """The disk space of the store's file, without what is reserved beyond its last page."""
+        return min(self.file.stat().st_blocks * 512, self._end)
 
     def is_warm(self, span: Span) -> bool:
         """Return whether the records in `span`, as of the last completed checkpoint, are in the page cache."""
@@ -495,11 +495,16 @@ class LmdbStore:
             copy.replace_store()
             self._copy = None
             self._open()
-        threading.Thread(target=self._release, args=(old_file,), name="close", daemon=True).start()
+        threading.Thread(target=self._release, args=(old_file, os.dup(self._fd)), name="close", daemon=True).start()
         return True
 
-    def _release(self, fd: int) -> None:
-        os.close(fd)        # frees the file's blocks, at about 0.1 s per GB
+    def _release(self, old_file: int, new_file: int) -> None:
+        """Close a replaced file, and pass its reserve on before another program can take the space."""
+        reserved_bytes = preallocation.allocated_bytes(old_file)
+        preallocation.allocate(new_file, reserved_bytes)
+        os.close(old_file)      # frees the file's blocks, at about 0.1 s per GB
+        preallocation.allocate(new_file, reserved_bytes)        # if there was no room for both
+        os.close(new_file)
         time.sleep(RELEASE_S)
         self.released_bytes = 0
 

@@ -1,0 +1,45 @@
+"""Space that belongs to the store's file beyond its last page. LMDB grows into it, and no other program can take it."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+
+from fastkv.storage.lmdb.verify import MetaPage, read_metas
+
+KEEP_SIZE = 1
+"""FALLOC_FL_KEEP_SIZE of fallocate(2), which `os` does not offer."""
+BLOCK_BYTES = 512
+"""The unit of `st_blocks`."""
+
+_libc = ctypes.CDLL(None)
+_libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
+
+
+def pages_end(fd: int) -> int:
+    """Return the offset after the file's last page, or its size if that is lower or a meta page is unreadable."""
+    size = os.fstat(fd).st_size
+    metas = read_metas(fd, size, unconfirmed=True)
+    ends = [(meta.last_page + 1) * meta.page_bytes if isinstance(meta, MetaPage) else size for meta in metas]
+    return min(size, max(ends))
+
+
+def allocated_bytes(fd: int) -> int:
+    """Return how much is allocated beyond the last page."""
+    return max(0, os.fstat(fd).st_blocks * BLOCK_BYTES - pages_end(fd))
+
+
+def allocate(fd: int, nbytes: int) -> None:
+    """Try to have `nbytes` beyond the last page. This is a precaution, so a refusal is no error."""
+    _libc.fallocate(fd, KEEP_SIZE, pages_end(fd), nbytes)
+
+
+def trim(fd: int, nbytes: int) -> None:
+    """Release all but `nbytes` beyond the last page. No write transaction may be open.
+
+    What is kept becomes part of the file's size. ext4 can release the space beyond that size only as a whole, and
+    another program might take it before it is allocated again.
+    """
+    size = pages_end(fd) + nbytes
+    os.ftruncate(fd, size)
+    os.ftruncate(fd, size)      # a call that extends the file releases nothing
