@@ -23,6 +23,7 @@ cdef class GrowthLimiter:
     cdef Py_ssize_t eviction_work       # charged for each write that makes an eviction necessary
     cdef int64_t[256] pending       # the growth of each database, and of the CLUSTER, in the current entry
     cdef int64_t[256] credit        # what each database's workers may add while it is full
+    cdef int64_t[256] spent         # what credit has added to each database, and to the CLUSTER, at its quota
     cdef int64_t[256] growth        # of the current request
 
     cdef inline bint is_active(self) noexcept:
@@ -38,6 +39,8 @@ cdef class GrowthLimiter:
     cdef void pace(self, bint is_behind) noexcept
     cdef int64_t room(self, uint8_t db, int scope) noexcept
     cdef bint is_nearly_full(self, uint8_t db) noexcept
+    cdef void reset_credit(self, uint8_t db) noexcept
+    cdef bint is_overdrawn(self, uint8_t db, int scope) noexcept
     cdef dict measure(self, dict undo)
     cdef int admit(self, uint8_t db, int lasting_types) except -1
     cdef object refusal(self, uint8_t db)

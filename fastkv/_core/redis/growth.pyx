@@ -25,7 +25,7 @@ cdef enum:
     STARTING_CREDIT = 64 << 10      # lets a worker register; it pays for no string without a TTL
     CREDIT_PER_REMOVAL = 16 << 10
     MAX_CREDIT = 16 << 20
-    CREDIT_SHARE = 4                # credit may exceed a quota by this fraction of it
+    CREDIT_SHARE = 4                # credit may add this fraction of a quota
     NEAR_SHARE = 8                  # a database earns credit once it is within this fraction of a quota
     STRINGS = 1 << <int>KeyType.TYPE_STRING
     QUEUES = 1 << <int>KeyType.TYPE_LIST | 1 << <int>KeyType.TYPE_STREAM
@@ -90,10 +90,18 @@ cdef class GrowthLimiter:
             self.disk != DISK_FREE or self.room(db, db) <= self.quotas.limits[db] // NEAR_SHARE
             or self.room(db, CLUSTER) <= self.quotas.limits[<int>CLUSTER] // NEAR_SHARE)
 
+    cdef void reset_credit(self, uint8_t db) noexcept:
+        self.credit[db] = STARTING_CREDIT
+        self.spent[db] = self.spent[<int>CLUSTER] = 0
+
+    cdef bint is_overdrawn(self, uint8_t db, int scope) noexcept:
+        """Return whether credit has added too much. An older excess, as under a lowered quota, does not count."""
+        return min(self.spent[scope], -self.room(db, scope)) > self.quotas.limits[scope] // CREDIT_SHARE
+
     cdef bint admit_simple(self, uint8_t db, int64_t nbytes) noexcept:
         if self.is_nearly_full(db):
             return False
-        self.credit[db] = STARTING_CREDIT
+        self.reset_credit(db)
         self.count(db, nbytes)
         return True
 
@@ -108,7 +116,7 @@ cdef class GrowthLimiter:
         databases = self.measure(workspace.outer_undo or workspace.undo)
         for db, lasting_types in databases.items():
             if not self.is_nearly_full(db):
-                self.credit[db] = STARTING_CREDIT
+                self.reset_credit(db)
             elif not forced:
                 self.admit(db, lasting_types)
         for db in databases:
@@ -174,11 +182,13 @@ cdef class GrowthLimiter:
                     credit < (STARTING_CREDIT if lasting_types & STRINGS and not removes else 0)
                     or events & APPENDS and lasting_types & QUEUES and not removes
                     or self.disk == DISK_EXHAUSTED
-                    or own_room <= -(self.quotas.limits[db] // CREDIT_SHARE)
-                    or shared_room <= -(self.quotas.limits[<int>CLUSTER] // CREDIT_SHARE)
+                    or self.is_overdrawn(db, db)
+                    or self.is_overdrawn(db, CLUSTER)
                 ):
                     raise self.refusal(db)
         self.credit[db] = credit
+        self.spent[db] = max(0, self.spent[db] + growth) if own_room <= 0 else 0
+        self.spent[<int>CLUSTER] = max(0, self.spent[<int>CLUSTER] + growth) if shared_room <= 0 else 0
         return 0
 
     cdef object refusal(self, uint8_t db):

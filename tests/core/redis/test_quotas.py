@@ -145,14 +145,17 @@ def test_credit_ends(full):
     assert replies[-1].startswith(full.error)
 
 
-def test_credit_exceeds_a_quota_by_a_quarter_at_most():
+@pytest.mark.parametrize("backlog_bytes", [0, 3 * QUOTA])
+@pytest.mark.parametrize("scope", [0, CLUSTER])
+def test_credit_adds_a_quarter_of_a_quota_even_if_that_was_set_too_late(scope, backlog_bytes):
     redis = LocalEngine()
-    redis.set_quota(QUOTA)
+    redis("set", "backlog", bytes(backlog_bytes))
+    redis.set_quota(QUOTA, db=scope)
     for number in range(2000):
         redis("sadd", "window", number)
         redis("srem", "window", number - 1)
         redis("hset", f"hash:{number}", "field", JOB)
-    assert QUOTA < redis.table.usage.live_bytes < QUOTA * 1.25 + 2 * len(JOB)
+    assert redis.table.usage.live_bytes - max(QUOTA, backlog_bytes) == pytest.approx(QUOTA / 4, abs=3 * len(JOB))
 
 
 def test_an_exhausted_disk_gives_no_credit(full):
