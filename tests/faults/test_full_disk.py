@@ -79,7 +79,7 @@ def reads_continue(node: Node, journal: Journal) -> None:
 def test_a_disk_that_writes_fill_refuses_more_and_recovers(disk: Path, settings: str) -> None:
     """Filled by writes alone but for some ballast, which then goes; in between, a restart on the full disk."""
     ballast = disk / "ballast"
-    ballast.write_bytes(bytes(20 << 20))
+    ballast.write_bytes(bytes(8 << 20))
     cluster = Cluster(disk, 1, extra=settings)
     (node,) = cluster
     journal = Journal("run", value_bytes=60_000)
