@@ -89,7 +89,13 @@ async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: in
     """Delete the keys in a range, about `batch_size` per log entry."""
     request, start = Range(keys.start, keys.end, batch_size, keys_only=True, db=keys.db), keys.start
     while True:
-        names, cursor = await read_page(session, request)
+        try:
+            names, cursor = await read_page(session, request)
+        except CommandError as error:
+            if error.code != Status.CURSOR_EXPIRED.name:
+                raise
+            request = replace(request, start=start, cursor=b"")     # a flush needs no consistent view
+            continue
         # The page's last key is left to the next batch, because the key after it may be too long for a bound.
         batch = DeleteRange(start, names[-1] if cursor else keys.end, keys.db)
         if batch.start != batch.end and not await _delete_atomically(session, [batch]):

@@ -128,6 +128,21 @@ def test_a_flush_in_batches_deletes_the_longest_keys(conn: Client, monkeypatch: 
     assert (one("dbsize"), conn("dbsize")) == (0, 1)
 
 
+def test_a_flush_in_batches_outlives_its_scan(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    delete = databases._delete_atomically
+
+    async def delete_slowly(session, ranges):
+        conn.bench.node.machine.scan_views.close()
+        return await delete(session, ranges)
+
+    store(conn, list("abcdefghij"))
+    monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
+    monkeypatch.setattr(databases, "_delete_atomically", delete_slowly)
+    monkeypatch.setattr("fastkv.service.node_service.remaining_scan", lambda *_: None)      # the history has moved on
+    conn.wait(databases._flush_in_batches(conn.session, [0]))
+    assert conn("dbsize") == 0
+
+
 def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_WATCHED_BYTES", 5000)
     assert conn("watch", "a" * 4096) == OK
