@@ -5,7 +5,7 @@
 
 Each command runs on one hot key and on many keys, without pipelining and with `-P 16`. The systems take turns, and each
 figure is the median of the rounds. fastkv's clients connect to the leader. Valkey syncs every write, and does not
-rewrite its log, which would disturb the other systems' turns. The earlier checkout runs only SET and GET.
+rewrite its log, which would disturb the other systems' turns.
 
 Keys have 16 bytes, values and list elements 128, and fields and members 16 or 24. An error reply fails the run.
 * Reads, EXPIRE and pops always find their data. HGET and ZSCORE read one of --keys members of the hot key, or one
@@ -82,8 +82,7 @@ def measure(targets: Mapping[str, Target], options: argparse.Namespace) -> Rates
             for name, systems in commands.items():
                 load = Load(COMMANDS[name], *VARIANTS[variant])
                 for system in list(targets)[:: -1 if number % 2 else 1]:
-                    if system != "earlier" or name in REFERENCES:
-                        systems.setdefault(system, []).append(targets[system].measure(load, options.seconds))
+                    systems.setdefault(system, []).append(targets[system].measure(load, options.seconds))
     return rates
 
 

@@ -84,7 +84,7 @@ def test_every_command_runs_on_every_system(tmp_path: Path) -> None:
         assert f"| {command.label} |" in printed
         for variant in ("many", "hot"):
             systems = results["rates"][variant][name]
-            assert systems.keys() == {"fastkv", "valkey"} | ({"earlier"} if name in ("set", "get") else set())
+            assert systems.keys() == {"fastkv", "valkey", "earlier"}
             assert all(rate > 0 for (rate,) in systems.values())
 
 
