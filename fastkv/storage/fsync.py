@@ -48,6 +48,11 @@ def write_durably(path: Path, content: bytes) -> None:
     sync_directory(path.parent)
 
 
+def disk_bytes(stat: os.stat_result) -> int:
+    """Return the space that a file takes, which holes and preallocation make differ from its size."""
+    return stat.st_blocks * 512
+
+
 def is_disk_full(error: BaseException) -> bool:
     """Return whether an error means that the disk is full. A failed sync never does."""
     return isinstance(error, OSError) and not isinstance(error, SyncFailed) and error.errno in NO_SPACE

@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.disk_space import DiskSpace
+from fastkv.storage.lmdb.errors import can_grow
 from tests.e2e.cluster import eventually
 from tests.storage.stores import OpenStore
 
@@ -63,7 +65,16 @@ def test_a_defragmented_store_takes_over_the_reserve(opened: OpenStore) -> None:
         reserve(space, 8)
     opened.store.start_copy()
     eventually(opened.store.replace_with_copy, within_s=60, what="the copy")
-    eventually(lambda: opened.store.file.stat().st_blocks * 512 >= 8 * MIB, within_s=30, what="the reserve")
+    eventually(lambda: disk_bytes(opened.store.file.stat()) >= 8 * MIB, within_s=30, what="the reserve")
+
+
+def test_a_probe_for_space_leaves_the_reserve(opened: OpenStore) -> None:
+    with closing(DiskSpace(opened.store)) as space:
+        reserve(space, 8)
+    files = set(opened.store.file.parent.iterdir())
+    assert can_grow(opened.store.file)
+    assert disk_bytes(opened.store.file.stat()) >= 8 * MIB
+    assert set(opened.store.file.parent.iterdir()) == files
 
 
 def test_a_hung_disk_blocks_nothing(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,10 +16,12 @@ import pytest
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.kv.store import Snapshot, SnapshotGone, SnapshotInfo, SnapshotRefused, StoreMeta
-from fastkv.storage.fsync import SyncFailed
+from fastkv.storage.fsync import SyncFailed, disk_bytes
+from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.verify import StoreReport
+from tests.e2e.cluster import eventually
 from tests.storage.stores import OpenStore
 
 
@@ -333,3 +335,12 @@ def test_a_half_removed_snapshot_does_not_block_a_start(tmp_path: Path) -> None:
     with receiver(tmp_path) as opened:
         assert opened.contents() == {b"old": b"value"}
     assert not (tmp_path / "receiver" / "store.ready").exists()
+
+
+def test_an_installed_snapshot_takes_over_the_reserve(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
+    with receiver(tmp_path) as opened:
+        with opened.store.file.open("r+b") as file:
+            preallocation.allocate(file.fileno(), 64 << 20)
+        assert finish(opened, *sent) is None
+        opened.store.install()
+        eventually(lambda: disk_bytes(opened.store.file.stat()) >= 64 << 20, within_s=30, what="the reserve")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import tempfile
 from pathlib import Path
 
 import lmdb
@@ -30,18 +31,16 @@ def is_io_error(error: BaseException) -> bool:
     return isinstance(error, lmdb.Error) and os.strerror(errno.EIO) in str(error)
 
 
-def can_grow(data: Path) -> bool:
-    """Return whether a closed store's file can grow by `GROWTH_BYTES`. Raises OSError if the disk fails."""
-    with data.open("r+b") as file:
-        end = os.fstat(file.fileno()).st_size
-        try:
-            os.posix_fallocate(file.fileno(), end, GROWTH_BYTES)
-        except OSError as error:
-            if is_disk_full(error):
-                return False
-            raise
-        finally:
-            os.ftruncate(file.fileno(), end)        # this was only a probe
+def can_grow(data: Path, nbytes: int = GROWTH_BYTES) -> bool:
+    """Return whether a store's file can grow by `nbytes`. Raises OSError if the disk fails."""
+    try:
+        # In another file, because truncating this one would release its reserve. The offset tests the size limit.
+        with tempfile.TemporaryFile(dir=data.parent) as probe:
+            os.posix_fallocate(probe.fileno(), data.stat().st_size, nbytes)
+    except OSError as error:
+        if is_disk_full(error):
+            return False
+        raise
     return True
 
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 import ctypes
 import os
 
+from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb.verify import MetaPage, read_metas
 
 KEEP_SIZE = 1
 """FALLOC_FL_KEEP_SIZE of fallocate(2), which `os` does not offer."""
-BLOCK_BYTES = 512
-"""The unit of `st_blocks`."""
 
 _libc = ctypes.CDLL(None)
 _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
@@ -26,7 +25,7 @@ def pages_end(fd: int) -> int:
 
 def allocated_bytes(fd: int) -> int:
     """Return how much is allocated beyond the last page."""
-    return max(0, os.fstat(fd).st_blocks * BLOCK_BYTES - pages_end(fd))
+    return max(0, disk_bytes(os.fstat(fd)) - pages_end(fd))
 
 
 def allocate(fd: int, nbytes: int) -> None:

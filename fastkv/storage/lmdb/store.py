@@ -41,12 +41,12 @@ from fastkv.kv.store import (
     StorePinned,
     StoreUnavailable,
 )
-from fastkv.storage.fsync import is_disk_full
+from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation, startup_check
 from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.compact_copy import CompactCopy, directory_for
-from fastkv.storage.lmdb.errors import is_io_error, is_no_space, open_error
+from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space, open_error
 from fastkv.storage.lmdb.extended import TrieReader
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
@@ -258,7 +258,7 @@ class LmdbStore:
     @property
     def bytes_on_disk(self) -> int:
         """The disk space of the store's file, without what is reserved beyond its last page."""
-        return min(self.file.stat().st_blocks * 512, self._end)
+        return min(disk_bytes(self.file.stat()), self._end)
 
     def is_warm(self, span: Span) -> bool:
         """Return whether the records in `span`, as of the last completed checkpoint, are in the page cache."""
@@ -407,23 +407,14 @@ class LmdbStore:
         `free_bytes`, the free space when the checkpoint started, must suffice too: log compaction, for example, may
         have freed space since the failure.
         """
+        sizes = [len(key) + len(record or b"") for key, record in chain(changes.data(), changes.system_records())]
         try:
-            with (self._path / DATA_FILE).open("r+b") as file:
-                end = os.fstat(file.fileno()).st_size
-                # New pages for the written data, which may be half full, and for the pages copied on write.
-                items = chain(changes.data(), changes.system_records())
-                sizes = [len(key) + len(record or b"") for key, record in items]
-                new, copied = 2 * sum(sizes), min(end, read_page_bytes(file.fileno()) * len(sizes))
-                wanted = new + copied + SPARE_BYTES
-                if free_bytes < wanted:
-                    return False
-                try:
-                    os.posix_fallocate(file.fileno(), end, wanted)
-                finally:
-                    os.ftruncate(file.fileno(), end)        # this was only a probe; leave the space to the log
-        except OSError as error:
-            return not is_disk_full(error)
-        return True
+            # New pages for the written data, which may be half full, and for the pages copied on write.
+            new, copied = 2 * sum(sizes), min(self._end, read_page_bytes(self._fd) * len(sizes))
+            wanted = new + copied + SPARE_BYTES
+            return free_bytes >= wanted and can_grow(self.file, wanted)
+        except OSError:
+            return True         # the disk fails, and the checkpoint's own error says so
 
     def _on_checkpoint_done(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
@@ -487,16 +478,20 @@ class LmdbStore:
         is_read = self._views or self._streams.reading or self._snapshot_waiters or self._is_pinned
         if copy is None or copy.failure or not copy.is_verified or is_read or self._checkpoints_running:
             return False
+        self._replace_file(copy.replace_store)
+        return True
+
+    def _replace_file(self, replace: Callable[[], object]) -> None:
+        """Close the store, let `replace` put another file in its place, and open that."""
         with self.write_lock:
             old_file = os.dup(self._fd)
-            self.released_bytes = os.fstat(old_file).st_blocks * 512
+            self.released_bytes = disk_bytes(os.fstat(old_file))
             self._reader.abort()
             self._close_environment()
-            copy.replace_store()
+            replace()
             self._copy = None
             self._open()
         threading.Thread(target=self._release, args=(old_file, os.dup(self._fd)), name="close", daemon=True).start()
-        return True
 
     def _release(self, old_file: int, new_file: int) -> None:
         """Close a replaced file, and pass its reserve on before another program can take the space."""
@@ -612,11 +607,7 @@ class LmdbStore:
         self._unpin()
         self.discard_copy()
         self._snapshot = None
-        with self.write_lock:
-            self._reader.abort()
-            self._close_environment()
-            complete_install(self._path)
-            self._open()
+        self._replace_file(partial(complete_install, self._path))
         return self._meta
 
     def close(self) -> None:

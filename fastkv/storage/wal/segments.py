@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
-from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
+from fastkv.storage.fsync import disk_bytes, is_disk_full, sync_directory, sync_file
 from fastkv.storage.wal.format import ALIGNMENT
 from fastkv.storage.wal.recovery import Region, find_segments, overwrite, segment_path
 from fastkv.storage.write_back import SyncStats, Throttle, lower_io_priority
@@ -33,8 +33,6 @@ LARGE_RECORD_BYTES = 16 << 10
 """Break-even record size: writing this many zeros takes as long as they save on one sync."""
 SPARSE_BYTES = 64 * 1024
 """The minimum size of a sparse segment."""
-BLOCK_BYTES = 512
-"""The unit of `st_blocks`."""
 BLANK_BYTES = 4096
 """How much of a recycled segment is zeroed, so that its old header is not mistaken for the new one."""
 
@@ -132,7 +130,7 @@ class SegmentPreparer:
         """Use an existing preallocated segment as the next one. A sparse one is created again."""
         found = path.stat()
         with self._changed:
-            if found.st_blocks * BLOCK_BYTES < found.st_size:
+            if disk_bytes(found) < found.st_size:
                 self._request(segment_id, self.segment_bytes)
             else:
                 self._ready, self._space = (segment_id, found.st_size), True
