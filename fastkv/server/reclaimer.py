@@ -14,6 +14,7 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node
 from fastkv.service.maintenance import Defragmented
 from fastkv.storage.lmdb.compact_copy import CompactCopy
+from fastkv.storage.lmdb.disk_space import STEP_BYTES
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.wal.wal import Wal
@@ -32,8 +33,9 @@ RECORD_OVERHEAD_BYTES = 12
 """What LMDB adds to each record."""
 SPARE_BYTES = 1 * MIB
 """What a copy needs beside its records."""
-RETRY_S = 60.0
-"""The pause after an automatic attempt has failed, unless the data shrinks by half."""
+MAX_RETRY_S = 60.0
+"""The pause after a failed attempt doubles up to this. It ends early if the data shrinks by half."""
+LENDING_PATIENCE_S = 5.0
 GARBAGE_PATIENCE_S = 1.0
 SCAN_PATIENCE_S = 30.0
 """How long a finished copy waits for a moment without open scans. Then it ends them."""
@@ -58,8 +60,9 @@ class Reclaimer:
         """The log's total writes and the size of the next checkpoint, at the latest checks."""
         self._overhead = 1.0
         """The size of the last copy, relative to its records."""
-        self._failure = (-RETRY_S, 0)
-        """The time of the last failure, and the size of the records then."""
+        self._retry_at = self._retry_s = 0.0
+        self._failed_bytes = 0
+        """The size of the records at the last failure."""
         self._timer: asyncio.TimerHandle | None = None
         self._running: asyncio.Task[Defragmented] | None = None
         self.count = 0
@@ -99,7 +102,7 @@ class Reclaimer:
         # Checkpoints copy the pages that they change, so a busy store needs free pages.
         working_bytes = 0 if is_full else 3 * max(nbytes for _, nbytes in self._recent)
         is_wasteful = self._store.bytes_on_disk > 2 * self.needed_bytes + working_bytes + MIN_GAIN_BYTES
-        may_retry = time.monotonic() >= self._failure[0] + RETRY_S or 2 * self._record_bytes < self._failure[1]
+        may_retry = time.monotonic() >= self._retry_at or 2 * self._record_bytes < self._failed_bytes
         if self._automatic and is_wasteful and may_retry and not self._node.alarm:
             self.defragment()
 
@@ -115,10 +118,11 @@ class Reclaimer:
         if task.cancelled():
             return
         if (error := task.exception()) is not None:
-            self._failure = time.monotonic(), self._record_bytes
+            self._retry_s = min(2 * self._retry_s or CHECK_S, MAX_RETRY_S)
+            self._retry_at, self._failed_bytes = time.monotonic() + self._retry_s, self._record_bytes
             log.warning("%s", error, exc_info=None if isinstance(error, FastKVError) else error)
         else:
-            self.count += 1
+            self.count, self._retry_s = self.count + 1, 0.0
             log.info("defragmented the store from %(bytes_before)d to %(bytes_after)d bytes", task.result())
 
     async def _defragment(self) -> Defragmented:
@@ -136,8 +140,7 @@ class Reclaimer:
             )
         try:
             if needed > budget.usage.free_bytes:
-                budget.lent_bytes = needed
-                await asyncio.sleep(CHECK_S)        # until the node has released that space
+                await self._borrow(needed)
             await self._install(store.start_copy())
         finally:
             budget.lent_bytes = 0
@@ -145,6 +148,13 @@ class Reclaimer:
         if record_bytes >= MIN_GAIN_BYTES:
             self._overhead = max(1.0, (store.used_bytes - store.system_bytes) / max(record_bytes, self._record_bytes))
         return Defragmented(bytes_before=before, bytes_after=store.bytes_on_disk)
+
+    async def _borrow(self, nbytes: int) -> None:
+        """Release space that is allocated for checkpoints, and wait until the disk has `nbytes` free."""
+        budget, deadline = self._node.disk_budget, time.monotonic() + LENDING_PATIENCE_S
+        budget.lent_bytes = nbytes + STEP_BYTES     # the allocation may be a step from its wanted size
+        while budget.usage.free_bytes < nbytes and time.monotonic() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
 
     async def _wait_for_garbage(self) -> None:
         """Wait while the leader is deleting the pages of deleted collections, as long as their amount falls."""

@@ -1,0 +1,67 @@
+"""Automatic defragmentation on a disk that another program has filled."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from fastkv.server import reclaimer
+from fastkv.server.reclaimer import MIB, Reclaimer
+from fastkv.storage.interfaces import DiskUsage
+from fastkv.storage.lmdb.disk_space import STEP_BYTES
+
+
+class Budget:
+    """A disk whose only space is allocated for checkpoints, a step less than is wanted."""
+
+    room_for_copy_bytes, lent_bytes = 12 * MIB, 0
+
+    @property
+    def usage(self):
+        return DiskUsage(256 * MIB, max(0, self.lent_bytes - STEP_BYTES), 16 * MIB, 100 * MIB, 0)
+
+
+@pytest.fixture
+def emptied(monkeypatch):
+    """Return the reclaimer of a large file without data, and the failures of its next copies."""
+    monkeypatch.setattr(reclaimer, "CHECK_S", 0.001)
+    monkeypatch.setattr(reclaimer, "MAX_RETRY_S", 3600)
+    budget, failures = Budget(), []
+
+    def start_copy():
+        fits = budget.usage.free_bytes >= reclaimer.SPARE_BYTES and not (failures and failures.pop())
+        return SimpleNamespace(failure=None if fits else OSError(errno.ENOSPC, "full"), is_verified=True)
+
+    table = SimpleNamespace(usage=SimpleNamespace(live_bytes=0, garbage_bytes=0), key_count=0)
+    machine = Mock(table=table, unstored_bytes=0, applied_index=1, checkpoint_soon=lambda done: done(None))
+    store = Mock(bytes_on_disk=100 * MIB, used_bytes=0, system_bytes=0, start_copy=start_copy)
+    node = SimpleNamespace(disk_full=True, disk_budget=budget, alarm="")
+    space = Reclaimer(node, machine, store, Mock(written_bytes=0), automatic=True, on_fatal=pytest.fail)
+    return space, failures
+
+
+def test_a_small_copy_gets_its_space(emptied):
+    async def defragment():
+        await emptied[0].defragment()
+
+    asyncio.run(defragment())
+    assert emptied[0].count == 1
+
+
+def test_a_failed_attempt_is_repeated_soon(emptied):
+    space, failures = emptied
+    failures += [True, True]        # the log has taken the space
+
+    async def run():
+        space.start()
+        async with asyncio.timeout(30):
+            while not space.count:  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
+        await space.close()
+
+    asyncio.run(run())
+    assert not failures
