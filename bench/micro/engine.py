@@ -20,9 +20,8 @@ class BareEngine:
         self._effects = state.table.effects
         self._effects.collecting = True
         self.engine = Engine(
-            state.table, value_limit_bytes=LIMIT_BYTES, write_limit_bytes=LIMIT_BYTES, client_limit_bytes=LIMIT_BYTES,
-            databases=1, seed=1,
-        )  # fmt: skip
+            state.table, value_limit_bytes=LIMIT_BYTES, client_limit_bytes=LIMIT_BYTES, databases=1, seed=1
+        )
         self.executor = Executor(self.engine)
 
     def execute(self, requests: bytes) -> list[tuple[int, int, bytes]]:

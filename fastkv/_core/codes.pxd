@@ -125,7 +125,7 @@ cpdef enum CommandFlag:
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
-    STRICT = 0x08          # INCR: parse integers by Redis's rules. TXN and LEASE: see STRICT_APPLY_MIN_VERSION
+    STRICT = 0x08          # INCR: parse integers by Redis's rules. LEASE: see STRICT_APPLY_MIN_VERSION
     KEEP_VALUE = 0x40      # PUT and GET_AND_SET: the key must exist, and keeps its value
     KEEP_LEASE = 0x80      # PUT and GET_AND_SET: the key must exist, and keeps its lease or deadline
     # Only a node sets these, in the log.
@@ -217,6 +217,7 @@ cpdef enum:
     LARGE_RESULTS_MIN_VERSION = 7         # CommandFlag.LARGE_RESULTS
     ETCD_MIN_VERSION = 7                  # COMPACT, ADVANCE_REVISION, GRANT_WITH_ID, TXN_ETCD_RULES and the KEEP flags
     EFFECTS_MIN_VERSION = 8               # EXECUTE, ENTRY_EFFECTS and Redis collections
-    STRICT_APPLY_MIN_VERSION = 9          # a node sets STRICT: a TXN's work is limited, and no overdue lease is renewed
+    STRICT_APPLY_MIN_VERSION = 9          # a node sets STRICT on LEASE, so that no overdue lease is renewed
     CLIENTS_MIN_VERSION = 9               # CLIENTS and CLIENTS_REPLY
     QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS
+    LIMITS_MIN_VERSION = 9                # the membership has `RequestLimits`, and ENTRY_TIME a grace period

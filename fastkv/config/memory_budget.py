@@ -20,6 +20,7 @@ SETTING_SHARES = {
     "storage.memtable_bytes": 32,
     "raft.log_memory_bytes": 32,
     "history.bytes": 32,
+    "limits.request_memory_bytes": 4,
     "limits.output_bytes": 128,
     "limits.pipeline_bytes": 16,
     "limits.subscriber_bytes": 32,

@@ -346,6 +346,15 @@ class Limits:
         "The node's [memory budget](capacity.md#memory). Below 2 GiB, it lowers the defaults of several sizes. 0: the "
         "limit of the node's cgroup, or else the machine's memory.",
     )
+    request_memory_bytes: int = integer(
+        1 * GIB, "bytes", 64 * MIB, 4 * GIB,
+        "The memory that one request may use on each node ([limits](limits.md)). The default is at most a quarter of "
+        "the memory budget. The cluster uses the lowest value among its members.",
+    )
+    request_duration_ms: int = integer(
+        5000, "ms", 100, 600_000,
+        "How long one request may run ([limits](limits.md)). The cluster uses the lowest value among its members.",
+    )
     databases: int = integer(
         16, "databases", 1, 255, "The number of databases. They are numbered from 0, and each has its own keys."
     )
@@ -431,6 +440,11 @@ class Limits:
         "The maximum size of a Redis client's queued commands. If a client sends more without reading its replies, the "
         "queued commands [fail](redis.md#pipelines).",
     )
+
+    @property
+    def entry_bytes(self) -> int:
+        """The maximum size of the writes and the results of one request, which must fit into a frame to a peer."""
+        return max(self.client_frame_bytes, self.peer_frame_bytes // 2)
 
 
 @dataclass(frozen=True, slots=True)

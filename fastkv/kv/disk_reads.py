@@ -65,7 +65,11 @@ class DiskReader:
         self.done = self._started
         if self._table.fetch_queue or (self._reads and self._reads[-1][0] > self.done):
             self._begin()
-        while self._reads and self._reads[0][0] <= self.done:
+        self.serve_deferred()
+        self.on_done()
+
+    def serve_deferred(self) -> None:
+        """Serve the reads whose fetch is done, unless an entry is only partly applied."""
+        while self._reads and self._reads[0][0] <= self.done and not self._table.is_applying:
             _, serve, _ = self._reads.popleft()
             serve()
-        self.on_done()

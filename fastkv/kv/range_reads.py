@@ -93,6 +93,8 @@ class RangeReader:
     def _read_span(self, span: Span, max_keys: int) -> Steps[tuple[bytes, int, bytes]]:
         fetched: list[Span] = []
         while True:
+            while self._table.is_applying:
+                yield span
             if self.view.caught_up < self._table.history.oldest_readable:
                 raise Compacted(revision=self._table.history.oldest_readable)
             if not self.view.catch_up():

@@ -4,24 +4,32 @@ Applying an entry only touches memory. A key that is in no memtable is looked up
 disk, the entry waits until it has been fetched. A checkpoint freezes the memtable and passes it to the store, which
 writes it in the background together with the applied index. Reads use the frozen memtable until that write is durable.
 The store therefore always has a complete state, and memory has every later change.
+
+A long entry pauses while it is applied. Until it is complete, the state is inconsistent, so nothing may read, freeze or
+replace it: see `is_applying`.
 """
 
 from __future__ import annotations
 
+import json
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import MAX_BYTES_PER_ENTRY
+from fastkv._core.codes import MAX_BYTES_PER_ENTRY, Status
+from fastkv._core.fiber import Fiber
 from fastkv._core.internal_key import internal_key, internal_range, split_key
+from fastkv._core.limits import RequestLimits
 from fastkv._core.state.apply import SLICE_WORK, Table
+from fastkv._core.state.keyspace import scan_span
 from fastkv._core.state.read_view import TableView
-from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.disk_reads import DiskReader
+from fastkv.kv.long_reads import LongReads
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.kv.scan_views import Cursor, ScanViews
 from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
@@ -106,12 +114,14 @@ class StateMachine:
         max_prev_bytes: int = MAX_BYTES_PER_ENTRY,
         cache_bytes: int = 0,
         slice_work: int = SLICE_WORK,
+        own_limits: RequestLimits | None = None,
         has_mirror: bool = False,
         mirror_delay_ticks: int = 1 << 40,
     ) -> None:
         """Load the state from `store`.
 
         `max_checkpoint_bytes` limits `unstored_bytes`, and `buffer_bytes` the margins and the idle range readers.
+        `own_limits` apply to Redis requests while the membership has none.
         With `has_mirror`, a checkpoint is due immediately, because the mirror may be missing data. A few changes
         are due after `mirror_delay_ticks`, so that readers of the mirror see them soon.
         """
@@ -140,12 +150,20 @@ class StateMachine:
         )
         self.table.max_prev_bytes = max_prev_bytes
         self.disk_reader = DiskReader(store, self.table)
+        self.long_reads = LongReads(self.table, self.disk_reader)
+        self.own_limits = own_limits or RequestLimits()
+        self._applying: Fiber | None = None
+        self._results: WriteBuffer | None = None
+        """The buffer that the paused call writes to."""
+        self.is_pinned = False
+        """Whether a request has paused on the leader. No entry may change keys or permissions before its own."""
         self.ticket = 0
         """Ticket of the fetch that the next entry waits for, or 0."""
         self.applied_index = meta.applied_index
         self.applied_term = meta.applied_term
-        self.membership = meta.membership
+        self.membership = b""
         """Body of the last applied ENTRY_CONFIG; empty before the first."""
+        self._set_membership(meta.membership)
         self.durable_applied_index = meta.applied_index
         """Index of the last entry in the store. Recovery needs only the log after it."""
         self.scan_views = ScanViews(
@@ -199,8 +217,8 @@ class StateMachine:
 
         Returns the index of the last entry applied. It is less than `last` in two cases. If the results or the work
         have grown large, the caller delivers the results, and applies the rest unless `is_paused`. If the next entry
-        needs a record from disk, possibly nothing is applied: `waiting_for_fetch` is true, and the caller applies the
-        rest later.
+        needs a record from disk or has paused, possibly nothing is applied: `waiting_for_fetch` or `is_applying` is
+        true, and the caller applies the rest later.
 
         Raises AssertionError if the entries are out of order or corrupt. The node must then stop.
         """
@@ -208,17 +226,30 @@ class StateMachine:
             raise AssertionError(f"cannot apply entry {first} after entry {self.applied_index}")
         batch = segment.batch
         start = first - segment.first_index
-        blocking = self.ticket > 0
-        if blocking:             # this entry's records have been fetched
-            last, self.ticket = first, 0
-        stop = self.table.apply(batch, start, last - segment.first_index + 1, first, results, blocking)
-        if stop <= last - segment.first_index and self.table.fetch_queue:
+        table, fiber, blocking = self.table, self._applying, self.ticket > 0
+        if fiber is None:
+            if blocking:         # this entry's records have been fetched
+                last = first
+            fiber = Fiber(table.apply, batch, start, last - segment.first_index + 1, first, results, blocking)
+            self._results = results
+        was_applying, self.ticket, table.is_applying, self._applying = table.is_applying, 0, False, None
+        if not table.run(fiber):
+            table.is_applying, self._applying = True, fiber
+            if table.fetch_queue:
+                self.ticket = self.disk_reader.request_fetch()
+            return self.applied_index
+        if was_applying:
+            table.work = max(table.work, table.slice_work)      # reads and watchers go before the next entry
+            if results is None and self._results is not None:   # their receiver has given up meanwhile
+                self._results.clear()
+        stop: int = fiber.result
+        if stop <= last - segment.first_index and table.fetch_queue:
             self.ticket = self.disk_reader.request_fetch()
-            if stop == start:
-                return self.applied_index
+        if stop == start:
+            return self.applied_index
         last = segment.first_index + stop - 1
         if (membership := batch.config) is not None:
-            self.membership = membership
+            self._set_membership(membership)
         self.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
@@ -226,6 +257,16 @@ class StateMachine:
         if self.on_applied is not None:
             self.on_applied(segment, first, last)
         return last
+
+    def _set_membership(self, membership: bytes) -> None:
+        self.membership = membership
+        agreed = json.loads(membership).get("limits") if b'"limits"' in membership else None
+        self.table.set_limits(RequestLimits(*agreed) if agreed else self.own_limits, is_agreed=bool(agreed))
+
+    @property
+    def is_applying(self) -> bool:
+        """Whether an entry has paused. Reads then raise WouldBlock, and `disk_reader` holds them back."""
+        return self._applying is not None
 
     @property
     def waiting_for_fetch(self) -> bool:
@@ -235,7 +276,9 @@ class StateMachine:
     @property
     def is_paused(self) -> bool:
         """Whether further entries must wait: for the next iteration, or for a checkpoint to make room."""
-        if self.table.needs_pause or self.memory_is_full or self.waits_for_store:
+        if self.table.needs_pause or self._applying is not None:     # a checkpoint has to wait for that entry
+            return self.table.needs_pause
+        if self.memory_is_full or self.waits_for_store:
             return True
         return self._awaits_rotation and self.checkpoint_error is None
 
@@ -252,6 +295,8 @@ class StateMachine:
         return was_used_up
 
     def _trim_history(self) -> None:
+        if self._applying is not None:      # a rollback needs the history
+            return
         history = self.table.history
         limit_bytes = self._history_bytes + self.ranges.history_margin_bytes
         history.trim(limit_bytes, max(0, history.now - self._history_age_ticks))
@@ -280,9 +325,8 @@ class StateMachine:
                 end = min(end, last_key)
             else:
                 start = max(start, last_key + b"\0")
-        # A view reads whole records, so their size also ends a page that has only keys.
-        span = Span(start, end, request.reverse, limit, MAX_BYTES_PER_ENTRY if request.keys_only else limit_bytes)
-        if not blocking and not self._store.is_warm(span):
+        span = scan_span(start, end, limit, limit_bytes, request.reverse, request.keys_only)
+        if self._applying is not None or (not blocking and not self._store.is_warm(span)):
             raise WouldBlock(span)
         if request.cursor:
             view, revision = self.scan_views.get(cursor), cursor.revision
@@ -293,7 +337,7 @@ class StateMachine:
             view = shared or self.open_view()
             revision = view.revision
         items, count, last_key, more = view.scan(
-            start, end, limit, limit_bytes, request.reverse, request.keys_only, revision, MAX_BYTES_PER_ENTRY
+            start, end, limit, limit_bytes, request.reverse, request.keys_only, revision
         )
         _, last_key = split_key(last_key)
         if request.cursor:
@@ -400,7 +444,7 @@ class StateMachine:
     @property
     def checkpoint_due(self) -> bool:
         """Whether to start a checkpoint, because of memtable size, log size, age or an explicit request."""
-        if self._fatal is not None:
+        if self._fatal is not None or self._applying is not None:
             return False            # a fatal error is not retried
         if self._frozen is not None:
             return not self._writing and self._retry_in <= 0
@@ -457,6 +501,8 @@ class StateMachine:
 
     def start_checkpoint(self) -> None:
         """Start writing the applied state to the store. The applied entries must be durable in the log."""
+        if self._applying is not None:
+            raise AssertionError("cannot start a checkpoint while an entry is partly applied")
         if self._frozen is None:
             meta = StoreMeta(
                 self.applied_index,
@@ -517,16 +563,17 @@ class StateMachine:
         """Replace the state with the snapshot that the store has received: keys, sessions, members and applied index.
 
         The old state is dropped and its scans expire. It is older than the snapshot, so nothing is lost. The caller
-        must have restarted the log after the snapshot, and must wait until `checkpointing` is false.
+        must have restarted the log after the snapshot, and must wait until `checkpointing` and `is_applying` are false.
         """
-        if self._writing:
-            raise AssertionError("cannot install a snapshot while a checkpoint is being written")
+        if self._writing or self._applying is not None:
+            raise AssertionError("cannot install a snapshot while a checkpoint is being written or an entry applied")
         self.scan_views.close()
+        self.long_reads.fail_all(Status.OVERLOADED)
         meta = self._store.install()
         self.table.restart(meta.revision, meta.key_count, meta.state_hash, self._store.system_records())
         self.applied_index = self.durable_applied_index = meta.applied_index
         self.applied_term = meta.applied_term
-        self.membership = meta.membership
+        self._set_membership(meta.membership)
         self.checkpoint_error = None
         self._frozen = None
         self.ticket, self._awaits_rotation = 0, False
@@ -537,3 +584,6 @@ class StateMachine:
     def close(self) -> None:
         """Close all views, so that the store can be closed."""
         self.scan_views.close()
+        self.long_reads.fail_all(Status.SHUTTING_DOWN)
+        if self._applying is not None:
+            self._applying.cancel()

@@ -77,4 +77,4 @@ class MemberUpdater:
         self._members.record_disks()
         if not self._admin.has_scheduled_change:       # these would make the scheduled change fail
             self._addresses.propose_update(now)
-            self._versions.maybe_raise_version(now)
+            self._versions.propose_update(now)

@@ -53,7 +53,7 @@ class Applier:
         """Apply queued entries until none is left or the next one has to wait."""
         committed, machine = self.committed, self._machine
         while self.can_apply:
-            segment = committed[0]
+            segment, was_applying = committed[0], machine.is_applying
             if self._writes.apply(segment):
                 committed.popleft()
                 self._time.applied(segment.term)
@@ -63,4 +63,6 @@ class Applier:
                 self._auth_version = machine.table.auth.version
                 self._on_auth_change()
             self._raft.applied(machine.applied_index)
+            if was_applying:
+                machine.disk_reader.serve_deferred()
         self._raft.apply_paused = bool(committed)       # a backlog stays in the log, which can keep it on disk

@@ -57,8 +57,8 @@ class AuthChanges:
         return bool(self._waiting or self._deferred)
 
     def submit(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
-        """Execute a change on the leader, or defer it until every node supports it."""
-        if self._raft.membership.version < AUTH_MIN_VERSION:
+        """Execute a change on the leader, or defer it until every node supports it and no request has paused."""
+        if self._raft.membership.version < AUTH_MIN_VERSION or self._machine.is_pinned:
             self._defer(request, AUTH_MIN_VERSION, deliver, now + self._timeout_ticks)
         else:
             self._execute(request, deliver, now)
@@ -114,6 +114,8 @@ class AuthChanges:
         for item in deferred:
             if self._machine.table.auth.version != item.auth_version:       # its sender may have lost permission
                 item.deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
+            elif self._machine.is_pinned:
+                self._deferred.append(item)
             elif self._raft.membership.version >= item.min_version:
                 self._execute(item.request, item.deliver, now)
             elif item.deadline <= now:

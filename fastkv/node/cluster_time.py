@@ -21,11 +21,13 @@ time, so removing the lag would shorten them. Hence two rules:
 from __future__ import annotations
 
 import math
+import struct
 from collections.abc import Callable
 from typing import NamedTuple
 
-from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, Kind
+from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, Kind
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, LagRecord
@@ -48,6 +50,10 @@ MAX_HIDDEN_STEP_US = 1_000_000
 """`next_unique_us` follows a larger step back, as after an estimate from a wrong wall clock, instead of stalling."""
 EXPIRY_BATCH_KEYS = 250
 """The maximum keys that one entry expires while there is an expiry backlog. Each such entry delays writes."""
+MAX_GRACE_MS = 1000
+"""How long after a long request no lease expires. Its owner may have waited for the reply to a keep-alive."""
+MAX_GRACE_PERIOD_MS = 30_000
+"""After long requests have followed each other for this long, the abandoned leases expire once."""
 
 
 class _Report(NamedTuple):
@@ -98,6 +104,7 @@ class ClusterTime:
         self._grants_index: int | None = 0
         """No entry after this index sets a deadline. None if not determined since the last time entry."""
         self._caught_up_ns = self._unique_us = 0
+        self._grace_from_ms = self._grace_until_ms = self._worked_at_ms = 0
 
     @property
     def now_ms(self) -> int:
@@ -270,10 +277,25 @@ class ClusterTime:
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
-        limit = max_keys.to_bytes(4 if max_keys else 0, "little")
-        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + limit)
+        is_pinned = self._machine.is_pinned
+        if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
+            limits = struct.pack("<II", 0, 1)
+        elif now_ms < self._grace_until_ms and self.version >= LIMITS_MIN_VERSION:
+            limits = struct.pack("<II", max_keys or MAX_EXPIRED_PER_ENTRY, self._grace_until_ms - now_ms)
+        else:
+            limits, self._grace_from_ms = max_keys.to_bytes(4 if max_keys else 0, "little"), 0
+        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + limits)
         self._last_index, _ = self._raft.propose(builder.take())
-        self._last_ms, self._grants_index = now_ms, None
+        self._last_ms, self._grants_index = self._last_ms if is_pinned else now_ms, None
+
+    def extend_grace(self, lasted_ms: int) -> None:
+        """Let no lease expire for a while, because keep-alives have waited for work that has lasted this long."""
+        now_ms = self.now_ms
+        if not self._grace_from_ms or now_ms - self._worked_at_ms > MAX_GRACE_PERIOD_MS:
+            self._grace_from_ms = now_ms
+        self._worked_at_ms = now_ms
+        if now_ms - self._grace_from_ms < max(MAX_GRACE_PERIOD_MS, lasted_ms + 1):
+            self._grace_until_ms = max(self._grace_until_ms, now_ms + min(lasted_ms, MAX_GRACE_MS))
 
     def proposed_deadlines(self) -> None:
         """Record that the last entry may set deadlines, so that the time does not catch up before it is applied."""
@@ -282,7 +304,7 @@ class ClusterTime:
     @property
     def has_due_expiry(self) -> bool:
         """Whether a deadline has passed that no time entry covers yet. New commands must not see such a key."""
-        earliest = self._machine.table.leases.earliest_ms
+        earliest = None if self._machine.is_pinned else self._machine.table.leases.earliest_ms
         return earliest is not None and self.can_propose and self._last_ms < earliest <= self.now_ms
 
     def ms_until_expiry(self) -> float:
@@ -298,7 +320,7 @@ class ClusterTime:
         earliest = self._machine.table.leases.earliest_ms
         if earliest is None or not self.can_propose or earliest > self.now_ms or self._machine.over_limit:
             return False
-        if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index:
+        if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index or self._machine.is_pinned:
             return False
         left_over = earliest <= self._machine.table.leases.time_ms and self.version >= EXPIRY_LIMIT_MIN_VERSION
         try:

@@ -2,7 +2,8 @@
 
 Commands run only when the whole log is applied, and their entry is appended next. So the entry needs no comparisons,
 and is never retried. While commands wait for that moment, other writes are held back, and they follow the entry.
-If the log stalls, the held writes go first, and the commands keep waiting.
+If the log stalls, the held writes go first, and the commands keep waiting. A long request pauses, and *pins* the state
+until it ends.
 
 A batch gets outcomes through the log, or a *refusal*, which proves that the rest of it will never be executed.
 `command_path` is the other side.
@@ -15,6 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.fiber import Fiber
 from fastkv._core.frontend.command_ingress import CommandIngress
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import split_outcomes
@@ -88,6 +90,7 @@ class CommandLeader:
         self._table, self._quotas = machine.table, machine.table.quotas
         self._engine.set_clock(time.next_unique_us)
         self._executor = Executor(self._engine, parameters.command_slice_bytes)
+        self._paused: Fiber | None = None
         self._origins: dict[int, _Origin] = {}
         self._term = 0
         """The term in which this node leads, as of the last `follow_raft`; 0 if it does not lead."""
@@ -101,7 +104,8 @@ class CommandLeader:
     @property
     def busy(self) -> bool:
         """Whether commands, evictions or garbage wait to be processed."""
-        return self._term > 0 and (self._executor.has_jobs or self._has_garbage or self._quotas.needs_eviction)
+        has_work = self._paused is not None or self._executor.has_jobs
+        return self._term > 0 and (has_work or self._has_garbage or self._quotas.needs_eviction)
 
     @property
     def _has_garbage(self) -> bool:
@@ -116,10 +120,17 @@ class CommandLeader:
         """Refuse all jobs if this node has lost the term in which it accepted them."""
         term = self._raft.term if self._raft.role == LEADER else 0
         if term != self._term:
+            self._cancel()
             self._refuse_jobs(lambda job: True, Status.NOT_LEADER)
             self._origins, self._term, self._ran_at = {}, term, 0
             self._executor = Executor(self._engine, self._parameters.command_slice_bytes)
             self._writes.held = False
+
+    def _cancel(self) -> None:
+        """Drop the entry of a paused request. To their nodes, its requests are like any that were not committed."""
+        if self._paused is not None:
+            self._paused.cancel()
+            self._paused, self._machine.is_pinned = None, False
 
     # -- batches -------------------------------------------------------------------------------------------------------
 
@@ -157,7 +168,7 @@ class CommandLeader:
             self._send_refusal(origin, message.origin, message.batch_id, refusal)
         elif job is not None:
             job.cancelled, job.heard_at = job.cancelled or message.cancel, now
-            if job.cancelled and job.is_blocked:
+            if job.cancelled and job.is_blocked and job is not self._executor.running:
                 self._executor.unblock(job)
                 self._refuse(job, Status.TIMEOUT)
 
@@ -208,28 +219,31 @@ class CommandLeader:
             return
         raft, machine, executor = self._raft, self._machine, self._executor
         is_fetching = self._ticket > machine.disk_reader.done
-        if raft.transferee or not self._time.can_propose or self._ingress.refuse_writes or is_fetching:
+        if self._paused is not None:
+            if not (raft.transferee or is_fetching):
+                self._resume(self._paused, now)
+                self._writes.release()
+        elif raft.transferee or not self._time.can_propose or self._ingress.refuse_writes or is_fetching:
             self._writes.release()
         elif machine.applied_index < raft.log.last_index:
             # Garbage waits for a pause in the other writes, but not for ever.
             has_commands = has_open_batch or executor.has_jobs or self._quotas.needs_eviction
             self._writes.held = has_commands or now - self._ran_at > self._parameters.status_ticks
-        elif self._commands.has_served_long_read:       # BUSY covers one long request, but not two in a row
-            self._writes.held = True
-            self._ingress.request_wake()
         else:
             if not self._writes.is_behind:
                 self._execute(now)
             self._writes.release()
 
     def _execute(self, now: int) -> None:
-        executor = self._executor
         self._check_permissions()
         self._has_foreign_entries |= self._machine.applied_index != self._entry_index
-        self._ran_at = now
-        entry = executor.run(self._time.now_ms)
-        if executor.ran_long:
-            self._commands.pause_reads()
+        self._resume(Fiber(self._executor.run, self._time.now_ms), now)
+
+    def _resume(self, fiber: Fiber, now: int) -> None:
+        executor, self._ran_at = self._executor, now
+        is_paused = self._machine.is_pinned = not self._table.run(fiber)
+        self._paused, entry = fiber if is_paused else None, fiber.result
+        self._writes.held |= is_paused
         if entry is not None:
             self._entry_index, _ = self._raft.propose(entry)
             self._time.proposed_deadlines()
@@ -237,7 +251,7 @@ class CommandLeader:
             self._ticket = self._machine.disk_reader.request_fetch()
         elif entry is None and self.busy:
             self._ingress.request_wake()
-        while executor.dropped:
+        while executor.dropped and not is_paused:
             self._refuse(executor.dropped.pop(), Status.TIMEOUT)
 
     def _check_permissions(self) -> None:
@@ -261,8 +275,8 @@ class CommandLeader:
                 for batch_id, refusal in origin.refusals.items():
                     self._send_refusal(origin, origin_id, batch_id, refusal)
 
-    def tick(self, now: int) -> None:
-        """Refuse the jobs that cannot run, and those that their node has abandoned."""
+    def tick(self, now: int, node_now: int) -> None:
+        """Refuse the jobs that cannot run, and those that their node has abandoned. Statuses age by `node_now`."""
         self._now = now
         self._limit_hold(now)
         if not self._origins:
@@ -280,7 +294,7 @@ class CommandLeader:
         abandoned: set[Job] = set()
         for origin in self._origins.values():
             origin.forget_refusals(silent_since)
-            is_gone = self._is_gone(origin, now)
+            is_gone = self._is_gone(origin, now, node_now)
             abandoned.update([job for job in origin.jobs.values() if is_gone or job.heard_at < silent_since])
         if abandoned:
             self._refuse_jobs(lambda job: job in abandoned, Status.NOT_LEADER)
@@ -290,7 +304,7 @@ class CommandLeader:
 
     def _limit_hold(self, now: int) -> None:
         """Let the held writes into a stalled log. They would otherwise fail as if there were no leader."""
-        if not self._writes.held:
+        if not self._writes.held or self._paused is not None:
             self._held_since = now
         elif now - max(self._held_since, self._ran_at) > self._parameters.leader_wait_ticks // 2:
             self._held_since = now
@@ -305,11 +319,12 @@ class CommandLeader:
             return min(parameters.leader_wait_ticks, parameters.request_timeout_ticks) // 2
         return parameters.request_timeout_ticks // 2
 
-    def _is_gone(self, origin: _Origin, now: int) -> bool:
+    def _is_gone(self, origin: _Origin, now: int, node_now: int) -> bool:
         if origin.node_id == self._raft.node_id or now - origin.heard_at <= self._parameters.status_expiry_ticks:
             return False
-        return self._gossip.status_of(origin.node_id, now) is None
+        return self._gossip.status_of(origin.node_id, node_now) is None
 
     def stop(self) -> None:
         """Refuse all jobs at shutdown."""
+        self._cancel()
         self._refuse_jobs(lambda job: True, Status.SHUTTING_DOWN)

@@ -367,11 +367,11 @@ class CommandPath:
 
     # -- timeouts and failures -----------------------------------------------------------------------------------------
 
-    def tick(self, now: int) -> bool:
+    def tick(self, now: int, node_now: int) -> bool:
         """Repeat or fail the batches that have waited too long. Return whether the node has to run."""
         self._now = now
         self._leader.follow_raft()
-        self._leader.tick(now)
+        self._leader.tick(now, node_now)
         if self.ingress.has_writes:
             self._accept(self.ingress.take_writes())
         for pending in list(self._active.values()):

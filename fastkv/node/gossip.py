@@ -14,6 +14,7 @@ import orjson
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.growth import DiskState
 from fastkv.node.hash_check import HashChecker
 from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
@@ -63,6 +64,8 @@ class Gossip:
         clocks: ClockReading | None = None,
         is_mostly_store: bool = False,
         needs_pause: bool = False,
+        has_long_work: bool = False,
+        limits: tuple[int, ...] = (),
     ) -> None:
         """Send this node's status to all peers, and compare the state hashes."""
         raft = self._raft
@@ -87,6 +90,8 @@ class Gossip:
             "disk_state": int(disk_state),
             "mostly_store": is_mostly_store,
             "pause": needs_pause,
+            "long_work": has_long_work,
+            "limits": list(limits),
             "time": time,
             "clocks": None if clocks is None else list(clocks),
             "protocol": self._parameters.protocol_version,
@@ -126,6 +131,8 @@ class Gossip:
                 int(fields.get("disk_state", DiskState.DISK_EXHAUSTED if fields.get("room") is False else 0)),
                 fields.get("mostly_store") is True,
                 fields.get("pause") is True,
+                fields.get("long_work") is True,
+                _parse_limits(fields.get("limits")),
             )
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:
@@ -167,6 +174,14 @@ class Gossip:
 def _parse_time(fields: Any) -> tuple[int, int] | None:
     """Parse the time of a status. Return None if an older release sent it."""
     return None if fields is None else (int(fields[0]), int(fields[1]))
+
+
+def _parse_limits(fields: Any) -> tuple[int, ...]:
+    """Parse the limits of a status. A later release may append more."""
+    limits = tuple([int(limit) for limit in (fields or ())[: len(RequestLimits._fields)]])
+    if limits and (len(limits) < len(RequestLimits._fields) or min(limits) <= 0):
+        raise ValueError(f"limits {limits}")
+    return limits
 
 
 def _parse_clocks(fields: Any) -> ClockReading | None:

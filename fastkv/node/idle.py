@@ -73,7 +73,7 @@ class IdleTracker:
     @property
     def busy(self) -> bool:
         """Whether any request is waiting for this node's response."""
-        return bool(len(self._writes) or self._reads.waiting) or self._commands.busy
+        return bool(len(self._writes) or self._reads.waiting or len(self._machine.long_reads)) or self._commands.busy
 
     def sleep_ticks(self) -> int:
         """Return how many ticks the node may sleep if nothing happens; 1 while it has work."""
@@ -83,6 +83,8 @@ class IdleTracker:
         """Return how many ticks may pass between maintenance runs."""
         if not self._settled or self._machine.table.is_flushing:
             return 1        # checkpoints, log compaction and the cache need every tick
+        if self._machine.is_applying:
+            return 1
         if self.busy or self._fetch.active or self._installer.busy or self._eligibility.draining:
             return 1
         until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms

@@ -107,10 +107,8 @@ class NodeParameters:
     """Whether a follower with watches asks for the commit index instead of waiting for it."""
     peer_frame_bytes: int = 64 << 20
     """The largest frame that a peer accepts."""
-    command_limit_bytes: int = 32 << 20
-    """The maximum size of the writes and the reply of one Redis request that the leader executes."""
     command_slice_bytes: int = 4 << 20
-    """No further Redis request joins an entry of this size. Twice this and `command_limit_bytes` must fit a frame."""
+    """No further Redis request joins an entry of this size. Twice this and the largest request must fit a frame."""
     client_reply_bytes: int = 32 << 20
     """Pipelined Redis commands are refused once the replies to a client within one batch exceed this."""
     reserve_bytes: int = 0
@@ -172,3 +170,7 @@ class PeerStatus:
     """Whether the peer's store takes most of its disk."""
     needs_pause: bool = False
     """Whether the peer's log is outgrowing its disk, because it applies entries more slowly than they arrive."""
+    has_long_work: bool = False
+    """Whether the peer is making progress with a long request; see `long_work`."""
+    limits: tuple[int, ...] = ()
+    """The `RequestLimits` of the peer's settings; empty if it runs an older release."""

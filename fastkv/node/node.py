@@ -39,6 +39,7 @@ from fastkv.node.gossip import Gossip
 from fastkv.node.hash_check import HashChecker
 from fastkv.node.idle import IdleTracker
 from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
+from fastkv.node.long_work import LongWork
 from fastkv.node.members import Members
 from fastkv.node.persistence import Persistence
 from fastkv.node.pop_recovery import PopRecovery
@@ -100,6 +101,8 @@ class Node:
     ) -> None:
         self.parameters, self.raft, self.machine, self.log, self.transport = parameters, raft, machine, log, transport
         self.now = self._maintained_at = 0
+        self._request_now = 0
+        """The ticks that count towards the timeouts of requests: those without a long request."""
         self.leadership = Leadership(raft.role, raft.leader, raft.term)
         """As of the last pump. Each change creates a new object, so an identity check detects it."""
         self._on_removed, self._wake, self._count_time = on_removed, wake, count_time
@@ -126,15 +129,15 @@ class Node:
         self.time = ClusterTime(
             raft, machine, self._gossip, clock, wall_ms, lag_record or MemoryLagRecord(), drift=parameters.clock_drift
         )
+        self._long_work = LongWork(raft, machine, self.ingress, self._gossip, self.time, clock)
         self._reads = ReadPath(parameters, raft, machine, self.ingress, clock, self.time)
         self.guard = guard = AuthGuard(raft, machine)
         self.batcher = WriteBatcher(raft, self.ingress, guard)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
         self._applier = Applier(raft, machine, self._writes, self.time, self._membership_committed, self._auth_changed)
         engine = Engine(
-            machine.table, value_limit_bytes=value_limit_bytes, write_limit_bytes=parameters.command_limit_bytes,
-            client_limit_bytes=parameters.client_reply_bytes, databases=parameters.databases,
-            seed=(parameters.disk ^ clock()) % (1 << 64),
+            machine.table, value_limit_bytes=value_limit_bytes, client_limit_bytes=parameters.client_reply_bytes,
+            databases=parameters.databases, seed=(parameters.disk ^ clock()) % (1 << 64),
         )  # fmt: skip
         command_ingress = CommandIngress(self.ingress, engine, self._reads.read_time)
         self._command_leader = CommandLeader(
@@ -156,7 +159,7 @@ class Node:
             parameters, raft, self._gossip, Membership.decode(machine.membership),
             on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
         )  # fmt: skip
-        self.versions = VersionTracker(parameters, raft, self._gossip, self._members)
+        self.versions = VersionTracker(parameters, raft, self._gossip, self._members, tuple(machine.own_limits))
         address_updater = AddressUpdater(parameters, raft, self._gossip, transport)
         self._member_updater = MemberUpdater(self._members, address_updater, self.versions, self._admin)
         self.ingress.newest_version = self.versions.newest
@@ -200,6 +203,9 @@ class Node:
     def tick(self, passed: int = 1) -> None:
         """Advance the logical clock by `passed` ticks. Maintenance runs less often when idle or under load."""
         self.now += passed
+        self._long_work.follow_leader(self.now)
+        if not self._long_work.delays_requests:
+            self._request_now += passed
         raft = self.raft
         self._staleness.read_clock()
         if not self._installer.restarting:
@@ -223,12 +229,12 @@ class Node:
         raft.apply_paused = bool(self._applier.committed)
         self.time.tick(self.now)
         self.watches.tick(passed, has_leader=bool(self.leadership.leader))
-        self._writes.expire(self.now)
-        self._reads.expire(self.now)
-        has_commands = self.commands.tick(self.now)
+        self._writes.expire(self._request_now)
+        self._reads.expire(self._request_now)
+        has_commands = self.commands.tick(self._request_now, self.now)
         self.pop_recovery.tick(self.now)
         if self._admin.busy:
-            self._admin.expire(self.now)
+            self._admin.expire(self._request_now)
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
@@ -285,18 +291,19 @@ class Node:
             if not self._needs_pump():
                 return          # most heartbeats and their replies, and replies that the quorum did not need
         elif opcode == Opcode.FORWARD:
-            refuse = self.ingress.refuse_writes
-            self._writes.handle_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
+            batch, refuse = decode_forward(body), self.ingress.refuse_writes
+            self._writes.handle_forward(node_id, request_id, batch, self._request_now, refuse, stamp=code)
         elif opcode == Opcode.FORWARD_REPLY:
             self._writes.handle_forward_reply(node_id, request_id, code, body)
         elif opcode == Opcode.EXECUTE:
-            self._command_leader.receive(node_id, decode_execute(request_id, code, body), self.now)
+            self._command_leader.receive(node_id, decode_execute(request_id, code, body), self._request_now)
         elif opcode == Opcode.EXECUTE_REPLY:
             self.commands.handle_reply(request_id, code, body)
         elif opcode == Opcode.PEER_STATUS:
             status = self._gossip.handle_status(node_id, body, self.now)
             if status.time is not None:
                 self.time.handle_status(node_id, status.time, status.clocks)
+            self._long_work.follow_leader(self.now)
             if status.disk_state or self._writes.refuses_growth or self._writes.is_paused:
                 self._admission.update(self.now)
         elif opcode == Opcode.RECENT_READS:
@@ -307,7 +314,7 @@ class Node:
         elif opcode == Opcode.SNAPSHOT_CHUNK:
             self._fetch.handle_chunk(node_id, code, body)
         elif opcode == Opcode.ADMIN:
-            self._admin.handle_forward(node_id, request_id, body, self.now, stamp=code)
+            self._admin.handle_forward(node_id, request_id, body, self._request_now, stamp=code)
         elif opcode == Opcode.ADMIN_REPLY:
             self._admin.handle_forward_reply(node_id, request_id, code, body)
         else:
@@ -347,7 +354,7 @@ class Node:
 
     def admin(self, request: Request, deliver: AdminCallback) -> None:
         """Submit an admin request, which any node accepts; see `node.admin`."""
-        self._admin.submit(request, deliver, self.now)
+        self._admin.submit(request, deliver, self._request_now)
         self._wake()
 
     def campaign(self) -> None:
@@ -396,39 +403,43 @@ class Node:
         if self._applier.committed:
             self._applier.apply_pending()
         self.commands.ingress.resume_reads()
-        self.commands.advance(self.now)
+        self.commands.advance(self._request_now)
         self._reads.serve()         # a fetch may have unblocked them, which yields no Ready
-        self._reads.start(self.now)
+        self._reads.start(self._request_now)
         turns = 0       # in a cluster of one, a postponed read starts another round immediately
         while raft.has_ready():
             turns += 1
             ready = raft.take_ready()
             self._process_ready(ready)
             if ready.committed or ready.leadership is not None:
-                self.commands.committed(self.now)
+                self.commands.committed(self._request_now)
             self._reads.serve()
-            self._reads.start(self.now)
+            self._reads.start(self._request_now)
             if ready.has_more or turns == _MAX_READIES:     # let heartbeats and expiry be handled in between
                 self._wake()
                 break
-        self._reads.serve_by_lease(self.now)
+        self._reads.serve_by_lease(self._request_now)
         self._poll_commit()
+        self._long_work.update()
+        more_work = len(self.machine.long_reads) > 0 and self.machine.long_reads.advance()
         if installing := self._installer.busy:
             self._installer.advance()
         self._staleness.publish()
         self.transport.flush()      # send what others are waiting for before the background work
-        more_work = self.outbox.flush()
-        if self._checkpoint_due and not installing and raft.log.durable_index >= raft.applied_index:
+        more_work = self.outbox.flush() or more_work
+        is_applying = self.machine.is_applying
+        if self._checkpoint_due and not (installing or is_applying) and raft.log.durable_index >= raft.applied_index:
             # The store must never be ahead of this node's durable log.
             self._checkpoint_due = False
             self.machine.start_checkpoint()
         if self._admin.busy:
             self._admin.poll()
-        self.watches.advance()
+        if not is_applying:
+            self.watches.advance()
         self._recent_reads.send(self.now)
         more_work = self.machine.end_iteration() or more_work
         self._broadcast_status()
-        more_work = self.time.expire_due() or self.watches.has_backlog or more_work
+        more_work = self.time.expire_due() or (self.watches.has_backlog and not is_applying) or more_work
         more_work = self._persistence.request_notification() or more_work
         more_work = self.outbox.flush() or more_work
         if self.batcher.update_wakeup(self.now) or more_work:
@@ -442,6 +453,7 @@ class Node:
             self._members.changed()
         if ready.hard_state is not None or segments:
             self._last_ticket = self.log.append(ready.hard_state, segments)
+            self._long_work.appended(segments)
         self._sender.send(ready.send_now)
         if ready.send_after_persist or segments:
             self._persistence.hold(self._last_ticket, ready.send_after_persist, segments, self.now)
@@ -462,11 +474,11 @@ class Node:
     def _take_requests(self) -> None:
         if (taken := self.ingress.take_writes()) is not None:
             batch, waiters = taken
-            self._writes.submit(batch, waiters, self.now)
+            self._writes.submit(batch, waiters, self._request_now)
             self.batcher.proposed(batch.count, self.now)
         if (early := self.ingress.take_deferred_writes()) is not None:
             batch, waiters, version = early
-            self._writes.submit(batch, waiters, self.now, version)
+            self._writes.submit(batch, waiters, self._request_now, version)
 
     # -- snapshots ---------------------------------------------------------------------------------------------------
 
@@ -510,6 +522,11 @@ class Node:
         return self._hash_checker.alarm
 
     @property
+    def delayed_s(self) -> float:
+        """For how long requests have had to wait for long ones. That time does not count towards a timeout."""
+        return self._long_work.delayed_ns / 1e9
+
+    @property
     def disk_full(self) -> bool:
         """Whether this node's disk has no room for more data."""
         return self._admission.disk_full
@@ -550,4 +567,5 @@ class Node:
             self._gossip.broadcast(
                 self.now, disks=self._members.disks, disk_state=state, time=time, clocks=clocks,
                 is_mostly_store=self.disk_budget.is_mostly_store, needs_pause=self._admission.needs_pause,
+                has_long_work=self._long_work.is_own, limits=tuple(self.machine.own_limits),
             )  # fmt: skip

@@ -77,7 +77,8 @@ class PopRecovery:
     def tick(self, now: int) -> None:
         """Send what is due and, on the leader, look for holders that are gone."""
         self._now = now
-        if self._raft.role == LEADER and self._machine.applied_term == self._raft.term:
+        machine = self._machine
+        if self._raft.role == LEADER and machine.applied_term == self._raft.term and not machine.is_applying:
             self._recover_gone_holders()
         if self._released or self._returned or self._unsent:
             self.flush()

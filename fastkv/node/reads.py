@@ -134,7 +134,7 @@ class ReadPath:
 
     def serve(self) -> None:
         """Serve every confirmed batch whose read index is applied."""
-        if not self._confirmed:
+        if not self._confirmed or self._machine.is_applying:
             return
         fetches, applied_index = self._machine.disk_reader, self._raft.applied_index
         waiting = []
@@ -200,6 +200,7 @@ class ReadPath:
             batch.fail(status)
         self._confirmed = []
         self._machine.disk_reader.fail_deferred(status)
+        self._machine.long_reads.fail_all(status)
         queued = self._ingress.take_reads()
         if queued is not None:
             queued.fail(status)

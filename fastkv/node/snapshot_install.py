@@ -71,7 +71,7 @@ class SnapshotInstaller:
     def advance(self) -> None:
         """Run the next step of the installation, if it can run yet."""
         snapshot = self._snapshot
-        if snapshot is None or self._machine.checkpointing:
+        if snapshot is None or self._machine.checkpointing or self._machine.is_applying:
             return
         if self._ticket is None:
             self._begin(snapshot)

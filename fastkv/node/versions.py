@@ -1,4 +1,4 @@
-"""Tracks and raises the cluster's protocol version.
+"""Tracks and raises the cluster's protocol version, and keeps its limits current.
 
 Each node reports its newest supported version in its status. If the minimum over all members exceeds the cluster's
 version, the leader proposes it in a membership entry. The version is thus in every log, store and snapshot, and never
@@ -7,16 +7,20 @@ every member is known to support them.
 
 An unreachable member may run any release, so the version is not raised while a member is down. The exception is a
 member that has never connected: like any node that joins later, it must support the cluster's version (docs/adr/0056).
+
+The limits on a request are agreed in the same way, as the lowest of the members' settings. They are lowered as soon as
+a member reports less, and raised only while none is down.
 """
 
 from __future__ import annotations
 
 from typing import Protocol
 
+from fastkv._core.codes import LIMITS_MIN_VERSION
 from fastkv.errors import NewerVersion
 from fastkv.node.gossip import Gossip
-from fastkv.node.interfaces import NodeParameters
-from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion
+from fastkv.node.interfaces import NodeParameters, PeerStatus
+from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits
 from fastkv.version import __version__
 
 
@@ -39,14 +43,22 @@ def check_version_supported(membership: Membership, newest: int, where: str) -> 
 class VersionTracker:
     """The protocol versions of one node and of its cluster."""
 
-    def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, members: HasAppliedMembership) -> None:
+    def __init__(
+        self,
+        parameters: NodeParameters,
+        raft: Raft,
+        gossip: Gossip,
+        members: HasAppliedMembership,
+        own_limits: tuple[int, ...],
+    ) -> None:
+        self._own_limits = own_limits
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
         self._members = members
         self._term = 0
         self._leader_since = 0
-        """The tick at which this node first tried to raise the version in `_term`."""
+        """The tick at which this node first looked for updates in `_term`."""
 
     @property
     def newest(self) -> int:
@@ -66,25 +78,38 @@ class VersionTracker:
         """
         return self._raft.membership.version if self._raft.membership else 0
 
-    def maybe_raise_version(self, now: int) -> None:
-        """Propose the newest version that all members support, if this node is the leader. Called every few ticks."""
-        raft, newest = self._raft, self.newest
-        if raft.role != LEADER or raft.membership.version >= newest or raft.history.index > raft.commit_index:
+    def propose_update(self, now: int) -> None:
+        """Propose the version and the limits that suit all members, if this node leads. Called every few ticks."""
+        raft, current = self._raft, self._raft.membership
+        if raft.role != LEADER or raft.history.index > raft.commit_index:
             return
+        statuses, is_complete = self._statuses(now)
+        version = min([self.newest, *(status.protocol for status in statuses)]) if is_complete else current.version
+        reported = [self._own_limits, *(status.limits for status in statuses if status.limits)]
+        if current.limits and not is_complete:
+            reported.append(current.limits)
+        limits = tuple(map(min, zip(*reported, strict=True)))
+        try:
+            if version > current.version:
+                raft.change(RaiseVersion(version, limits if version >= LIMITS_MIN_VERSION else ()))
+            elif current.version >= LIMITS_MIN_VERSION and limits != current.limits:
+                raft.change(RecordLimits(limits))
+        except ChangeRefused:
+            return              # retried on a later call
+
+    def _statuses(self, now: int) -> tuple[list[PeerStatus], bool]:
+        """Return the recent statuses of the other members, and whether no member that counts is missing."""
+        raft = self._raft
         if self._term != raft.term:
             self._term, self._leader_since = raft.term, now
         # Members that start together get time to connect. Requests that wait for the version must not time out.
         is_starting = now - self._leader_since < self._parameters.leader_wait_ticks // 3
+        statuses, is_complete = [], True
         for member in raft.membership.members:
             if member.node_id == raft.node_id:
                 continue
-            status = self._gossip.status_of(member.node_id, now)
-            if status is not None:
-                newest = min(newest, status.protocol)
+            if (status := self._gossip.status_of(member.node_id, now)) is not None:
+                statuses.append(status)
             elif member.disk or is_starting:        # a member's disk ID is recorded when it first connects
-                return
-        if newest > raft.membership.version:
-            try:
-                raft.change(RaiseVersion(newest))
-            except ChangeRefused:
-                return              # retried on a later call
+                is_complete = False
+        return statuses, is_complete

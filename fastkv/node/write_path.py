@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections import deque
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import LIMITS_MIN_VERSION, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.log.txn_codec import may_add_data
+from fastkv._core.log.txn_codec import has_only_keep_alives, may_add_data
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.cluster_time import ClusterTime
@@ -107,7 +107,7 @@ class WritePath:
         raft, behind = self._raft, self.is_behind
         is_leader = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
-        early = waiting.version > self.version or (is_leader and self.held)
+        early = waiting.version > self.version or (is_leader and self._is_held(waiting.batch))
         early = early or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
         early = early or (is_leader and waiting.stamp > 0 and not self._guard.is_settled)
         if is_leader and self.refuses_growth and may_add_data(waiting.batch):
@@ -122,6 +122,12 @@ class WritePath:
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
         elif early or behind or raft.role == LEADER or not raft.leader or not self._forward(raft.leader, waiting):
             self._enqueue(waiting)
+
+    def _is_held(self, batch: EntryBatch) -> bool:
+        """Return whether a batch waits for Redis commands. Keep-alives pass a long one, because they change no key."""
+        if self._machine.is_pinned:
+            return self.version < LIMITS_MIN_VERSION or not has_only_keep_alives(batch)
+        return self.held
 
     def _fail(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, status: int) -> None:
         self.failed += batch.count
@@ -209,7 +215,7 @@ class WritePath:
                 if applied >= index:
                     proposal.receiver.deliver(self._results.take(), index - proposal.first_index)
                 index = applied + 1
-            if machine.ticket or (index <= last and machine.is_paused):
+            if machine.ticket or machine.is_applying or (index <= last and machine.is_paused):
                 break
         self._proposals.next_from(index)        # drop completed proposals, so a shutdown need not wait for them
         return index > last
@@ -233,7 +239,7 @@ class WritePath:
 
     def release(self) -> None:
         """Propose the writes that were `held`."""
-        if self.held:
+        if self.held and not self._machine.is_pinned:
             self.held = False
             self._route_waiting()
 

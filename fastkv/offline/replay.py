@@ -78,6 +78,9 @@ class Replay:
         """Apply entries up to `last` at most, then wait until the state machine can take more."""
         machine = self._machine
         machine.apply(segment, machine.applied_index + 1, last, None)
+        while machine.is_applying:
+            self._run_while(lambda: machine.waiting_for_fetch)
+            machine.apply(segment, machine.applied_index + 1, last, None)
         self._run_while(lambda: machine.waiting_for_fetch or machine.over_limit or not self._posted.empty())
 
     def _run_while(self, is_waiting: Callable[[], bool]) -> None:

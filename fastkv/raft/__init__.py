@@ -58,6 +58,7 @@ from fastkv.raft.membership import (
     RaiseVersion,
     RecordAddress,
     RecordDisk,
+    RecordLimits,
     Remove,
     UpdateAddress,
 )
@@ -106,6 +107,7 @@ __all__ = [
     "Ready",
     "RecordAddress",
     "RecordDisk",
+    "RecordLimits",
     "Remove",
     "Transferring",
     "UpdateAddress",

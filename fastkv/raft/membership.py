@@ -55,6 +55,8 @@ class Membership:
     """The disk IDs of removed members, most recent last."""
     version: int = 1
     """The protocol version that all members support, whose features may appear in the log. It never decreases."""
+    limits: tuple[int, ...] = ()
+    """The limits on a request that all members apply. Raft only replicates them."""
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Membership:
@@ -107,6 +109,8 @@ class Membership:
         }
         if self.version > 1:        # a version 1 member would drop the field
             document["version"] = self.version
+        if self.limits:
+            document["limits"] = self.limits
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
 
     @classmethod
@@ -128,6 +132,7 @@ class Membership:
                 tuple(str(voter) for voter in fields["outgoing"]),
                 tuple(int(disk) for disk in fields["removed"]),
                 int(fields.get("version", 1)),
+                tuple(int(limit) for limit in fields.get("limits", ())),
             )
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"invalid membership: {error!r}") from error
@@ -216,9 +221,17 @@ class RaiseVersion:
     """Raise the cluster's protocol version, once every member supports it."""
 
     version: int
+    limits: tuple[int, ...] = ()
 
 
-Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion
+@dataclass(frozen=True, slots=True)
+class RecordLimits:
+    """Record the limits that suit all members."""
+
+    limits: tuple[int, ...]
+
+
+Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion | RecordLimits
 
 
 def plan(current: Membership, change: Change) -> Membership:
@@ -230,7 +243,9 @@ def plan(current: Membership, change: Change) -> Membership:
     if isinstance(change, RaiseVersion):
         if change.version <= current.version:
             raise ChangeRefused(f"the cluster already uses protocol version {current.version}")
-        return replace(current, version=change.version)
+        return replace(current, version=change.version, limits=change.limits or current.limits)
+    if isinstance(change, RecordLimits):
+        return replace(current, limits=change.limits)
     member = current.get(change.node_id)
     if member is None:
         raise ChangeRefused(f"member {change.node_id!r} not found")

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from fastkv._core.limits import RequestLimits
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.kv.state_machine import StateMachine
@@ -133,6 +134,7 @@ class NodeBuilder:
             history_bytes=config.history.bytes,
             max_prev_bytes=memory.prev_values_bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
+            own_limits=RequestLimits(limits.request_memory_bytes, limits.request_duration_ms, limits.entry_bytes),
             has_mirror=copy is not None,
             mirror_delay_ticks=self._ticks(MIRROR_DELAY_MS),
         )
@@ -274,7 +276,7 @@ class NodeBuilder:
     def _parameters(self) -> NodeParameters:
         raft, limits = self._config.raft, self._config.limits
         own = self._config.cluster.nodes[self._config.node_id]
-        command_bytes = max(limits.client_frame_bytes, limits.peer_frame_bytes // 2)
+        command_bytes = limits.entry_bytes
         return NodeParameters(
             node_id=self._config.node_id,
             disk=self._directory.disk,
@@ -297,7 +299,6 @@ class NodeBuilder:
             max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
             peer_frame_bytes=limits.peer_frame_bytes,
-            command_limit_bytes=command_bytes,
             command_slice_bytes=max(1, min(4 << 20, (limits.peer_frame_bytes - command_bytes) // 4)),
             client_reply_bytes=4 * limits.output_bytes,
             reserve_bytes=self._config.storage.reserve_bytes,

@@ -86,6 +86,9 @@ class Service(Protocol):
     on_published: Callable[[bytes, bytes], object]
     """Called with the channel and the message when a client publishes on another node."""
 
+    def request_time(self) -> float:
+        """Return the seconds on the clock for timeouts, which stands still while a long request delays the others."""
+
     @property
     def applied_index(self) -> int:
         """The index of the last log entry that this node has applied."""

@@ -370,7 +370,7 @@ class NodeService:
         """Authorize a read of a range, and wait until this node may serve it; see `Service.confirm_range`."""
         ingress, leases = self._node.ingress, self._node.leases
         began_ms = self.time_ms
-        deadline = time.monotonic() + self.config.limits.request_timeout_ms / 1000
+        deadline = self.request_time() + self.config.limits.request_timeout_ms / 1000
 
         def confirmed(failure: Failure | None) -> None:
             if failure is not None or not _may_read(caller, start, end, 0):     # permissions may have changed
@@ -380,7 +380,7 @@ class NodeService:
                 or leases.earliest_ms is None or leases.earliest_ms > began_ms
             ):  # fmt: skip
                 done(None)
-            elif time.monotonic() < deadline:       # the log is about to delete an expired key
+            elif self.request_time() < deadline:       # the log is about to delete an expired key
                 asyncio.get_running_loop().call_later(EXPIRY_POLL_S, confirmed, None)
             else:
                 done(Failure(Status.TIMEOUT))
@@ -477,6 +477,10 @@ class NodeService:
         self.confirm_permissions(confirmed)
 
     # -- state -------------------------------------------------------------------------------------------------------
+
+    def request_time(self) -> float:
+        """Return the seconds on the clock for timeouts; see `Service.request_time`."""
+        return time.monotonic() - self._node.delayed_s
 
     @property
     def applied_index(self) -> int:

@@ -101,7 +101,7 @@ class OptimisticCommands:
             self._retry(group, Status.NO_LEADER, delay_s=POLL_S)
             return
         try:
-            attempt = Attempt(node.commands.engine, batch.data, now_ms, fetches)
+            attempt = Attempt(node.commands.ingress.reader, batch.data, now_ms, fetches)
         except WouldBlock as cold:
             resume = partial(self._execute, group, fetches + 1)
             self._node.machine.disk_reader.defer(cold.args[0], resume, partial(self._fail, group))

@@ -3,96 +3,29 @@
 from __future__ import annotations
 
 import random
-import struct
 import tracemalloc
 from contextlib import contextmanager
 
 import pytest
 
-from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import CommandFlag, CompareTarget, Kind, LeaseOp, Opcode, Relation, ScanFlag, Status
+from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, ScanFlag, Status
 from fastkv._core.log.as_user import encode_user, user_id_of
 from fastkv._core.log.command import encode_command
 from fastkv.errors import Compacted
 from fastkv.kv.auth import parse_key_range
-from fastkv.kv.state_machine import StateMachine
-from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, kind_of
-from tests.kv.machine import NEVER, ScanParameters, delete, put, segment
+from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
+from tests.kv.lmdb_machine import FAILS, LEASE, Machine, lease, put_with, time, txn, write
+from tests.kv.machine import ScanParameters, delete, put
 from tests.reference.state_machine import State
-from tests.reference.txn_codec import Compare, Step, Transaction, scan
+from tests.reference.txn_codec import Compare, scan
 from tests.seeds import seeds
-from tests.storage.stores import OpenStore
 
 MIB = 1 << 20
-LEASE = 7
-FAILS = Step(Opcode.PUT, encode_command(Kind.ENTRY_PUT, b"~", b"", lease=99))
-
-
-class Machine:
-    """A state machine on LMDB."""
-
-    def __init__(self, opened):
-        self.opened = opened
-        self.machine = StateMachine(
-            opened.store, memtable_bytes=NEVER, checkpoint_log_bytes=NEVER, checkpoint_age_ticks=NEVER, retry_ticks=1,
-            max_views=4, view_ttl_ticks=NEVER, first_view_id=1, cache_bytes=1 << 16,
-        )  # fmt: skip
-        self.table = self.machine.table
-
-    def apply(self, *entries):
-        results, run = WriteBuffer(), segment(self.machine.applied_index + 1, *entries)
-        while self.machine.applied_index < run.last_index:
-            self.machine.apply(run, self.machine.applied_index + 1, run.last_index, results)
-        return results.take()
-
-    def status(self, entry):
-        return struct.unpack_from("<H", self.apply(entry))[0]
-
-    def work_of(self, entry):
-        self.machine.end_iteration()
-        assert self.status(entry) == Status.OK
-        return self.table.work
-
-    def checkpoint(self):
-        self.machine.start_checkpoint()
-        self.finish_checkpoint()
-
-    def finish_checkpoint(self):
-        self.opened.run_one()
-        assert self.machine.checkpoint_error is None
-        while self.table.is_flushing:
-            self.machine.tick()
 
 
 @pytest.fixture
-def state(tmp_path):
-    with OpenStore(tmp_path, map_bytes=1 << 30) as opened:
-        yield Machine(opened)
-
-
-def write(opcode, key, argument=b"", **options):
-    return Step(opcode, encode_command(kind_of(opcode), key, argument, **options))
-
-
-def txn(compares=(), steps=(), *, strict=True, etcd_rules=False, db=0):
-    """Return an entry. Without `strict`, it is one that an earlier release has logged."""
-    body = bytearray(encode_command(Kind.ENTRY_TXN, b"", Transaction(compares, steps, (), etcd_rules).encode(), db=db))
-    body[2] |= CommandFlag.LARGE_RESULTS | (CommandFlag.STRICT if strict else 0)
-    return Kind.ENTRY_TXN, bytes(body)
-
-
-def lease(op, *, strict=True):
-    body = bytearray(encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(op, LEASE, 1000)))
-    body[2] |= CommandFlag.STRICT if strict else 0
-    return Kind.ENTRY_LEASE, bytes(body)
-
-
-def time(time_ms, limit=1000):
-    return Kind.ENTRY_TIME, struct.pack("<QI", time_ms, limit)
-
-
-def put_with(key, value, **options):
-    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, **options)
+def state(opened):
+    return Machine(opened)
 
 
 @contextmanager
@@ -117,7 +50,7 @@ def test_ranges_of_a_transaction_copy_no_values(state, is_stored, prefix, db):
     compares = [Compare(CompareTarget.VALUE_OF, Relation.NOT_EQUAL, b"a", b"x", b"b")] * 64
     compares += [Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"a", 1, b"b")] * 64
     steps = [scan(b"a", b"b", flags=ScanFlag.KEYS_ONLY | flag) for flag in (0, ScanFlag.REVERSE)]
-    entry = txn(compares, [*steps, write(Opcode.PUT, b"done")], strict=False, etcd_rules=True, db=db)
+    entry = txn(compares, [*steps, write(Opcode.PUT, b"done")], etcd_rules=True, db=db)
     with allocating_less_than(MIB // 2):
         assert state.status(entry) == Status.OK
     assert state.machine.revision == 6
@@ -145,41 +78,6 @@ def test_a_transaction_checks_the_keys_of_each_lease_once(state):
         return state.work_of((Kind.ENTRY_AS_USER, user + bytes([kind]) + body))
 
     assert work_of_attaching(100) < 2 * work_of_attaching(2)
-
-
-# -- limits of new transactions ----------------------------------------------------------------------------------------
-
-
-def test_the_compared_keys_are_limited(state):
-    state.apply(*(put(b"a%d" % number) for number in range(20_000)))
-    compare = Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"a", 1, b"b")
-    assert state.status(txn([compare] * 50)) == Status.OK
-    assert state.status(txn([compare] * 51)) == Status.TRANSACTION_TOO_LARGE
-    assert state.status(txn([compare] * 51, strict=False)) == Status.OK
-    assert state.table.read_txn(Transaction([compare] * 51, []).encode())[0] == Status.TRANSACTION_TOO_LARGE
-
-
-def test_the_compared_bytes_are_limited(state):
-    state.apply(*(put(b"a%d" % number, bytes(MIB)) for number in range(64)))
-    compare = Compare(CompareTarget.VALUE_OF, Relation.LESS, b"a", b"\1" * MIB, b"b")
-    assert state.status(txn([compare] * 32)) == Status.OK
-    assert state.status(txn([compare] * 33)) == Status.TRANSACTION_TOO_LARGE
-    assert state.status(txn([compare] * 33, strict=False)) == Status.OK
-
-
-@pytest.mark.parametrize("is_append", [True, False])
-def test_the_rewritten_bytes_are_limited(state, is_append):
-    keys = [b"%d" % number for number in range(17)]
-    state.apply(*(put(key, bytes(4 * MIB)) for key in keys))
-    if is_append:
-        steps = [write(Opcode.APPEND_VALUE, key, (5 * MIB).to_bytes(4, "little") + b"x") for key in keys]
-    else:
-        steps = [write(Opcode.PUT, key, flags=CommandFlag.KEEP_VALUE) for key in keys]
-    state_hash = state.machine.state_hash
-    assert state.status(txn([], steps)) == Status.TRANSACTION_TOO_LARGE
-    assert state.machine.state_hash == state_hash
-    assert state.status(txn([], steps[:16])) == Status.OK
-    assert state.status(txn([], steps, strict=False)) == Status.OK
 
 
 # -- previous values ---------------------------------------------------------------------------------------------------
@@ -252,8 +150,9 @@ def random_transaction(rng, keys):
 
 
 @pytest.mark.parametrize("seed", seeds(10, quick=3))
-def test_transactions_match_the_reference_across_all_layers(state, seed):
+def test_transactions_match_the_reference_across_all_layers(opened, seed):
     rng, reference = random.Random(seed), State()
+    state = Machine(opened, slice_work=rng.choice([1, 30_000, 1 << 30]))
     keys = [b"k%03d" % number + b"-" * (600 if number % 7 == 0 else 0) for number in range(300)]
     state.table.max_prev_bytes = rng.choice([0, 1, 100])
 
@@ -290,3 +189,14 @@ def test_a_keep_alive_expires_an_overdue_lease_unless_an_earlier_release_logged_
     assert state.machine.state_hash == reference.state_hash
     assert (state.machine.key_count, state.table.leases.count) == ((0, 0) if strict else (2, 1))
     assert state.table.expired_count == (3 if strict else 1)
+
+
+@pytest.mark.parametrize("limit", [0, 1000])
+def test_a_grace_period_postpones_only_the_overdue_leases(state, limit):
+    entries = [time(1), lease(LeaseOp.GRANT_WITH_ID), put_with(b"leased", b"", lease=LEASE)]
+    entries += [put_with(b"ttl", b"", lease=TTL_FLAG | 500), time(1000, limit, 50), time(3000, limit, 50)]
+    reference = State()
+    assert state.apply(*entries) == reference.apply(entries)
+    assert state.machine.state_hash == reference.state_hash
+    assert state.table.leases.describe_lease(LEASE) == (1000, 3050, [b"leased"])
+    assert (state.table.get(b"ttl") is None) == bool(limit)

@@ -53,9 +53,9 @@ def test_cold_keys_change_no_result(seed: int, is_cold: Callable[[bytes], bool])
 
 def test_the_keys_of_a_batch_are_fetched_together() -> None:
     machine = Harness(is_cold=lambda key: True)
-    machine.fill(b"a", b"b", b"c", b"d")
+    apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d")))
     machine.checkpoint()
-    machine.fill(b"z")
+    apply(machine, put(b"z"))
     machine.checkpoint()            # what the checkpoint before has written is in no memtable now
     _, fetches = apply(machine, put(b"z"), put(b"a"), put(b"b"), transaction([], [get(b"c")], []), put(b"d"))
     assert fetches == 2, "one for the keys of commands, one for that of the transaction"
@@ -111,10 +111,10 @@ def ending(key: bytes, lease_field: int) -> tuple[int, bytes]:
     return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"v", lease=lease_field)
 
 
-def fetched_for(machine: Harness, entry: tuple[int, bytes]) -> set[bytes | Span]:
-    """What the one fetch brings that an entry needs once everything is on the disk."""
+def fetched_for(machine: Harness, entry: tuple[int, bytes], fetches: int = 1) -> set[bytes | Span]:
+    """Return what an entry fetches once everything is on the disk."""
     machine.checkpoint()
-    assert apply(machine, entry)[1] == 1
+    assert apply(machine, entry)[1] == fetches
     return machine.store._fetched
 
 
@@ -139,8 +139,9 @@ def test_only_the_due_keys_that_one_entry_expires_are_fetched() -> None:
 def test_ranges_are_fetched() -> None:
     machine = Harness(is_cold=lambda key: True)
     apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d")))
-    assert (b"a", b"b") in {span[:2] for span in fetched_for(machine, delete_range(b"a", b"b"))}
+    # A deletion reads the headers to measure its range, and then the values.
+    assert (b"a", b"b") in {span[:2] for span in fetched_for(machine, delete_range(b"a", b"b"), 2)}
     there = Compare(CompareTarget.VERSION_OF, Relation.GREATER, b"b", 0, b"c")
     entry = transaction([there], [scan(b"c", b"d"), do(Opcode.DELETE_RANGE, b"d", b"e")])
-    assert {span[:2] for span in fetched_for(machine, entry)} == {(b"b", b"c"), (b"c", b"d"), (b"d", b"e")}
+    assert {span[:2] for span in fetched_for(machine, entry, 2)} == {(b"b", b"c"), (b"c", b"d"), (b"d", b"e")}
     assert machine.machine.key_count == 2

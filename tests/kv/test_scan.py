@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from fastkv._core.codes import MAX_BYTES_PER_ENTRY
 from fastkv.errors import CursorExpired
 from fastkv.kv.scan_views import MAX_TRACKED_SCANS, MAX_UNREAD_VIEWS, Cursor
 from fastkv.kv.state_machine import Page
@@ -44,13 +43,6 @@ def test_pages_add_up_to_the_full_range(harness: Harness, limit: int, reverse: b
     assert 1 <= pages[-1].count <= limit
     assert {page.revision for page in pages} == {8}
     assert len(harness.machine.scan_views) == 0  # a finished listing holds nothing
-
-
-def test_a_page_of_keys_reads_a_bounded_amount_of_values() -> None:
-    harness = Harness()
-    for key in LETTERS:
-        harness.apply(put(key, bytes(MAX_BYTES_PER_ENTRY // 4)))
-    assert [keys_of(page) for page in listing(harness, keys_only=True)] == [LETTERS[:4], LETTERS[4:]]
 
 
 @pytest.mark.parametrize("reverse", [False, True])

@@ -20,7 +20,7 @@ class Leader:
         self.membership = SimpleNamespace(version=DATABASE_MIN_VERSION - 1)
         self.auth = SimpleNamespace(version=1, document=b"")
         raft: Any = SimpleNamespace(membership=self.membership, propose=self._propose)
-        machine: Any = SimpleNamespace(table=SimpleNamespace(auth=self.auth))
+        machine: Any = SimpleNamespace(table=SimpleNamespace(auth=self.auth), is_pinned=False)
         guard: Any = SimpleNamespace(is_settled=True, proposed=lambda index: None)
         self.changes = AuthChanges(raft, machine, guard, timeout_ticks=TIMEOUT_TICKS)
         request = {"set": "role", "name": "cache", "write": [{"keys": "*", "db": 1}]}

@@ -9,7 +9,6 @@ import pytest
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv._core.redis.requests import CommandBatch
 from fastkv.kv.store import StoreFull
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY
@@ -61,39 +60,6 @@ def test_a_leader_sends_a_backlog_in_parts_and_continues_by_itself() -> None:
         assert bench.wakes > wakes or sent["node-2"] == ENTRIES // 2
         iterations += 1
     assert iterations > 2
-
-
-@pytest.mark.parametrize("first", ["read", "write"])
-def test_a_long_read_and_a_long_write_never_share_an_iteration(first: str) -> None:
-    bench = Bench(("node-1",), protocol_version=EFFECTS_MIN_VERSION)
-    bench.lead()
-    for _ in range(5):
-        bench.ticks(1)
-        bench.sync()
-    commands, log, statuses = bench.node.commands.ingress, bench.node.raft.log, []
-
-    def add(batch: CommandBatch, name: bytes) -> CommandBatch:
-        request_id = bench.sink.expect(lambda status, *_: statuses.append(status))
-        batch.add(bench.sink, request_id, [[name, b"for i = 1, 5e6 do end", b"0"]])
-        return batch
-
-    def progress() -> tuple[int, int]:
-        return len(statuses), log.last_index - before
-
-    before = log.last_index
-    add(commands.open_writes(), b"eval")
-    if first == "read":
-        commands.serve_stale(add(CommandBatch(), b"eval_ro"))
-    else:
-        add(commands.open_reads(), b"eval_ro")
-    bench.node.pump()
-    assert progress() == ((1, 0) if first == "read" else (0, 1))
-    bench.put(b"native")
-    bench.node.pump()
-    assert log.last_index - before == (0 if first == "read" else 2), "other writes do not overtake the waiting one"
-    for _ in range(10):
-        bench.sync()
-    assert statuses == [Status.OK, Status.OK]
 
 
 def with_large_values(count: int, **options: int) -> Bench:

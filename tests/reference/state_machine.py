@@ -110,7 +110,7 @@ class State:
         self.result_limit = OLD_RESULT_LIMIT
         """The result limit of the entry that is being applied."""
         self.is_strict = False
-        """Whether that entry has STRICT. The limits that it sets on a transaction are not modelled."""
+        """Whether that entry has STRICT."""
         self.path: list[bool] | None = None
         """Under etcd's rules, whether the comparisons hold in each transaction that is still to execute."""
 
@@ -141,7 +141,8 @@ class State:
             self.sessions.open(session_id, self.applied_index, limit)
             return Result(Status.OK, 0, session_id).encode()
         if kind == Kind.ENTRY_TIME:
-            self.expire(int.from_bytes(body[:8], "little"), int.from_bytes(body[8:], "little") or MAX_EXPIRED_PER_ENTRY)
+            most = int.from_bytes(body[8:12], "little") if body[8:] else MAX_EXPIRED_PER_ENTRY
+            self.expire(int.from_bytes(body[:8], "little"), most, int.from_bytes(body[12:], "little"))
         if kind == Kind.ENTRY_EFFECTS:
             return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
@@ -429,8 +430,11 @@ class State:
             if not lease.deadline:      # restored from etcd
                 self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
 
-    def expire(self, time_ms: int, most: int) -> None:
+    def expire(self, time_ms: int, most: int, grace_ms: int) -> None:
         self.set_time(time_ms)
+        for lease_id, lease in self.leases.items():
+            if grace_ms and lease.deadline <= self.time_ms:
+                self.leases[lease_id] = lease._replace(deadline=self.time_ms + grace_ms)
         before = len(self.events)
         due = [(lease.deadline, 0, lease_id, 0, b"") for lease_id, lease in self.leases.items()]
         due += [(r.lease - TTL_FLAG, 1, 0, db, key) for db, key, r in self.all_records() if r.lease >= TTL_FLAG]

@@ -10,13 +10,14 @@ from fastkv._core.redis.requests cimport CommandBatch
 @cython.final
 cdef class CommandIngress:
     cdef readonly Ingress ingress
-    cdef readonly Engine engine
+    cdef readonly Engine engine         # for the leader, whose requests may pause
+    cdef readonly Engine reader         # for requests that run on the event loop's own stack
     cdef CommandBatch writes            # the open batch for the leader
     cdef CommandBatch reads             # the open batch of `read_round`
     cdef object read_round
     cdef object read_time
     cdef object paused                  # the jobs that wait for a later slice, oldest first
-    cdef Py_ssize_t read_work           # of all reads; each pump subtracts one slice
+    cdef Py_ssize_t read_limit          # the table's `work` up to which reads continue in this iteration
     cdef public bint wakes              # whether a request for the leader wakes the node
 
     # Return the open batch to which to add a request, or None if requests are refused; `refusal` then has the Status.

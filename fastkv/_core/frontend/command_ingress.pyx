@@ -7,23 +7,25 @@ requests join the next read round, and this node then executes them on its own s
 cimport cython
 from libc.stdint cimport uint16_t, uint64_t
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Sink, Waiter
-from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, skip_position, start_position
+from fastkv._core.redis.engine cimport Engine, MAX_FETCHES, Position, SLICE_BYTES, skip_position, start_position
 from fastkv._core.redis.requests cimport CommandBatch, RECORD_CLIENT, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
+from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memtable cimport PREFETCH_BATCH
 
 from collections import deque
 
 from fastkv._core.redis.errors import KeyExpired
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     MAX_EXPIRY_WAIT_MS = 5000
-    MAX_OWED_SLICES = 5
+    READ_SHARE = 3                  # reads get this fraction of a slice, whatever other work has used
 
 
 @cython.final
@@ -32,6 +34,7 @@ cdef class CommandIngress:
 
     def __init__(self, Ingress ingress not None, Engine engine not None, read_time):
         self.ingress, self.engine, self.read_time = ingress, engine, read_time
+        self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
         self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
 
     cpdef int refusal(self, bint writes) noexcept:
@@ -77,25 +80,18 @@ cdef class CommandIngress:
         self.ingress.wake()         # so that the node flushes the replies
 
     def resume_reads(self):
-        """Start the slice that all reads share until the next pump, and give the paused jobs their turns."""
-        # A long request also uses up the next slices, so that timers run and heartbeats go out before another one.
-        self.read_work = max(0, min(self.read_work, MAX_OWED_SLICES * SLICE_WORK) - SLICE_WORK)
+        """Give the paused jobs their turns. Call it once in each pump."""
+        cdef Keyspace table = self.ingress.table
+        self.read_limit = table.work + table.slice_work // READ_SHARE
         if self.ingress.refuse_reads:
             self.fail_paused_reads(self.ingress.refuse_reads)
+        if table.is_applying:
+            return
         for _ in range(len(self.paused)):
-            if self.read_work < SLICE_WORK:
+            if table.work < self.read_limit:
                 self.paused.popleft().serve()
         if self.paused:
             self.ingress.wake()
-
-    @property
-    def has_served_long_read(self):
-        """Whether a long read has just run, so that heartbeats are due before the leader executes anything."""
-        return self.read_work >= 2 * SLICE_WORK
-
-    def pause_reads(self):
-        """Use up the slice of this pump, after a long write."""
-        self.read_work = max(self.read_work, SLICE_WORK)
 
     def fail_paused_reads(self, uint16_t status):
         """Fail the jobs that wait for a later slice."""
@@ -115,76 +111,114 @@ cdef class CommandIngress:
 
 @cython.final
 cdef class ReadJob:
-    """A closed batch of reads, or the rest of one client's pipeline in it, which waits for an expired key's deletion.
+    """A closed batch of reads, or the rest of one client's pipeline in it, which has to wait.
 
-    A job that takes long continues in a later pump, after the others. A later state serves it equally well.
+    A job with many requests continues in a later pump, after the others. A later state serves it equally well. A single
+    long request starts again on a frozen state.
     """
 
     cdef CommandIngress owner
     cdef CommandBatch batch
     cdef Position position
     cdef bint stale
-    cdef uint64_t waits_until_ms        # for a postponed pipeline; otherwise 0
-    cdef Py_ssize_t stop                # the index after that pipeline
+    cdef Py_ssize_t stop                # the index after a single pipeline; otherwise 0
+    cdef uint64_t waits_until_ms        # for the deletion of an expired key, or 0
+    cdef uint64_t long_read_ms          # the time at which a long request evaluates deadlines, or 0
 
     def __init__(self, CommandIngress owner, CommandBatch batch, bint stale):
         self.owner, self.batch, self.stale = owner, batch, stale
 
     def serve(self):
         """Execute the remaining requests, and deliver their replies."""
-        cdef Engine engine = self.owner.engine
-        cdef Ingress ingress = self.owner.ingress
-        cdef OnExpired on_expired = HIDE_EXPIRED
+        cdef Engine engine = self.owner.reader
+        cdef Keyspace table = engine.workspace.table
         cdef Py_ssize_t nbytes = 0
+        cdef ReadJob later
         if self.position.cursor.at == NULL:
             start_position(&self.position, self.batch.requests.data, self.batch.requests.length)
         now_ms, can_expire = self.owner.read_time()
         if 0 < self.waits_until_ms < now_ms:
             return self.fail(Status.TIMEOUT)
-        if not self.stale:
-            on_expired = WAIT_FOR_EXPIRY if can_expire else SHOW_EXPIRED
-        engine.workspace.reset(now_ms, on_expired)
+        engine.workspace.reset(now_ms, self.on_expired(can_expire))
         self.batch.waiters.update_clock()
         try:
             while cursor_left(&self.position.cursor):
-                if self.owner.read_work + engine.workspace.work >= SLICE_WORK or nbytes >= SLICE_BYTES:
+                if table.work >= self.owner.read_limit or nbytes >= SLICE_BYTES or table.is_applying:
                     self.owner.paused.append(self)
-                    return ingress.request_wake()
+                    return self.owner.ingress.request_wake()
                 if not self.position.index % PREFETCH_BATCH:
                     engine.read_ahead(self.position, PREFETCH_BATCH, False)
-                engine.reply.length = 0
+                engine.reply.length, table.may_restart = 0, True
                 try:
                     engine.execute(&self.position)
                 except KeyExpired:
-                    self.postpone_next(now_ms)
+                    self.split_off().wait_for_expiry(now_ms)
                     continue
+                except TooLong:
+                    later = self.split_off()
+                    later.long_read_ms = later.long_read_ms or now_ms
+                    table.read_later(later.execute_long, later.finish_long, later.fail)
+                    continue
+                finally:
+                    table.may_restart = False
+                    engine.workspace.charge()
                 nbytes += engine.reply.length
                 deliver_reply(self.batch.waiters, self.position.index - 1, engine.reply.data)
         except WouldBlock as cold:
-            ingress.table.defer(cold.args[0], self.serve, self.fail)
+            table.defer(cold.args[0], self.serve, self.fail)
         finally:
-            self.owner.read_work += engine.workspace.work
             engine.reply.clear()
 
-    cdef int postpone_next(self, uint64_t now_ms) except -1:
-        """Leave the next request to a job of its own in the next round, so that it delays no other client.
+    cdef OnExpired on_expired(self, bint can_expire) noexcept:
+        return HIDE_EXPIRED if self.stale else WAIT_FOR_EXPIRY if can_expire else SHOW_EXPIRED
+
+    cdef ReadJob split_off(self):
+        """Leave the next request to a job of its own, so that it delays no other client.
 
         The rest of its pipeline goes with it, or those reads could return an older state than this one.
         """
-        cdef ReadJob later = ReadJob(self.owner, self.batch, False)
-        later.position, later.waits_until_ms = self.position, self.waits_until_ms or now_ms + MAX_EXPIRY_WAIT_MS
+        cdef ReadJob later = ReadJob(self.owner, self.batch, self.stale)
+        later.position, later.waits_until_ms, later.long_read_ms = self.position, self.waits_until_ms, self.long_read_ms
         skip_position(&self.position)
         while cursor_left(&self.position.cursor) and self.position.cursor.at[0] != RECORD_CLIENT:
             skip_position(&self.position)
         later.position.cursor.end, later.stop = self.position.cursor.at, self.position.index
-        self.owner.ingress.add_read_task(later.serve, later.fail)
+        return later
+
+    cdef int wait_for_expiry(self, uint64_t now_ms) except -1:
+        self.waits_until_ms = self.waits_until_ms or now_ms + MAX_EXPIRY_WAIT_MS
+        self.owner.ingress.add_read_task(self.serve, self.fail)
         return 0
+
+    def execute_long(self, Keyspace frozen not None):
+        """Execute the next request, and return its reply; None if it has met an expired key.
+
+        Each attempt uses the time of the first, so that the log catches up with it.
+        """
+        cdef Engine engine = self.owner.engine.copy_for(frozen)
+        engine.workspace.reset(self.long_read_ms, self.on_expired(self.owner.read_time()[1]))
+        self.position.fetches = MAX_FETCHES
+        try:
+            engine.execute(&self.position)
+        except KeyExpired:
+            return None
+        return engine.reply
+
+    def finish_long(self, WriteBuffer reply):
+        """Deliver the result of `execute_long`, and continue with the pipeline."""
+        if reply is None:
+            self.wait_for_expiry(self.owner.read_time()[0])
+            return
+        self.batch.waiters.update_clock()
+        deliver_reply(self.batch.waiters, self.position.index - 1, reply.data)
+        self.waits_until_ms = self.long_read_ms = 0
+        self.serve()
 
     def fail(self, uint16_t status):
         """Fail the remaining requests."""
         cdef Waiter* waiter
         cdef Py_ssize_t index
-        if not self.waits_until_ms:
+        if not self.stop:
             self.batch.waiters.fail(status, self.position.index)
         for index in range(self.position.index, self.stop):
             waiter = &self.batch.waiters.items[index]

@@ -23,7 +23,7 @@ cdef class Ingress:
     cdef readonly Table table
     cdef readonly object on_wake
     cdef WriteBatch writes
-    cdef WriteBatch deferred                # writes that need a newer protocol version than the cluster's
+    cdef WriteBatch deferred                # writes that need a newer protocol version, and separated keep-alives
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint awake
@@ -38,6 +38,7 @@ cdef class Ingress:
     cdef public uint16_t refuse_writes      # Status with which every write is rejected; OK to accept writes
     cdef public Py_ssize_t growth_limit_bytes   # writes that add data join only a smaller batch; 0 if the disk is full
     cdef public uint16_t refuse_reads       # like `refuse_writes`, for reads of any consistency
+    cdef public bint separates_keep_alives  # from other writes, which may wait for a long request
     cdef public uint64_t applied_index      # reported with a stale read
     cdef public uint32_t age_ms             # age of that state at age_measured_ns, or AGE_UNKNOWN
     cdef public int64_t age_measured_ns

@@ -18,6 +18,7 @@ class Ingress:
     refuse_writes: int
     growth_limit_bytes: int
     refuse_reads: int
+    separates_keep_alives: bool
     applied_index: int
     age_ms: int
     age_measured_ns: int

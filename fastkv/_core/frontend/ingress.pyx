@@ -24,7 +24,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
-from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, required_version
+from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, is_keep_alive, required_version
 from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.frontend.acl cimport Denial
@@ -147,6 +147,8 @@ cdef class Ingress:
         if needs.space and self.writes.entries.buffer.length >= self.growth_limit_bytes:
             return refuse_growth(self, sink, request_id, operation.opcode)
         batch = self.batch_for_version(needs.version)
+        if self.separates_keep_alives and is_keep_alive(operation, &command):
+            batch = self.deferred
         if needs.lease and sink.grants is not None and self.protocol_version >= LEASE_OWNER_MIN_VERSION:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
         else:

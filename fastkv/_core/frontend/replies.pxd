@@ -59,3 +59,7 @@ cdef class Waiters:
     cdef bytes error_message(self, Py_ssize_t index, uint16_t status)
     # Read the clock before a batch of replies is written.
     cdef void update_clock(self) noexcept
+
+
+# Return the message for the payload of a failed command; empty unless it names an exceeded limit.
+cdef bytes describe_refusal(const uint8_t* payload, Py_ssize_t nbytes)

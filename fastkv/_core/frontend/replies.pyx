@@ -17,7 +17,7 @@ from fastkv._core.codes cimport (
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.denials cimport entry_denied
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
-from fastkv._core.state.transaction cimport MAX_KEYS_COMPARED_PER_TXN, MAX_MIB_READ_PER_TXN, MAX_MIB_REWRITTEN_PER_TXN
+from fastkv._core.limits cimport Limit, REFUSAL_BYTES, refusal
 
 
 cdef enum:
@@ -214,7 +214,8 @@ cdef class Waiters:
             waiter = &self.items[start + i]
             status = load_u16(result)
             if status > Status.PRECONDITION_FAILED:
-                text = self.error_message(start + i, status)
+                text = describe_refusal(result + RESULT_BYTES, load_u32(result + 4))
+                text = text or self.error_message(start + i, status)
                 (<Sink>waiter.sink).write_reply(
                     waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                     NULL, 0, <const uint8_t*><char*>text, len(text))
@@ -237,6 +238,12 @@ cdef class Waiters:
                 NULL, 0, <const uint8_t*><char*>text, len(text))
 
 
+cdef bytes describe_refusal(const uint8_t* payload, Py_ssize_t nbytes):
+    if nbytes != REFUSAL_BYTES or not load_u64(payload):
+        return b""
+    return refusal(<Limit>load_u64(payload), load_u64(payload + 8), load_u64(payload + 16))
+
+
 cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
     """Count consecutive encoded results (see `state/result.pxd`). Raises ValueError if the last is truncated."""
     cdef Py_ssize_t at = 0, count = 0
@@ -249,14 +256,12 @@ cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
 
 
 cdef bytes TOO_MANY_KEYS_MESSAGE = (
-    b"too many keys: a range or lease is limited to %d keys, and a deleted range to %d MiB; nothing was changed,"
-    b" split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
+    b"too many keys: until all nodes of the cluster are upgraded, a range or lease is limited to %d keys, and a deleted"
+    b" range to %d MiB; nothing was changed, split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
-    b"transaction too large: the limits are %d comparisons and steps, %d nesting levels, %d MiB of results,"
-    b" %d keys in compared ranges, %d MiB of stored values that are compared, overwritten or deleted, and %d MiB that"
-    b" are appended to or kept; nothing was changed, split it"
-    % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20, MAX_KEYS_COMPARED_PER_TXN, MAX_MIB_READ_PER_TXN,
-       MAX_MIB_REWRITTEN_PER_TXN))
+    b"transaction too large: the limits are %d comparisons and steps, %d nesting levels and, until all nodes of the"
+    b" cluster are upgraded, %d MiB of results; nothing was changed, split it"
+    % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20))
 
 
 # The default message for each error status. Validation errors are included, so that all protocols use the same text.

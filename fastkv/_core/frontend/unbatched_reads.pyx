@@ -9,12 +9,14 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.codes cimport Opcode, Status
 from fastkv._core.cursor cimport store_u64
-from fastkv._core.frontend.replies cimport Sink
+from fastkv._core.frontend.replies cimport Sink, describe_refusal
 from fastkv._core.state.apply cimport Table
+from fastkv._core.state.keyspace cimport Keyspace
 
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_key
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store_lookup import TooLong, WouldBlock
+from fastkv._core.state.transaction import read_txn
 
 
 cdef class UnbatchedRead:
@@ -30,13 +32,10 @@ cdef class UnbatchedRead:
 
     def serve(self, bint blocking=False):
         """Reply from the current state. Unless `blocking`, retry after fetching a record that is on disk."""
-        cdef uint8_t[8] head
-        cdef bytes payload
-        cdef uint16_t status
         if getattr(self.sink, "congested", False):      # only connections have this attribute
             self.fail(Status.OVERLOADED)
             return
-        if self.table.needs_pause:
+        if self.table.needs_pause or self.table.is_applying:
             self.table.defer(None, partial(self.serve, blocking), self.fail)
             return
         self.table.blocking = blocking
@@ -44,24 +43,39 @@ cdef class UnbatchedRead:
             if self.opcode == Opcode.GET:
                 status, payload = self.table.get_as_of(internal_key(self.db, self.body), self.revision)
             else:
-                status, payload = self.table.read_txn(self.body, blocking, self.db)
+                status, payload = read_txn(self.table, self.body, blocking, self.db, may_restart=True)
         except WouldBlock as cold:
             self.table.defer(cold.args[0], partial(self.serve, True), self.fail)
             return
+        except TooLong:
+            self.table.read_later(self.execute_long, self.reply, self.fail)
+            return
         finally:
             self.table.blocking = True
-        store_u64(head, self.table.history.oldest_readable if status == Status.COMPACTED else self.table.revision)
+        self.reply(
+            (self.table.history.oldest_readable if status == Status.COMPACTED else self.table.revision, status, payload)
+        )
+
+    def execute_long(self, Keyspace frozen not None):
+        """Execute the transaction, and return the argument for `reply`."""
+        return frozen.revision, *read_txn(frozen, self.body, True, self.db)
+
+    def reply(self, tuple result not None):
+        """Reply with (revision, status, payload)."""
+        cdef uint8_t[8] head
+        cdef uint16_t status = result[1]
+        cdef bytes payload = result[2]
+        store_u64(head, result[0])
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.write_reply(
                 self.request_id, self.opcode, status, 0, self.received_us, head, 0 if self.opcode == Opcode.GET else 8,
-                <const uint8_t*><char*>payload, len(payload))
+                payload, len(payload))
         elif status == Status.COMPACTED or status == Status.FUTURE_REVISION:
             self.sink.write_reply(self.request_id, self.opcode, status, 0, self.received_us, head, 8, NULL, 0)
         else:
-            self.fail(status)
+            self.fail(status, describe_refusal(payload, len(payload)))
 
-    def fail(self, uint16_t status):
+    def fail(self, uint16_t status, bytes text not None=b""):
         """Reply with an error."""
-        cdef bytes text = status_message(status)
-        self.sink.write_reply(
-            self.request_id, self.opcode, status, 0, self.received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+        text = text or status_message(status)
+        self.sink.write_reply(self.request_id, self.opcode, status, 0, self.received_us, NULL, 0, text, len(text))

@@ -13,7 +13,7 @@ cdef enum:
 # Return the flags that a node adds to a client's command, to select the newest rules for applying it.
 cdef inline uint8_t node_flags(uint8_t kind) noexcept nogil:
     if kind == Kind.ENTRY_TXN:
-        return <int>CommandFlag.LARGE_RESULTS | <int>CommandFlag.STRICT
+        return <int>CommandFlag.LARGE_RESULTS
     return <int>CommandFlag.STRICT if kind == Kind.ENTRY_LEASE else 0
 
 

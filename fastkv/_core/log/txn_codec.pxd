@@ -80,3 +80,4 @@ cdef int check_request(
 # Write this node's value limit into the appends of an entry that ends at `end`, so that all nodes apply it identically.
 cdef void complete_command(
     const Operation* operation, const Command* command, uint8_t* end, size_t value_limit) noexcept nogil
+cdef bint is_keep_alive(const Operation* operation, const Command* command) noexcept nogil

@@ -420,25 +420,49 @@ cdef void complete_command(
                 complete_command(operation, &nested, <uint8_t*>step.body + step.nbytes, value_limit)
 
 
-def may_add_data(EntryBatch batch not None):
-    """Return whether any entry of a batch of clients' writes may add data."""
+cdef bint is_keep_alive(const Operation* operation, const Command* command) noexcept nogil:
+    return operation.argument == Argument.LEASE_REQUEST and command.value[0] == LeaseOp.KEEP_ALIVE
+
+
+cdef const Operation* read_entry(EntryBatch batch, Py_ssize_t index, Command* command) except? NULL:
+    """Parse an entry, and return its operation; NULL unless it is a client's command."""
     cdef const Operation* operation
     cdef const uint8_t* at
     cdef const uint8_t* body
-    cdef Py_ssize_t i, nbytes
-    cdef Command command
-    cdef Requirements needs
+    cdef Py_ssize_t nbytes
     cdef User user
     cdef int kind
     batch.index_entries()
+    at = <const uint8_t*>batch.data + batch.offsets[index]
+    kind, body, nbytes = at[4], at + ENTRY_HEADER_BYTES, load_u32(at)
+    if kind == Kind.ENTRY_AS_USER:
+        kind = unwrap(&body, &nbytes, &user)
+    operation = operation_by_kind(kind) if kind >= 0 else NULL
+    if operation == NULL or parse_command(operation, body, nbytes, UINT32_MAX, command) != Status.OK:
+        return NULL
+    return operation
+
+
+def may_add_data(EntryBatch batch not None):
+    """Return whether any entry of a batch of clients' writes may add data."""
+    cdef const Operation* operation
+    cdef Command command
+    cdef Requirements needs
     for i in range(batch.count):
-        at = <const uint8_t*>batch.data + batch.offsets[i]
-        kind, body, nbytes = at[4], at + ENTRY_HEADER_BYTES, load_u32(at)
-        if kind == Kind.ENTRY_AS_USER:
-            kind = unwrap(&body, &nbytes, &user)
-        operation = operation_by_kind(kind) if kind >= 0 else NULL
-        if operation != NULL and parse_command(operation, body, nbytes, UINT32_MAX, &command) == Status.OK:
+        operation = read_entry(batch, i, &command)
+        if operation != NULL:
             check_command(operation, &command, UINT32_MAX, &needs)
             if needs.space:
                 return True
     return False
+
+
+def has_only_keep_alives(EntryBatch batch not None):
+    """Return whether a batch of clients' writes only renews leases."""
+    cdef const Operation* operation
+    cdef Command command
+    for i in range(batch.count):
+        operation = read_entry(batch, i, &command)
+        if operation == NULL or not is_keep_alive(operation, &command):
+            return False
+    return True

@@ -36,6 +36,14 @@ cdef class Command:
         return count == self.arity if self.arity >= 0 else count >= -self.arity
 
 
+# What the engines of one node have in common.
+@cython.final
+cdef class Shared:
+    cdef object scripts             # the script cache
+    cdef object count_subscribers   # returns how many subscribers a channel has on this node
+    cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
+
+
 @cython.final
 cdef class Context:
     cdef Workspace workspace
@@ -48,9 +56,8 @@ cdef class Context:
     cdef bint has_collections       # the cluster's protocol version allows collections
     cdef bint may_block             # False in a transaction or script, where blocking commands return immediately
     cdef int access                 # the KeyAccess that `get` and `inspect` require; from the command's traits
-    cdef object scripts             # the node's script cache and interpreter
-    cdef object count_subscribers   # returns how many subscribers a channel has on this node
-    cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
+    cdef Shared shared
+    cdef bint in_script             # the current command comes from a script
     cdef uint64_t random_state
     cdef tuple blocked              # set by `block`: (internal keys, KeyType, timeout in ms, arguments)
 

@@ -23,3 +23,6 @@ class Command:
 
 @final
 class Context: ...
+
+@final
+class Shared: ...

@@ -3,16 +3,20 @@
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
-from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport ESCAPE, KeyBuffer, key_bytes, to_internal
+from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.workspace cimport Value, new_value
 
 import struct
 
-from fastkv._core.redis.errors import WRONG_TYPE, Abort, ReplyError
+from fastkv._core.redis.errors import WRONG_TYPE, Abort, ReplyError, over_limit
 from fastkv._core.state.store_lookup import WouldBlock
+
+cdef enum:
+    MAX_QUEUED_KEYS = 25_000        # that one command fetches together
 
 DENIAL = struct.Struct("<BB?H")
 """The start of an encoded denial: missing access, database, whether it is a range, key length. The key and the range's
@@ -23,6 +27,11 @@ end follow. The client's node turns it into a message, because only that node kn
 @cython.final
 cdef class Command:
     """A command's descriptor. See `command_table.register`."""
+
+
+@cython.final
+cdef class Shared:
+    """What the engines of one node have in common."""
 
 
 cdef inline bytes internal(uint8_t db, bytes key):
@@ -49,7 +58,7 @@ cdef int queue_cold_keys(Context c, Command command, list arguments) except -1:
     first, last, step = command.key_spec
     if last >= 0:
         return 0
-    for key in arguments[first:len(arguments) + last + 1:step][:MAX_KEYS_PER_ENTRY]:
+    for key in arguments[first:len(arguments) + last + 1:step][:MAX_QUEUED_KEYS]:
         if 0 < len(key) <= MAX_KEY_BYTES:
             key = internal(c.db, key)
             c.workspace.table.queue_if_cold(key, len(key))
@@ -120,7 +129,7 @@ cdef class Context:
 
     cdef int check_length(self, Py_ssize_t nbytes) except -1:
         if nbytes > self.value_limit_bytes:
-            raise Abort(b"ERR string exceeds maximum allowed size (proto-max-bulk-len)", Status.VALUE_TOO_LARGE)
+            raise over_limit(Limit.VALUE_SIZE, nbytes, self.value_limit_bytes, Status.VALUE_TOO_LARGE)
         return 0
 
     # -- commands ------------------------------------------------------------------------------------------------------

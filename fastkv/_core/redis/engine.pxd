@@ -12,8 +12,8 @@ from fastkv._core.redis.workspace cimport Workspace
 
 
 cdef enum:
-    SLICE_WORK = 40_000             # about 4 ms; then the event loop runs before the next request
-    SLICE_BYTES = 4 << 20           # the same for the size of the changes and replies
+    SLICE_BYTES = 4 << 20           # of changes and replies; then the event loop runs before the next request
+    MAX_FETCHES = 8                 # after this many, a request pauses for the disk instead of starting again
 
 
 # A position in a batch of requests. It borrows the batch's bytes.
@@ -30,7 +30,6 @@ cdef class Engine:
     cdef Context context
     cdef Workspace workspace
     cdef Reply reply
-    cdef readonly object scripts
     cdef readonly object kept_pops
     cdef readonly GrowthLimiter limiter
     cdef bint is_internal           # the current request comes from a node, not from a client
@@ -38,7 +37,7 @@ cdef class Engine:
     cdef dict known_grants
 
     # Execute the request at `position`, append its reply to `reply`, and advance. Return False instead if the command
-    # has blocked. Raises WouldBlock or KeyExpired after rolling the request back.
+    # has blocked. Raises WouldBlock, TooLong or KeyExpired after rolling the request back.
     cdef bint execute(self, Position* position) except -1
     cdef int set_client(self, const Client* client) except -1
     cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF

@@ -8,9 +8,10 @@ from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32
 from fastkv._core.frontend.acl cimport decode_grants
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.redis.collection cimport root_page_key
 from fastkv._core.redis.command_table cimport find_command
-from fastkv._core.redis.context cimport Command, Context
+from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.plain_strings cimport index_plain_writes, run_plain
 from fastkv._core.redis.reply cimport Reply
@@ -31,14 +32,11 @@ from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.errors import Abort, KeyExpired
 from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
 from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store_lookup import TooLong, WouldBlock
 
 log = logging.getLogger(__name__)
 
-MAX_REPLY_BYTES = 64 << 20
-
 cdef enum:
-    MAX_FETCHES = 8                 # after this many, a request reads from the disk on the event loop
     MAX_KNOWN_GRANTS = 1024
     WATCH_HEADER_BYTES = 9
 
@@ -60,35 +58,49 @@ cdef int skip_position(Position* position) except -1:
 
 @cython.final
 cdef class Engine:
-    """The engine of one node.
+    """Executes one request at a time. While one has paused, others need a copy of the engine.
 
-    A request may write and return `write_limit_bytes` together. Once the replies to consecutive requests of a client
-    exceed `client_limit_bytes`, the rest are refused. `seed` starts the sequence of random numbers.
+    Once the replies to consecutive requests of a client exceed `client_limit_bytes`, the rest are refused. `seed`
+    starts the sequence of random numbers.
     """
 
     def __init__(
-        self, Keyspace table not None, *, Py_ssize_t value_limit_bytes, Py_ssize_t write_limit_bytes,
-        Py_ssize_t client_limit_bytes, int databases, uint64_t seed,
+        self, Keyspace table not None, *, Py_ssize_t value_limit_bytes, Py_ssize_t client_limit_bytes, int databases,
+        uint64_t seed,
     ):
-        self.workspace, self.reply = Workspace(table, write_limit_bytes), Reply(MAX_REPLY_BYTES)
-        self.scripts, self.known_grants, self.client_limit_bytes = Scripts(), {}, client_limit_bytes
+        self.workspace, self.reply = Workspace(table), Reply()
+        self.known_grants, self.client_limit_bytes = {}, client_limit_bytes
         self.context, self.kept_pops = Context.__new__(Context), KeptPops(table)
-        self.context.workspace, self.context.reply, self.context.scripts = self.workspace, self.reply, self.scripts
+        self.context.workspace, self.context.reply, self.context.shared = self.workspace, self.reply, Shared()
         self.context.value_limit_bytes, self.context.databases = value_limit_bytes, databases
-        self.context.random_state, self.limiter = seed, GrowthLimiter(self.workspace)
+        self.context.shared.scripts, self.context.random_state = Scripts(), seed
+        self.limiter = GrowthLimiter(self.workspace)
+
+    def copy_for(self, Keyspace keys not None):
+        """Return an engine for `keys` that has this one's settings, and shares its scripts."""
+        cdef Engine copy = Engine(
+            keys, value_limit_bytes=self.context.value_limit_bytes, client_limit_bytes=self.client_limit_bytes,
+            databases=self.context.databases, seed=self.context.random())
+        copy.context.shared = self.context.shared
+        return copy
+
+    @property
+    def scripts(self):
+        """The script cache."""
+        return self.context.shared.scripts
 
     @property
     def count_subscribers(self):
         """The function that returns how many subscribers a channel has on this node, or None."""
-        return self.context.count_subscribers
+        return self.context.shared.count_subscribers
 
     @count_subscribers.setter
     def count_subscribers(self, function):
-        self.context.count_subscribers = function
+        self.context.shared.count_subscribers = function
 
     def set_clock(self, clock):
         """Set the function that returns the cluster time in microseconds, for TIME."""
-        self.context.clock = clock
+        self.context.shared.clock = clock
 
     cdef bint execute(self, Position* position) except -1:
         cdef Position after = position[0]
@@ -108,7 +120,7 @@ cdef class Engine:
             table.blocking = position.fetches >= MAX_FETCHES
             try:
                 status = self.run_request(&after.cursor, kind)
-            except (WouldBlock, KeyExpired) as cause:
+            except BaseException as cause:      # those that `run_request` passes on, or a fiber's Cancelled
                 self.workspace.rollback_request()
                 self.reply.length = start
                 if isinstance(cause, WouldBlock):
@@ -150,7 +162,8 @@ cdef class Engine:
         self.workspace.begin_request()
         self.is_internal = False
         self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
-        reply.limit_bytes = MAX_REPLY_BYTES if self.context.read_only else self.workspace.limit_bytes
+        reply.limit = Limit.REPLY_SIZE if self.context.read_only else Limit.ENTRY_SIZE
+        reply.limit_bytes = allowed(&self.workspace.limits, reply.limit)
         try:
             if kind == RECORD_COMMAND and run_plain(self.context, self.limiter, cursor):
                 return Status.OK
@@ -174,7 +187,7 @@ cdef class Engine:
                 self.limiter.admit_request(self.is_internal)
             self.workspace.finish_request(reply.length - start)
             return status
-        except (WouldBlock, KeyExpired):
+        except (WouldBlock, TooLong, KeyExpired):
             raise
         except Abort as abort:
             status, text = abort.status, abort.text

@@ -1,6 +1,7 @@
 """The exceptions that end a Redis command."""
 
 from fastkv._core.codes import Status
+from fastkv._core.limits import refusal
 
 SYNTAX = b"ERR syntax error"
 NOT_AN_INTEGER = b"ERR value is not an integer or out of range"
@@ -26,6 +27,11 @@ class Abort(Exception):
     def __init__(self, bytes text not None, status=Status.TRANSACTION_TOO_LARGE):
         Exception.__init__(self, text)
         self.text, self.status = text, status
+
+
+def over_limit(limit, measured, maximum, status=Status.TRANSACTION_TOO_LARGE):
+    """Return the Abort for a request that has exceeded a `Limit`."""
+    return Abort(b"ERR " + refusal(limit, measured, maximum), status)
 
 
 class KeyExpired(Exception):

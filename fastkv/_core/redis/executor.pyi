@@ -23,7 +23,7 @@ class Job:
 class Executor:
     queued_bytes: int
     blocked_count: int
-    ran_long: bool
+    running: Job | None
     dropped: list[Job]
     def __init__(self, engine: Engine, slice_bytes: int = ...) -> None: ...
     @property

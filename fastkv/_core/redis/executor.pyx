@@ -11,7 +11,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport KeyType, Kind
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, store_u32, store_u64
 from fastkv._core.log.entry cimport BatchBuilder
-from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, SLICE_WORK, skip_position, start_position
+from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, skip_position, start_position
 from fastkv._core.redis.eviction cimport Evictor
 from fastkv._core.redis.garbage cimport GarbageCollector
 from fastkv._core.redis.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
@@ -22,6 +22,9 @@ from fastkv._core.state.memtable cimport PREFETCH_BATCH
 from collections import deque
 
 from fastkv._core.state.store_lookup import WouldBlock
+
+cdef enum:
+    ENTRY_WORK = 40_000             # about 4 ms; no further request joins an entry after this much
 
 
 @cython.final
@@ -73,7 +76,7 @@ cdef class Executor:
     cdef Py_ssize_t slice_bytes
     cdef readonly Py_ssize_t queued_bytes
     cdef readonly Py_ssize_t blocked_count
-    cdef readonly bint ran_long     # whether the last `run` took much more than a slice
+    cdef readonly Job running       # the job whose request has paused, or None; it must not be ended
     cdef readonly list dropped      # cancelled jobs that would have blocked; the owner empties it
 
     def __init__(self, Engine engine not None, Py_ssize_t slice_bytes=SLICE_BYTES):
@@ -96,7 +99,7 @@ cdef class Executor:
         """Remove and return the queued and blocked jobs for which `predicate` is true."""
         cdef Job job
         blocked = {job: None for jobs in self.workspace.awaited.values() for job in jobs}
-        removed = [job for job in (*blocked, *self.queue) if predicate(job)]
+        removed = [job for job in (*blocked, *self.queue) if job is not self.running and predicate(job)]
         for job in removed:
             if job.keys is None:
                 self.queued_bytes -= len(job.data)
@@ -123,13 +126,15 @@ cdef class Executor:
     def run(self, uint64_t now_ms):
         """Execute jobs for a few milliseconds, evict keys and collect garbage. Return a batch with the entry, or None.
 
-        If a record is only on disk, the table's `fetch_queue` is not empty afterwards. Fetch it before the next call.
+        In a fiber, a long request pauses. If a record is only on disk, the table's `fetch_queue` is not empty
+        afterwards. Fetch it before the next call.
         """
         cdef BatchBuilder builder = BatchBuilder()
         cdef WriteBuffer effects, outcomes = self.engine.reply
         cdef Job job
         cdef bint is_behind = self.collector.is_behind()
         self.workspace.reset(now_ms, DELETE_EXPIRED)
+        self.workspace.begin_request()
         self.engine.limiter.begin_entry()
         self.engine.context.has_collections = True
         outcomes.clear()
@@ -142,24 +147,24 @@ cdef class Executor:
                 if job.finished or job.keys is not None:
                     self.queued_bytes -= len((<Job>self.queue.popleft()).data)
                 self.serve_woken()
-            self.evictor.evict(SLICE_WORK, self.slice_bytes // 2)
+            self.evictor.evict(ENTRY_WORK, self.slice_bytes // 2)
             self.collector.collect(self.slice_bytes // 2)
         except WouldBlock as cold:
             self.workspace.table.fetch_queue.append(cold.args[0])
             self.collector.note_writes()
-        self.ran_long = self.workspace.work >= 2 * SLICE_WORK
         effects = self.workspace.finish_entry()
         if effects.length == EFFECTS_HEADER_BYTES and not outcomes.length:
             return None
         effects.put(outcomes.data, outcomes.length)
+        outcomes.clear()
+        self.workspace.changes.clear()      # before the next copy, because a large request takes much memory
         builder.add(Kind.ENTRY_EFFECTS, effects.data, effects.length)
         self.workspace.reset(now_ms, DELETE_EXPIRED)
-        outcomes.clear()
         return builder.take()
 
     cdef inline bint is_full(self) noexcept:
         cdef Py_ssize_t nbytes = self.workspace.held_bytes + self.workspace.effects.length + self.engine.reply.length
-        return self.workspace.work >= SLICE_WORK or nbytes >= self.slice_bytes
+        return self.workspace.work >= ENTRY_WORK or nbytes >= self.slice_bytes
 
     cdef int advance(self, Job job) except -1:
         """Execute a job's requests until one wakes a blocked command or the entry is full, and write their outcome."""
@@ -167,6 +172,7 @@ cdef class Executor:
         cdef Py_ssize_t start = out.length, first = job.position.index
         cdef bint blocked = False
         out.extend(OUTCOME_HEADER_BYTES)
+        self.running = job
         try:
             while not job.finished:
                 if not (job.position.index - first) % PREFETCH_BATCH:
@@ -179,6 +185,7 @@ cdef class Executor:
                 elif self.workspace.ready or self.is_full():
                     break
         finally:
+            self.running = None
             if blocked or job.position.index > first:
                 store_u64(out.data + start, job.origin)
                 store_u64(out.data + start + 8, job.batch_id)

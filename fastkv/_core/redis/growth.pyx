@@ -135,6 +135,7 @@ cdef class GrowthLimiter:
         for key, before in undo.items():
             if is_private(key, len(key)):
                 continue
+            workspace.spend(2)
             db, value = db_of(key, len(key)), workspace.changes[key]
             if db not in databases:
                 databases[db], self.growth[db] = 0, 0

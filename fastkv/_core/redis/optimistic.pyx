@@ -4,12 +4,13 @@ from libc.stdint cimport uint64_t
 
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport cursor_left
-from fastkv._core.redis.engine cimport Engine, Position, SLICE_WORK, start_position
+from fastkv._core.redis.engine cimport Engine, Position, start_position
 from fastkv._core.redis.requests cimport REPLY_HEADER_BYTES
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 
 cdef enum:
     # No more requests join an attempt beyond these sizes, so that its transaction stays within the limits.
+    MAX_SHARED_WORK = 40_000
     MAX_SHARED_KEYS = 1000
     MAX_SHARED_BYTES = 1 << 20
 
@@ -55,5 +56,6 @@ cdef class Attempt:
 
 cdef bint is_full(Engine engine) except -1:
     cdef Workspace workspace = engine.workspace
-    return (workspace.work >= SLICE_WORK or len(workspace.read_revisions) + len(workspace.changes) >= MAX_SHARED_KEYS
-            or workspace.held_bytes + engine.reply.length >= MAX_SHARED_BYTES)
+    return (
+        workspace.work >= MAX_SHARED_WORK or len(workspace.read_revisions) + len(workspace.changes) >= MAX_SHARED_KEYS
+        or workspace.held_bytes + engine.reply.length >= MAX_SHARED_BYTES)

@@ -3,12 +3,14 @@
 from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.limits cimport Limit
 
 
 cdef class Reply(WriteBuffer):
     cdef int protocol               # RESP version: 2 or 3
     cdef Py_ssize_t start           # where the current request's reply begins
     cdef Py_ssize_t limit_bytes     # a longer reply raises Abort
+    cdef Limit limit                # which that is
 
     cdef int line(self, uint8_t prefix, int64_t number) except -1
     cdef int check_limit(self, Py_ssize_t more_bytes) except -1

@@ -8,7 +8,7 @@ from libc.string cimport memcpy
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.decimal cimport write_decimal
 
-from fastkv._core.redis.errors import Abort
+from fastkv._core.redis.errors import over_limit
 
 cdef double EXACT_INTEGERS = 1e15
 
@@ -30,12 +30,12 @@ cdef bytes one_line(bytes text):
 cdef class Reply(WriteBuffer):
     """The replies of consecutive requests."""
 
-    def __init__(self, Py_ssize_t limit_bytes):
-        self.protocol, self.start, self.limit_bytes = 2, 0, limit_bytes
+    def __init__(self):
+        self.protocol = 2
 
     cdef int check_limit(self, Py_ssize_t more_bytes) except -1:
         if self.length + more_bytes - self.start > self.limit_bytes:
-            raise Abort(b"ERR the reply would exceed %d MiB; request less at a time" % (self.limit_bytes >> 20))
+            raise over_limit(self.limit, self.length + more_bytes - self.start, self.limit_bytes)
         return 0
 
     cdef int line(self, uint8_t prefix, int64_t number) except -1:

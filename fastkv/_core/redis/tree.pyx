@@ -10,6 +10,7 @@ from libc.string cimport memcmp, memcpy
 
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.limits cimport Limit
 from fastkv._core.redis.tree_node cimport (
     INNER, IS_LONG, ITEM_HEADER_BYTES, LEAF, LENGTH_MASK, LINK_BYTES, MAX_DEPTH, MAX_INLINE_KEY_BYTES,
     MAX_INLINE_VALUE_BYTES, NUMBER_BYTES, Node, PAGED_ROOT, PAGE_BYTES, PREFIX_BYTES, PageStore, corrupt, encode_item,
@@ -17,11 +18,8 @@ from fastkv._core.redis.tree_node cimport (
 )
 from fastkv._core.state.pages cimport load_big_endian
 
-from fastkv._core.redis.errors import Abort
-
 cdef enum:
     MAX_INLINE_INNER_BYTES = 256    # a head is copied to the history with each change, and a page is not
-    MAX_RESULT_BYTES = 256 << 20
     OBJECT_BYTES = 40               # counted for each key and value of a result
     KEYS = 1
     VALUES = 2
@@ -321,8 +319,7 @@ cdef list read_range(Tree tree, Py_ssize_t start, Py_ssize_t stop, int parts):
                 part = value_of(tree, leaf.item(i))
                 nbytes += len(part) + OBJECT_BYTES
                 result.append(part)
-            if nbytes > MAX_RESULT_BYTES:
-                raise Abort(b"ERR the command would read more than %d bytes; read it in parts" % MAX_RESULT_BYTES)
+            tree.store.pages.check(Limit.INTERMEDIATE_MEMORY, nbytes)
         start += end - leaf.index
         if start == stop:
             return result

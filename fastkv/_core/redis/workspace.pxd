@@ -1,9 +1,10 @@
 # Uncommitted changes above the applied state. See workspace.pyx.
 
 cimport cython
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.state.keyspace cimport Keyspace
 
 
@@ -39,6 +40,7 @@ cdef class Pages:
     cdef Py_ssize_t work            # a rough count of elements and pages handled, which needs no clock
     cdef uint64_t epoch             # unique while pages change only through `write`; 0 if they must not be cached
     cdef Py_ssize_t next_check      # the value of `work` at which to call `check_time`
+    cdef Limits limits
 
     # Return a private record by internal key, or None.
     cpdef bytes read(self, bytes key)
@@ -46,8 +48,13 @@ cdef class Pages:
     cdef int write(self, bytes key, bytes data) except -1
     cdef uint64_t new_collection_id(self) except 0
     cdef int check_time(self) except -1
+    # Return the CPU time that the request has used, from an arbitrary start.
+    cdef double cpu_time(self) noexcept
+    # Raise Abort if `measured` exceeds a limit.
+    cdef int check(self, Limit limit, int64_t measured) except -1
 
     # Count work, in units of about 100 ns. Every loop over elements must call it. Raises Abort at the time limit.
+    # It may pause, like `Keyspace.spend`.
     cdef inline int spend(self, Py_ssize_t work) except -1:
         self.work += work
         return self.check_time() if self.work >= self.next_check else 0
@@ -58,7 +65,6 @@ cdef class Workspace(Pages):
     cdef Keyspace table
     cdef uint64_t now_ms
     cdef OnExpired on_expired
-    cdef Py_ssize_t limit_bytes     # of the changes of one request
     cdef dict changes               # by internal key: a Value, the bytes of a private record, or None if deleted
     cdef Py_ssize_t held_bytes      # their size, and that of the events and messages
     cdef dict read_revisions        # None, or the revision of each key that was read from the table; 0 if missing
@@ -68,7 +74,9 @@ cdef class Workspace(Pages):
     cdef Py_ssize_t plain_writes_at     # 0, or the offset from which `effects` has writes that `changes` lacks
     cdef bint uses_time
     cdef bint has_found_pages       # `find` has returned a collection with pages; the engine resets it
-    cdef double deadline_s          # the CPU time at which the request is aborted; 0 until it is first checked
+    cdef Py_ssize_t charged_work    # the part of `work` that the table has counted
+    cdef double began_s             # when the request first checked its time, or 0
+    cdef double began_cpu_s
     # Undo information. `undo` has what `changes` held before the current command; `outer_undo` is for the request.
     cdef dict undo
     cdef dict outer_undo
@@ -77,6 +85,7 @@ cdef class Workspace(Pages):
     cdef Py_ssize_t command_events
     cdef Py_ssize_t command_bytes
     cdef Py_ssize_t request_bytes
+    cdef Py_ssize_t request_keys
 
     # Return what a key holds, or None. Without `with_data`, the `data` of a string may be None.
     cdef Value find(self, bytes key, bint with_data)
@@ -90,6 +99,10 @@ cdef class Workspace(Pages):
     cdef int notify(self, bytes key, int event) except -1
     cdef int publish(self, bytes channel, bytes message) except -1
     cdef int hold(self, Py_ssize_t nbytes) except -1
+    # Raise Abort if the request's changes and a reply of this size are too large.
+    cdef int check_size(self, Py_ssize_t reply_bytes) except -1
+    # Add the work so far to that of the table.
+    cdef void charge(self) noexcept
 
     # Start again from the applied state.
     cdef int reset(self, uint64_t now_ms, OnExpired on_expired) except -1

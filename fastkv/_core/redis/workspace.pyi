@@ -3,8 +3,8 @@ from typing import final
 
 from fastkv._core.state.keyspace import Keyspace
 
-MAX_REQUEST_S: float
-MAX_SLOWDOWN: float
+MAX_STALL_MS: int
+MAX_SLOWDOWN: int
 
 class OnExpired(IntEnum):
     DELETE_EXPIRED = 0
@@ -20,4 +20,4 @@ class Pages:
 
 @final
 class Workspace(Pages):
-    def __init__(self, table: Keyspace, limit_bytes: int) -> None: ...
+    def __init__(self, table: Keyspace) -> None: ...

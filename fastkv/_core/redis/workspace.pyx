@@ -8,13 +8,15 @@ page. Values and pages are immutable, so a command or a request is rolled back b
 cimport cython
 from cpython.dict cimport PyDict_GetItemWithError
 from cpython.object cimport PyObject
-from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
-from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u32, store_u64
+from fastkv._core.fiber cimport cpu_time
 from fastkv._core.internal_key cimport Key
+from fastkv._core.limits cimport KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory
 from fastkv._core.record cimport record_type
 from fastkv._core.redis.events cimport EVENT_EXPIRED
 from fastkv._core.state.effects cimport (
@@ -27,18 +29,20 @@ from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, collection_id, garb
 from fastkv._core.state.patch cimport write_patch
 from fastkv._core.state.prefetch cimport prefetch_span
 
-from fastkv._core.redis.errors import Abort, KeyExpired
+from fastkv._core.limits import RequestLimits
+from fastkv._core.redis.errors import Abort, KeyExpired, over_limit
 from fastkv._core.state.store_lookup import WouldBlock
 
-MAX_REQUEST_S = 0.5
-"""The CPU time of one request. A busy leader keeps its followers for three times as long (docs/adr/0055)."""
-MAX_SLOWDOWN = 2.4
-"""On a starved machine or a slow disk, a request ends after this many times its CPU limit, so that BUSY covers it."""
+MAX_STALL_MS = 500
+"""The duration of a request that cannot pause. BUSY covers three times as much (docs/adr/0055)."""
+MAX_SLOWDOWN = 4
+"""On a starved machine or a slow disk, a request ends once this many times its limit have elapsed."""
 
-cdef double elapsed_deadline_s = 0  # of the running request
 cdef uint64_t last_epoch = 0
 
 cdef enum:
+    TABLE_WORK = WORK_PER_MS // 10_000      # one unit of work in the table's units
+    SMALL_REQUEST_BYTES = 4096      # no limit is lower
     CHECK_INTERVAL = 4096           # work between two readings of the clock
     BYTES_PER_WORK = 512
     MIN_PATCHED_BYTES = 64
@@ -77,9 +81,9 @@ cdef inline uint64_t new_epoch() noexcept:
     return last_epoch
 
 
-cdef inline double read_clock(int clock) noexcept:
+cdef inline double read_clock() noexcept:
     cdef timespec now
-    clock_gettime(clock, &now)
+    clock_gettime(CLOCK_MONOTONIC, &now)
     return now.tv_sec + now.tv_nsec / 1e9
 
 
@@ -98,6 +102,10 @@ cdef Py_ssize_t log_effect(WriteBuffer out, Effect effect, bytes data) except -1
 cdef class Pages:
     """Read-only pages."""
 
+    def __cinit__(self):
+        limits = RequestLimits()
+        self.limits = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, False)
+
     cpdef bytes read(self, bytes key):
         """Return the value of a private record, or None."""
         raise NotImplementedError(type(self).__name__)
@@ -111,13 +119,21 @@ cdef class Pages:
     cdef int check_time(self) except -1:
         return 0
 
+    cdef double cpu_time(self) noexcept:
+        return cpu_time(None)
+
+    cdef int check(self, Limit limit, int64_t measured) except -1:
+        if measured > allowed(&self.limits, limit):
+            raise over_limit(limit, measured, allowed(&self.limits, limit))
+        return 0
+
 
 @cython.final
 cdef class Workspace(Pages):
-    """Changes above `table`. One request may change `limit_bytes`."""
+    """Changes above `table`, whose limits apply to each request."""
 
-    def __init__(self, Keyspace table not None, Py_ssize_t limit_bytes):
-        self.table, self.limit_bytes = table, limit_bytes
+    def __init__(self, Keyspace table not None):
+        self.table, self.limits = table, table.limits
         self.changes, self.undo, self.outer_undo, self.awaited = {}, {}, {}, {}
         self.events, self.messages, self.ready = [], [], []
         self.effects = WriteBuffer()
@@ -180,9 +196,10 @@ cdef class Workspace(Pages):
             return <bytes>changed
         if not self.table.lookup(key, len(key), &record, &nbytes):
             return None
-        self.spend(2 + nbytes // BYTES_PER_WORK)
         prefetch_span(record, nbytes)       # it loads while the copy is allocated
-        return (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
+        data = (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
+        self.spend(2 + nbytes // BYTES_PER_WORK)
+        return data
 
     # -- writing -------------------------------------------------------------------------------------------------------
 
@@ -196,9 +213,15 @@ cdef class Workspace(Pages):
 
     cdef int hold(self, Py_ssize_t nbytes) except -1:
         self.held_bytes += nbytes
-        if self.held_bytes - self.request_bytes > self.limit_bytes:
-            raise Abort(b"ERR the request would write more than %d bytes; split it" % self.limit_bytes)
-        return 0
+        return self.check_size(0) if self.held_bytes - self.request_bytes > SMALL_REQUEST_BYTES else 0
+
+    cdef int check_size(self, Py_ssize_t reply_bytes) except -1:
+        cdef int64_t nbytes = self.held_bytes - self.request_bytes + reply_bytes
+        cdef int64_t keys = len(self.changes) - self.request_keys
+        self.check(Limit.ENTRY_SIZE, nbytes)
+        return self.check(
+            Limit.REQUEST_MEMORY,
+            change_memory(keys, nbytes) + dirty_memory(&self.limits, keys, self.table.store_bytes()))
 
     cdef int set(self, bytes key, Value value) except -1:
         if value is not None and value.lease:
@@ -243,14 +266,27 @@ cdef class Workspace(Pages):
         return 0
 
     cdef int check_time(self) except -1:
-        global elapsed_deadline_s
-        cdef double cpu_s = read_clock(CLOCK_THREAD_CPUTIME_ID), now_s = read_clock(CLOCK_MONOTONIC)
-        if not self.deadline_s:
-            self.deadline_s, elapsed_deadline_s = cpu_s + MAX_REQUEST_S, now_s + MAX_REQUEST_S * MAX_SLOWDOWN
-        if cpu_s > self.deadline_s or now_s > elapsed_deadline_s:
-            raise Abort(b"ERR the request ran for more than %d ms and was aborted; split it" % (MAX_REQUEST_S * 1000))
+        cdef double cpu_s = self.cpu_time(), now_s = read_clock()
+        cdef int64_t used_ms
+        if not self.began_s:
+            self.began_s, self.began_cpu_s = now_s, cpu_s
+        used_ms = <int64_t>(1000 * max(cpu_s - self.began_cpu_s, (now_s - self.began_s) / <double>MAX_SLOWDOWN))
+        self.check(Limit.REQUEST_DURATION, used_ms)
         self.next_check = self.work + CHECK_INTERVAL
+        if self.table is not None and self.table.can_wait():
+            self.next_check = min(self.next_check, self.work + self.table.slice_work // TABLE_WORK)
+            self.charge()
+            return self.table.spend(0)
+        if 1000 * (now_s - self.began_s) > MAX_STALL_MS:
+            raise over_limit(Limit.STALL_DURATION, <int64_t>(1000 * (now_s - self.began_s)) + 1, MAX_STALL_MS)
         return 0
+
+    cdef double cpu_time(self) noexcept:
+        return cpu_time(None if self.table is None else self.table.fiber)
+
+    cdef void charge(self) noexcept:
+        self.table.work += (self.work - self.charged_work) * TABLE_WORK
+        self.charged_work = self.work
 
     # -- commands, requests and entries --------------------------------------------------------------------------------
 
@@ -259,12 +295,16 @@ cdef class Workspace(Pages):
         self.changes.clear()
         self.effects.clear()
         self.effects.extend(EFFECTS_HEADER_BYTES)
-        self.held_bytes = self.work = self.plain_writes_at = self.uses_time = 0
+        self.limits = self.table.limits
+        self.held_bytes = self.work = self.charged_work = self.plain_writes_at = self.uses_time = 0
         return 0
 
     cdef void begin_request(self) noexcept:
         self.request_bytes = self.command_bytes = self.held_bytes
-        self.command_events, self.deadline_s, self.next_check = 0, 0, self.work + CHECK_INTERVAL
+        self.command_events, self.request_keys, self.began_s = 0, len(self.changes), 0
+        self.next_check = self.work + min(<Py_ssize_t>CHECK_INTERVAL, self.table.slice_work // TABLE_WORK)
+        self.charge()
+        self.table.begin_slice()
 
     cdef int finish_command(self) except -1:
         if self.undo:
@@ -303,22 +343,27 @@ cdef class Workspace(Pages):
         cdef list events = self.events
         cdef Py_ssize_t i, last = -1
         cdef bytes key
-        cdef bint lone_event
+        cdef bint lone_event, is_large = self.held_bytes - self.request_bytes > SMALL_REQUEST_BYTES
         if self.outer_undo:
             self.finish_command()
             undo = self.outer_undo
         if not undo and not self.messages:
             del events[:]
             return 0
-        if self.held_bytes - self.request_bytes + reply_bytes > self.limit_bytes:
-            raise Abort(b"ERR the writes and the reply of the request exceed %d bytes; split it" % self.limit_bytes)
-        if len(undo) > MAX_KEYS_PER_ENTRY and sum([not is_private(key, len(key)) for key in undo]) > MAX_KEYS_PER_ENTRY:
-            raise Abort(b"ERR the request would change more than %d keys; split it" % MAX_KEYS_PER_ENTRY)
+        if self.held_bytes - self.request_bytes + reply_bytes > SMALL_REQUEST_BYTES:
+            self.check_size(reply_bytes)
+        if not self.limits.is_agreed and len(undo) > MAX_KEYS_PER_ENTRY and (
+                sum([not is_private(key, len(key)) for key in undo]) > MAX_KEYS_PER_ENTRY):
+            raise Abort(
+                b"ERR a request cannot change more than %d keys until all nodes of the cluster are upgraded; split it"
+                % MAX_KEYS_PER_ENTRY)
         # The only event of most requests is stored with its write, which saves a copy of the key.
         lone_event = len(events) == 2 and events[0] in undo
         for key, before in undo.items():
             if not is_private(key, len(key)):
                 last = self.log_change(key, before, events[1] if lone_event and key == <bytes>events[0] else 0)
+            if is_large:
+                self.table.spend(KEY_WORK // 2)
         for i in range(0, 0 if lone_event or last < 0 else len(events), 2):
             last = log_effect(self.effects, effect_of(EFFECT_EVENT, events[i], events[i + 1]), b"")
         if last >= 0:
@@ -367,6 +412,8 @@ cdef class Workspace(Pages):
                 log_effect(self.effects, effect_of(EFFECT_DELETE, key, 0), b"")
             else:
                 self.log_write(key, new_value(0, data, 0, True), UNCHANGED, 0)
+                self.table.spend(len(<bytes>data))
+        self.charge()
         store_u64(self.effects.data, self.table.revision)
         store_u64(self.effects.data + 8, self.now_ms if self.uses_time else 0)
         store_u32(self.effects.data + 16, <uint32_t>(self.effects.length - EFFECTS_HEADER_BYTES))

@@ -39,10 +39,9 @@ cdef class Table(Keyspace):
     cdef size_t cache_bytes
     cdef TreePosition warm_position       # next key of the flushed memtable to copy into the cache
     cdef bint is_stored                   # whether the frozen memtable is in the store
-    cdef WriteBuffer txn_payload          # payload of the last transaction
     cdef readonly EffectsReader effects   # applies ENTRY_EFFECTS, and keeps their replies and messages
     cdef readonly uint64_t expired_count  # keys expired since this object was created
-    cdef readonly Py_ssize_t slice_work   # the `work` after which the event loop should run
+    cdef uint64_t hash_before             # the state hash before the current call of `apply`
 
     cdef int load_usage(self) except -1
     # Return the internal key of an entry that is a single-key command. Otherwise `at` is NULL.
@@ -65,7 +64,7 @@ cdef class Table(Keyspace):
     cdef int apply_range(self, const Command* command, Result* result) except -1
     cdef int apply_lease(self, const Command* command, uint64_t owner, uint64_t index, Result* result) except -1
     cdef int apply_revision(self, uint8_t kind, uint64_t revision, Result* result) except -1
-    cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1
+    cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms) except -1
     cdef int remove_lease(self, Lease* lease, Cause cause) except -1
     cdef const uint8_t* number_payload(self, uint64_t number) except NULL
     cdef uint64_t hash_now(self) noexcept nogil

@@ -20,9 +20,11 @@ from fastkv._core.codes cimport (
     RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u32, load_u64
+from fastkv._core.fiber cimport sort_in_steps
 from fastkv._core.internal_key cimport Key
+from fastkv._core.limits cimport KEY_WORK, REFUSAL_BYTES
 from fastkv._core.log.as_user cimport User, unwrap
-from fastkv._core.log.command cimport is_idempotency_key, node_flags, parse_command, parse_session, peek_key
+from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
 from fastkv._core.record cimport visible_bytes
@@ -32,9 +34,10 @@ from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.lease_access cimport LeaseAccess
-from fastkv._core.state.leases cimport MAX_EXPIRED_PER_ENTRY, Expiry, ExpiringKey, Lease, entry_key
+from fastkv._core.state.leases cimport LARGE_LEASE_KEYS, MAX_EXPIRED_PER_ENTRY, Expiry, ExpiringKey, Lease, entry_key
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Memtable, hash_key
 from fastkv._core.state.quotas cimport QUOTAS_KEY, Quotas
+from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.recency cimport Recency
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
@@ -45,10 +48,10 @@ from fastkv._core.state.usage cimport Usage
 
 from contextlib import closing
 
+from fastkv._core.limits import RequestLimits
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
-from fastkv._core.state.read_view import TableView
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
@@ -83,6 +86,7 @@ cdef class Table(Keyspace):
         self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
         self.store_lookup = store_get if isinstance(store_get, StoreLookup) else None
         self.cache_bytes, self.slice_work, self.max_prev_bytes = cache_bytes, slice_work, MAX_BYTES_PER_ENTRY
+        self.set_limits(RequestLimits(), is_agreed=False)
         self.blocking = True
         self.fetch_queue = []
         self.txn_payload = WriteBuffer()
@@ -134,7 +138,7 @@ cdef class Table(Keyspace):
             return self.load_quotas(NULL, 0)
         return self.load_quotas(<const uint8_t*>record + RECORD_HEADER_BYTES, len(record) - RECORD_HEADER_BYTES)
 
-    # -- historical and transactional reads ----------------------------------------------------------------------------
+    # -- historical reads ----------------------------------------------------------------------------------------------
 
     def get_as_of(self, bytes key not None, uint64_t revision):
         """Return (status, record) for an internal key at `revision`. The record is empty unless the status is OK."""
@@ -148,20 +152,6 @@ cdef class Table(Keyspace):
         if record is None:
             return Status.KEY_NOT_FOUND, b""
         return Status.OK, record[:visible_bytes(<const uint8_t*>PyBytes_AS_STRING(record), len(record))]
-
-    def read_txn(self, bytes steps not None, bint blocking=True, uint8_t db=0):
-        """Execute a read-only transaction and return (status, payload). May raise WouldBlock unless `blocking`."""
-        cdef Result result = Result(0, NULL, 0, Status.OK, 0)
-        cdef Command txn
-        txn.value, txn.value_len, txn.db = <const uint8_t*>PyBytes_AS_STRING(steps), <uint32_t>len(steps), db
-        txn.flags = node_flags(Kind.ENTRY_TXN)
-        self.blocking, blocking = blocking, self.blocking
-        try:
-            if apply_txn(self, &txn, self.txn_payload, &result):
-                raise AssertionError("a read-only transaction modified the state")
-        finally:
-            self.blocking = blocking
-        return result.status, (<const char*>result.payload)[:result.payload_len] if result.payload_len else b""
 
     # -- applying ----------------------------------------------------------------------------------------------------
 
@@ -177,24 +167,27 @@ cdef class Table(Keyspace):
         Unless `blocking`, it also stops at an entry that needs a record from disk. `fetch_queue` then contains that key
         and the cold keys of the following entries.
 
+        In a fiber, an entry pauses after each slice of its own, and is the last of the call.
+
         Raises CorruptEntry if an entry cannot be decoded.
         """
         cdef Result result
         cdef const uint8_t* at
         cdef Py_ssize_t payload_bytes = 0, work_limit = self.work + self.slice_work
-        cdef uint64_t index = first_index
+        cdef uint64_t index = first_index, pauses = self.pauses
         cdef Py_ssize_t i = start
         if not 0 <= start <= stop <= batch.count:
             raise IndexError(f"entries {start} to {stop} are out of range for a batch of {batch.count}")
         batch.index_entries()
-        self.blocking = blocking
+        self.blocking, self.hash_before = blocking, self.hash_now()
         try:
             for i in range(start, stop):
                 if not (i - start) % PREFETCH_BATCH:
                     self.prefetch_entries(batch, i, min(stop, i + PREFETCH_BATCH))
                 at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
                 result = Result(0, NULL, 0, Status.OK, 0)
-                self.replaced_bytes = 0
+                self.changed_keys = self.written_bytes = self.replaced_bytes = 0
+                self.begin_slice()
                 self.apply_entry(at[4], at + ENTRY_HEADER_BYTES, load_u32(at), index, &result)
                 if not index % FINEST_STEP:
                     self.points.record(index, self.hash_now())
@@ -202,7 +195,10 @@ cdef class Table(Keyspace):
                 if results is not None:
                     write_result(&result, results.extend(RESULT_BYTES + <Py_ssize_t>result.payload_len))
                     payload_bytes += result.payload_len
-                if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL or self.work >= work_limit:
+                if result.payload_len >= MAX_PAYLOAD_BYTES_PER_CALL:        # free their memory
+                    self.payload.clear()
+                    self.txn_payload.clear()
+                if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL or self.work >= work_limit or self.pauses != pauses:
                     return i + 1
         except WouldBlock as blocked:
             self.fetch_queue.append(blocked.args[0])       # readahead skips transactions, so queue this explicitly
@@ -211,12 +207,6 @@ cdef class Table(Keyspace):
         finally:
             self.blocking = True
         return stop
-
-    @property
-    def needs_pause(self):
-        """Whether `work` has reached `slice_work`, so that entries and long reads should wait for the next iteration.
-        """
-        return self.work >= self.slice_work
 
     cdef Key key_of_entry(self, const uint8_t* entry) noexcept nogil:
         cdef const Operation* operation = operation_by_kind(entry[4])
@@ -256,7 +246,7 @@ cdef class Table(Keyspace):
     ) except -1:
         cdef const Operation* operation = operation_by_kind(kind)
         cdef Command command
-        cdef uint32_t limit = 0
+        cdef uint32_t grace_ms, limit = 0
         cdef uint64_t number = 0
         cdef int wrapped, status = Status.OK
         cdef User sender
@@ -281,10 +271,12 @@ cdef class Table(Keyspace):
                 result.revision = number or index
                 return self.sessions.open(result.revision, index, limit)
         elif kind == Kind.ENTRY_TIME:
-            limit = load_u32(body + 8) if nbytes == 12 else MAX_EXPIRED_PER_ENTRY
-            status = Status.OK if nbytes in (8, 12) and 0 < limit <= MAX_EXPIRED_PER_ENTRY else Status.INVALID_REQUEST
-            if status == Status.OK:
-                self.apply_time(load_u64(body), limit)
+            limit = load_u32(body + 8) if nbytes >= 12 else MAX_EXPIRED_PER_ENTRY
+            grace_ms = load_u32(body + 12) if nbytes >= 16 else 0
+            if nbytes in (8, 12, 16) and (limit or grace_ms) and limit <= MAX_EXPIRED_PER_ENTRY:
+                self.apply_time(load_u64(body), limit, grace_ms)
+            else:
+                status = Status.INVALID_REQUEST
         elif kind == Kind.ENTRY_RULES:
             status = Status.OK if nbytes >= 8 else Status.INVALID_REQUEST
             if status == Status.OK:
@@ -348,6 +340,8 @@ cdef class Table(Keyspace):
             changed = self.apply_revision(operation.kind, load_u64(command.value), result)
         else:
             changed = self.apply_lease(command, user.user_id if user != NULL else 0, index, result)
+        if self.limits.is_agreed and result.status in (Status.TOO_MANY_KEYS, Status.TRANSACTION_TOO_LARGE):
+            result.payload, result.payload_len = <const uint8_t*>self.refusal, REFUSAL_BYTES
         return self.finish_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
@@ -390,7 +384,7 @@ cdef class Table(Keyspace):
                 return 0
             cause = Cause.EXPIRED        # it was only waiting for its turn in a backlog of expiries
         any_keys = lease.count > 0
-        if not blocking:
+        if not blocking and lease.count <= LARGE_LEASE_KEYS:
             self.require_in_memory(self.leases.keys_of(lease))
         if cause == Cause.EXPIRED:
             result.status = Status.LEASE_NOT_FOUND
@@ -402,10 +396,21 @@ cdef class Table(Keyspace):
         return any_keys
 
     cdef int remove_lease(self, Lease* lease, Cause cause) except -1:
+        cdef list part, keys = sort_in_steps(self.leases.keys_of(lease), self.count_sorted)
+        cdef Py_ssize_t first
         cdef bytes key
-        for key in self.leases.keys_of(lease):
-            self.remove(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), cause)
+        for first in range(0, len(keys), LARGE_LEASE_KEYS):
+            part = keys[first:first + LARGE_LEASE_KEYS]
+            if len(keys) > LARGE_LEASE_KEYS:
+                self.require_in_memory(part)
+            for key in part:
+                self.remove(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), cause)
+                self.spend(0)
         return self.leases.remove(lease)
+
+    def count_sorted(self, Py_ssize_t keys):
+        """Count a step of sorting this many keys as work."""
+        self.spend(keys * KEY_WORK // 8)
 
     cdef int apply_revision(self, uint8_t kind, uint64_t revision, Result* result) except -1:
         """Compact at `revision`, or advance the store's revision if it equals `revision`. Return whether to advance."""
@@ -421,10 +426,11 @@ cdef class Table(Keyspace):
         result.revision = self.revision + advances
         return advances
 
-    cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1:
+    cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms) except -1:
         """Advance the cluster time and delete the keys and leases that have expired.
 
-        Stop after `limit` keys so that other commands are not starved. Later entries delete the rest.
+        Stop after `limit` keys so that other commands are not starved. Later entries delete the rest. With
+        `grace_ms`, leases get that much more time instead of expiring.
         """
         cdef Expiry* expiry
         cdef ExpiringKey* entry
@@ -434,6 +440,8 @@ cdef class Table(Keyspace):
             self.require_in_memory(self.leases.keys_expiring_by(time_ms, limit))
         self.blocking = True             # a partial expiry cannot be rolled back and retried
         self.leases.set_time(time_ms)
+        if grace_ms:
+            self.work += self.leases.postpone_overdue(grace_ms)
         expiry = self.leases.next_expiry()
         while expiry != NULL and expiry.deadline <= self.leases.time_ms and expired < limit:
             if expiry.is_lease:
@@ -442,6 +450,7 @@ cdef class Table(Keyspace):
             else:
                 entry = <ExpiringKey*>expiry
                 self.remove(entry_key(entry), entry.key_len, Cause.EXPIRED)
+                self.spend(0)
                 expired += 1
             expiry = self.leases.next_expiry()
         self.blocking = blocking
@@ -460,8 +469,8 @@ cdef class Table(Keyspace):
 
     @property
     def state_hash(self):
-        """The sum of the digests of everything in the state, modulo 2^64."""
-        return self.hash_now()
+        """The sum of the digests of everything in the state, modulo 2^64, without the entries of a paused call."""
+        return self.hash_before if self.is_applying else self.hash_now()
 
     @property
     def compact_revision(self):
@@ -532,9 +541,10 @@ cdef class Table(Keyspace):
 
     def view(self, store_view):
         """Open a view of the current state. `store_view` must be a view of the store opened just now."""
+        cdef TableView view = TableView(self.active, self.flushing, store_view, self.revision, self.view_closed)
         self.views.append(self.revision)
-        self.newest_view = max(self.views)
-        return TableView(self.active, self.flushing, store_view, self.revision, self.view_closed)
+        self.newest_view, view.store_lookup = max(self.views), self.store_lookup
+        return view
 
     def renew(self, view):
         """Advance an open view to the current revision. Its earlier revisions stay readable.

@@ -17,6 +17,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u64, store_u32
 from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, key_bytes
+from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.operations cimport Change
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
@@ -26,10 +27,9 @@ from fastkv._core.state.pages cimport is_private
 from fastkv._core.state.patch cimport apply_patch
 from fastkv._core.state.prefetch cimport prefetch_span
 
-from fastkv._core.state.store_lookup import WouldBlock
-
 cdef enum:
     EVICTED = 57                    # EVENT_EVICTED of `_core/redis/events.pxd`
+    FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
 
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1:
@@ -64,7 +64,7 @@ cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
 
 
 cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except -1:
-    """Return whether the effects are valid, and fill `slots`. Raises WouldBlock unless their records are in memory."""
+    """Return whether the effects are valid, and fill `slots`. Their records are in memory afterwards."""
     cdef uint32_t[PREFETCH_BATCH] hashes
     cdef Key[PREFETCH_BATCH] some
     cdef Effect effect
@@ -86,9 +86,12 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
                 if found[i] == NULL or found[i].newest == NULL:
                     found[i] = NULL
                     keys.queue_if_cold(some[i].at, some[i].nbytes)
+            if count and not slots.length % (FETCHED_EFFECTS * sizeof(Slot*)):
+                keys.wait_for_queued(queued)
+                keys.spend(FETCHED_EFFECTS * KEY_WORK // 2)
+                queued = len(keys.fetch_queue)
             count = 0
-    if len(keys.fetch_queue) > queued:
-        raise WouldBlock(keys.fetch_queue.pop())
+    keys.wait_for_queued(queued)
     return True
 
 
@@ -142,7 +145,10 @@ cdef class EffectsReader:
                 keys.quotas.evicted[db_of(effect.key.at, effect.key.nbytes)] += 1
             if effect.flags & ENDS_REVISION:
                 keys.finish_entry(True)
+            keys.spend(KEY_WORK // 2 + effect.data_len)
         keys.blocking, keys.applying_effects = blocking, False
+        self.patched.clear()
+        self.slots.clear()
         if self.collecting and cursor.end < body + nbytes:
             self.outcomes.append((<const char*>cursor.end)[:body + nbytes - cursor.end])
         return status

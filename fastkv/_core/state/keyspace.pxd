@@ -3,13 +3,15 @@
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
+from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.operations cimport Change, Command, Operation
 from fastkv._core.state.delete_revisions cimport DeleteRevisions
 from fastkv._core.state.store_lookup cimport StoreLookup
 from fastkv._core.state.history cimport Cause, Event, History
 from fastkv._core.state.key_counts cimport KeyCounts
-from fastkv._core.state.leases cimport Leases
+from fastkv._core.state.leases cimport Lease, Leases
 from fastkv._core.state.memtable cimport Memtable, Record, Slot
 from fastkv._core.state.quotas cimport Quotas
 from fastkv._core.state.read_view cimport Gaps, TableView
@@ -17,10 +19,6 @@ from fastkv._core.state.recency cimport Recency
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.usage cimport Usage
-
-
-cdef enum:
-    KEY_WORK = 1024                 # visiting or deleting a key takes about as long as copying this many bytes
 
 
 # The current state of a key.
@@ -39,9 +37,10 @@ cdef class Keyspace:
     cdef object store_peek           # like `store_get`, but may raise WouldBlock
     cdef object store_is_warm        # returns whether a Span is in memory; None if it always is
     cdef StoreLookup store_lookup    # `store_get` if it is a compiled lookup, else None
-    cdef bint blocking               # whether to read cold records from disk or raise WouldBlock
+    cdef bint blocking               # whether to wait for cold records or raise WouldBlock
     cdef readonly list fetch_queue   # keys and spans to fetch from disk
     cdef public object defer         # defers a read that raised WouldBlock; see `kv.disk_reads.DiskReader.defer`
+    cdef public object read_later    # runs a read that raised TooLong; see `kv.long_reads.LongReads.submit`
     cdef object store_view
     cdef object borrowed             # keeps a record from the store alive until the next lookup
     cdef readonly uint64_t revision  # of the last entry that changed a key or advanced it; writes use revision + 1
@@ -56,17 +55,52 @@ cdef class Keyspace:
     cdef readonly Leases leases
     cdef DeleteRevisions deletions
     cdef WriteBuffer payload         # payload of the last command
+    cdef WriteBuffer txn_payload     # payload of the last transaction
     cdef list views                  # revisions of the open views, in opening order
     cdef uint64_t newest_view
+    cdef uint64_t frozen_revision    # of the only view that reads private records, or 0
     cdef WriteBuffer dropped         # the collections that the current entry has deleted or overwritten
     cdef bint applying_effects       # the leader has already marked such collections
     cdef public bint has_garbage     # whether a garbage marker may exist; see `pages.pxd`
-    # Work that depends on the stored data, not on the size of an entry (docs/adr/0068).
-    cdef public Py_ssize_t work      # in bytes copied or hashed; the node resets it in each iteration
-    cdef Py_ssize_t replaced_bytes   # of the records that the current entry has overwritten or deleted
-    cdef Py_ssize_t rewritten_bytes  # of the stored values that it has copied into new records
+    # Long work (docs/adr/0074).
+    cdef public Py_ssize_t work      # of this iteration, in bytes copied or hashed; the node resets it
+    cdef readonly Py_ssize_t slice_work     # the `work` after which the event loop should run
+    cdef Py_ssize_t pause_at         # the `work` at which the current entry or request has had a slice of its own
+    cdef Fiber fiber                 # the one that is running, or None
+    cdef bint may_restart            # the current read has no fiber, and raises TooLong instead of pausing
+    cdef public bint is_applying     # an entry has paused, so lookups raise WouldBlock until it is complete
+    cdef readonly uint64_t pauses    # how often a fiber has paused
+    # What the current entry has used (docs/adr/0068).
+    cdef Limits limits
+    cdef uint64_t[3] refusal         # the payload for a command that has exceeded one of them
+    cdef Py_ssize_t changed_keys
+    cdef Py_ssize_t written_bytes    # of those keys and their new records
+    cdef Py_ssize_t replaced_bytes   # of the records that it has overwritten or deleted
     cdef public Py_ssize_t max_prev_bytes   # beyond this `replaced_bytes`, the history omits previous values
     cdef Gaps gaps                   # found by the ranges of the current transaction; else None
+
+    # Start an entry or a request, which may do a slice of work before it pauses.
+    cdef inline void begin_slice(self) noexcept:
+        self.pause_at = self.work + (2 if self.may_restart else 1) * self.slice_work    # a restart wastes the work
+
+    # Count work, and pause after a slice. A pause invalidates records like a lookup, and sets `blocking`.
+    cdef inline int spend(self, Py_ssize_t work) except -1:
+        self.work += work
+        return self.pause() if self.work >= self.pause_at else 0
+
+    # Return whether a cold record can be waited for without blocking the event loop.
+    cdef inline bint can_wait(self) noexcept:
+        return self.fiber is not None or self.may_restart
+
+    cdef int pause(self) except -1
+    # Raise WouldBlock for a cold key or `Span`, or if `blocking`, pause until it has been fetched.
+    cdef int wait_for(self, wanted) except -1
+    # The same for what was added to `fetch_queue` since it had this length.
+    cdef int wait_for_queued(self, Py_ssize_t length) except -1
+    # Return whether `measured` exceeds an agreed limit, and if so, set `refusal`.
+    cdef bint exceeds(self, Limit limit, int64_t measured) noexcept nogil
+    # Return an estimate of the store's size that is the same on all nodes.
+    cdef int64_t store_bytes(self) noexcept nogil
 
     # Return the internal key for a user key, valid until the next call. All other methods take internal keys.
     cdef inline Key internal(self, uint8_t db, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
@@ -87,9 +121,9 @@ cdef class Keyspace:
     ) except -1
     # Add a key to `fetch_queue` if its record is only on disk.
     cdef int queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1
-    # Raise WouldBlock if a `Span` is only on disk, unless `blocking`.
+    # Call `wait_for` if a `Span` is only on disk.
     cdef int require_span(self, span) except -1
-    # Raise WouldBlock unless all these keys are in memory. Call this before an operation that cannot be rolled back.
+    # The same for keys. Call this before an operation that cannot be rolled back.
     cdef int require_in_memory(self, list keys) except -1
     # Prefetch keys by hash in both memtables and the cache. See memtable.pxd.
     # Like `lookup`, but never read the store. Return NULL unless the record is in a memtable or the cache.
@@ -103,11 +137,13 @@ cdef class Keyspace:
     # Open a view that includes the writes of the current entry. Close it before the next change.
     cdef TableView open_now(self)
     cdef int close_now(self, TableView view) except -1
+    # Count the keys that a view has examined as work.
+    cdef void count_visits(self, TableView view) noexcept
     # Scan a range with such a view, like TableView.scan. Raises WouldBlock like `require_span`.
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only)
     # Delete a key whose current record is already known.
-    cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1
+    cdef int remove_found(self, bytes key, Key record, Cause cause) except -1
     # Roll back all changes of the current entry.
     cdef int rollback(self) except -1
     # Finish an entry, advancing the revision if it changed anything.
@@ -116,6 +152,7 @@ cdef class Keyspace:
     cdef int load_key_state(self, const uint8_t* key, Py_ssize_t key_len, KeyState* out) except -1
     cdef int resolve_lease(
         self, const Operation* operation, const Command* command, uint64_t old_lease, uint64_t* lease) noexcept nogil
+    cdef bint is_full(self, const Lease* lease, Py_ssize_t key_len) noexcept nogil
     cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, KeyState* old, Cause cause) except -1
     cdef int store(
         self, Key key, uint8_t key_type, const Change* change, KeyState* old, uint64_t lease) except -1

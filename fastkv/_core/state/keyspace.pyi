@@ -1,11 +1,16 @@
 from collections.abc import Callable, Iterator
+from typing import Any
 
+from fastkv._core.fiber import Fiber
+from fastkv._core.limits import RequestLimits
 from fastkv._core.state.history import History
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.quotas import Quotas
 from fastkv._core.state.recency import Recency
 from fastkv._core.state.store_lookup import Span
 from fastkv._core.state.usage import Usage
+
+OLD_ENTRY_BYTES: int
 
 class EmptyView:
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...
@@ -17,6 +22,9 @@ class Keyspace:
     key_count: int
     has_garbage: bool
     work: int
+    slice_work: int
+    is_applying: bool
+    pauses: int
     max_prev_bytes: int
     history: History
     leases: Leases
@@ -25,6 +33,11 @@ class Keyspace:
     recency: Recency
     fetch_queue: list[bytes | Span]
     defer: Callable[[bytes | Span | None, Callable[[], object], Callable[[int], object]], None]
+    read_later: Callable[[Callable[[Keyspace], Any], Callable[[Any], object], Callable[[int], object]], None]
+    def set_limits(self, limits: RequestLimits, *, is_agreed: bool = True) -> None: ...
+    def run(self, fiber: Fiber) -> bool: ...
+    @property
+    def needs_pause(self) -> bool: ...
     @property
     def keys_by_db(self) -> dict[int, int]: ...
     @property

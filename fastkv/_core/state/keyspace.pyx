@@ -8,17 +8,19 @@ Keys are internal keys (`_core/internal_key.pyx`), and `_core/record.pxd` has th
 
 The command's operation decides the mutation (see `_core/operations.pyx`), and this module applies it. The caller
 advances the revision, so a transaction can change many keys at one revision.
+
+Work that can be long calls `spend`, so that it pauses if it runs in a fiber (`_core/fiber.pyx`).
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
-from fastkv._core.codes cimport (
-    CommandFlag, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, PRIVATE_DB, RECORD_HEADER_BYTES, Status,
-)
+from fastkv._core.codes cimport CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, PRIVATE_DB, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u64, store_u64
-from fastkv._core.internal_key cimport Key, db_of, key_bytes
+from fastkv._core.fiber cimport Fiber
+from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, key_bytes
+from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory
 from fastkv._core.operations cimport Change, Command, Mutation, Found, Operation, KeyAccess
 from fastkv._core.record cimport VERSION_BITS, record_type, record_version
 from fastkv._core.state.digest cimport digest_record
@@ -31,12 +33,17 @@ from fastkv._core.state.quotas cimport QUOTAS_KEY
 from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.result cimport Result
 
-from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.limits import OLD_ENTRY_BYTES
+from fastkv._core.state.store_lookup import Span, TooLong, WouldBlock
 
 cdef enum:
     HEAD_ROOM_BYTES = 768               # a head or a page that outgrows its record gets room to grow in place
     PAGE_ROOM_BYTES = 2048
     VIEW_KEYS = 32                      # opening a view takes about as long as visiting this many keys
+    MAX_READAHEAD_BITS = 10             # a fiber fetches twice as many records with each wait, up to 2 to this power
+    READAHEAD_RECORD_BYTES = 4096
+    STORED_KEY_BYTES = 32               # that the store needs for a key besides its live bytes
+    UNLIMITED_BYTES = 0x7FFF_FFFF
 
 
 cdef inline Py_ssize_t room_for(Slot* slot, Py_ssize_t nbytes, Py_ssize_t grown_bytes) noexcept nogil:
@@ -44,9 +51,11 @@ cdef inline Py_ssize_t room_for(Slot* slot, Py_ssize_t nbytes, Py_ssize_t grown_
     return max(nbytes, grown_bytes) if slot.newest != NULL and slot.newest.capacity < nbytes else nbytes
 
 
-cdef inline bint count_replaced(Keyspace keys, const KeyState* old) noexcept:
-    """Count a record that is about to be overwritten or deleted. Return whether the history omits its value."""
+cdef inline bint count_change(Keyspace keys, const KeyState* old, Py_ssize_t written_bytes) noexcept:
+    """Count a key that is about to be written or deleted. Return whether the history omits its previous value."""
     cdef bint omitted = keys.replaced_bytes >= keys.max_prev_bytes and old.nbytes > RECORD_HEADER_BYTES
+    keys.changed_keys += 1
+    keys.written_bytes += written_bytes
     keys.replaced_bytes += old.nbytes
     keys.work += old.nbytes
     return omitted
@@ -61,8 +70,8 @@ cdef inline uint64_t kept_revision(Keyspace keys, bint omitted) noexcept:
 def scan_span(bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only):
     """Return the `Span` that a scan reads. `limit_bytes` 0 means no limit."""
     if keys_only:
-        return Span(start, end, reverse, limit, MAX_BYTES_PER_ENTRY, RECORD_HEADER_BYTES)
-    return Span(start, end, reverse, limit, limit_bytes or MAX_BYTES_PER_ENTRY)
+        return Span(start, end, reverse, limit, UNLIMITED_BYTES, RECORD_HEADER_BYTES)
+    return Span(start, end, reverse, limit, limit_bytes or UNLIMITED_BYTES)
 
 
 class EmptyView:
@@ -85,6 +94,67 @@ cdef class Keyspace:
     store for range reads.
     """
 
+    # -- limits and long work ------------------------------------------------------------------------------------------
+
+    def set_limits(self, limits, *, bint is_agreed=True):
+        """Set the `RequestLimits`. Unless they are the cluster's, logged commands have those of protocol version 8."""
+        entry_bytes = limits.entry_bytes if is_agreed else min(limits.entry_bytes, OLD_ENTRY_BYTES)
+        self.limits = Limits(limits.memory_bytes, limits.duration_ms, entry_bytes, is_agreed)
+
+    cdef bint exceeds(self, Limit limit, int64_t measured) noexcept nogil:
+        if not self.limits.is_agreed or measured <= allowed(&self.limits, limit):
+            return False
+        store_u64(<uint8_t*>&self.refusal[0], limit)
+        store_u64(<uint8_t*>&self.refusal[1], measured)
+        store_u64(<uint8_t*>&self.refusal[2], allowed(&self.limits, limit))
+        return True
+
+    cdef int64_t store_bytes(self) noexcept nogil:
+        return 2 * (self.usage.all_bytes + STORED_KEY_BYTES * <int64_t>self.key_count)       # pages may be half full
+
+    def run(self, Fiber fiber not None):
+        """Start or resume a call that uses this keyspace. Return False if it has paused.
+
+        If `fetch_queue` is not empty then, fetch it before resuming the call.
+        """
+        self.fiber = fiber
+        try:
+            return fiber.resume()
+        finally:
+            self.fiber = None
+
+    @property
+    def needs_pause(self):
+        """Whether `work` has reached `slice_work`, so that further work should wait for the next iteration."""
+        return self.work >= self.slice_work
+
+    cdef int pause(self) except -1:
+        cdef KeyBuffer key_buffer
+        if self.fiber is not None:
+            self.pauses += 1
+            key_buffer, self.blocking = self.key_buffer, True
+            self.fiber.pause()
+            self.key_buffer, self.blocking = key_buffer, True       # it has done too much to start again
+        elif self.may_restart:
+            raise TooLong()
+        self.begin_slice()
+        return 0
+
+    cdef int wait_for(self, wanted) except -1:
+        cdef Py_ssize_t count
+        if not self.blocking:
+            raise WouldBlock(wanted)
+        if self.fiber is not None:
+            self.fetch_queue.append(wanted)
+            if type(wanted) is bytes and self.fiber.waits:      # the pages of a collection are neighbours
+                count = 1 << min(self.fiber.waits, <int>MAX_READAHEAD_BITS)
+                self.fetch_queue.append(Span(wanted, b"", False, count, count * READAHEAD_RECORD_BYTES))
+            self.fiber.waits += 1
+        return self.pause()
+
+    cdef int wait_for_queued(self, Py_ssize_t length) except -1:
+        return self.wait_for(self.fetch_queue.pop()) if len(self.fetch_queue) > length else 0
+
     # -- lookups -------------------------------------------------------------------------------------------------------
 
     cdef Record* find_frozen(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
@@ -94,19 +164,18 @@ cdef class Keyspace:
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
         cdef int found
-        cdef bytes wanted
         record[0] = self.cache.find(key, key_len, nbytes)
         if record[0] != NULL:
             return 1
         if self.store_lookup is not None:
-            found = self.store_lookup.find(key, key_len, record, nbytes, self.blocking)
+            found = self.store_lookup.find(key, key_len, record, nbytes, self.blocking and not self.can_wait())
             if found == ON_DISK:
-                raise WouldBlock(PyBytes_FromStringAndSize(<const char*>key, key_len))
+                self.wait_for(PyBytes_FromStringAndSize(<const char*>key, key_len))
+                found = self.store_lookup.find(key, key_len, record, nbytes, True)
             if not found:
                 return 0
         else:
-            wanted = PyBytes_FromStringAndSize(<const char*>key, key_len)
-            self.borrowed = self.store_get(wanted) if self.blocking else self.store_peek(wanted)
+            self.borrowed = read_stored(self, PyBytes_FromStringAndSize(<const char*>key, key_len))
             if self.borrowed is None:
                 return 0
             record[0] = <const uint8_t*>PyBytes_AS_STRING(<bytes?>self.borrowed)
@@ -117,15 +186,21 @@ cdef class Keyspace:
     cdef int queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1:
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
+        cdef bint blocking = self.blocking
+        self.blocking = blocking and not self.can_wait()
         try:
             self.find_record(key, key_len, &record, &nbytes)
         except WouldBlock as blocked:
             self.fetch_queue.append(blocked.args[0])
+        finally:
+            self.blocking = blocking
         return 0
 
     cdef int require_span(self, span) except -1:
-        if not self.blocking and self.store_is_warm is not None and not self.store_is_warm(span):
+        if self.is_applying:
             raise WouldBlock(span)
+        if (self.can_wait() or not self.blocking) and self.store_is_warm is not None and not self.store_is_warm(span):
+            self.wait_for(span)
         return 0
 
     cdef int require_in_memory(self, list keys) except -1:
@@ -141,9 +216,7 @@ cdef class Keyspace:
             self.leases.prefetch_keys(hashes, len(some))
             for key in some:
                 self.queue_if_cold(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-        if len(self.fetch_queue) > before:
-            raise WouldBlock(self.fetch_queue.pop())
-        return 0
+        return self.wait_for_queued(before)
 
     def take_fetch_queue(self):
         """Return and clear the keys and spans that need to be fetched."""
@@ -159,7 +232,10 @@ cdef class Keyspace:
     cdef int lookup(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1:
-        cdef int found = Keyspace.find_record(self, key, key_len, record, nbytes)
+        cdef int found
+        if self.is_applying:
+            raise WouldBlock(PyBytes_FromStringAndSize(<const char*>key, key_len))
+        found = Keyspace.find_record(self, key, key_len, record, nbytes)
         if found and self.recency.is_recording:
             self.recency.touch(key, key_len, self.revision)
         return found
@@ -272,8 +348,6 @@ cdef class Keyspace:
         if change.mutation == Mutation.REMOVE:
             self.erase(key.at, key.nbytes, &old, Cause.DELETED)
         else:
-            if old.record != NULL and change.value_len and change.value == old.record + RECORD_HEADER_BYTES:
-                self.rewritten_bytes += change.value_len
             self.store(key, command.key_type, &change, &old, lease)
         return 1
 
@@ -294,10 +368,19 @@ cdef class Keyspace:
                 wanted = self.leases.find(command.lease)
                 if wanted == NULL:
                     return Status.LEASE_NOT_FOUND
-                if wanted.count >= MAX_KEYS_PER_ENTRY and old_lease != command.lease:
+                if old_lease != command.lease and self.is_full(wanted, command.key_len):
                     return Status.TOO_MANY_KEYS
                 lease[0] = command.lease
         return Status.OK
+
+    cdef bint is_full(self, const Lease* lease, Py_ssize_t key_len) noexcept nogil:
+        """Return whether a lease could not expire with one more key. The store may have grown to any size by then."""
+        cdef int64_t count = lease.count + 1
+        if not self.limits.is_agreed:
+            return count > MAX_KEYS_PER_ENTRY
+        return self.exceeds(
+            Limit.LEASE_MEMORY,
+            change_memory(count, lease.key_bytes + key_len) + dirty_memory(&self.limits, count, UNLIMITED_BYTES))
 
     cdef int remove(self, const uint8_t* key, Py_ssize_t key_len, Cause cause) except -1:
         cdef KeyState old
@@ -308,7 +391,7 @@ cdef class Keyspace:
         return 1
 
     cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, KeyState* old, Cause cause) except -1:
-        cdef bint old_lease = load_u64(old.record + 24) != 0, omitted = count_replaced(self, old)
+        cdef bint old_lease = load_u64(old.record + 24) != 0, omitted = count_change(self, old, key_len)
         self.work += KEY_WORK
         self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0, omitted)
         self.deletions.add_pending(key, key_len)
@@ -336,7 +419,7 @@ cdef class Keyspace:
         """Write a key's new record."""
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len)
         cdef uint64_t created = self.revision + 1, version = 1, old_lease = 0
-        cdef bint omitted = count_replaced(self, old)
+        cdef bint omitted = count_change(self, old, key.nbytes + nbytes)
         cdef uint8_t* history_copy
         cdef uint8_t* data
         cdef Record* record
@@ -400,11 +483,10 @@ cdef class Keyspace:
             self.load_quotas(value, value_len)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
-        # No view outlives an entry and reads this key space, so records are overwritten in place.
         if value == NULL:
-            record = self.active.put(old.slot, RECORD_HEADER_BYTES, True, 0)
+            record = self.active.put(old.slot, RECORD_HEADER_BYTES, True, self.frozen_revision)
         else:
-            record = self.active.put(old.slot, room_for(old.slot, nbytes, PAGE_ROOM_BYTES), False, 0)
+            record = self.active.put(old.slot, room_for(old.slot, nbytes, PAGE_ROOM_BYTES), False, self.frozen_revision)
             record.nbytes = <uint32_t>nbytes
         data = record_bytes(record)
         memset(data, 0, RECORD_HEADER_BYTES)
@@ -434,9 +516,14 @@ cdef class Keyspace:
         return view
 
     cdef int close_now(self, TableView view) except -1:
-        self.work += KEY_WORK * (VIEW_KEYS + view.examined_keys)
+        view.examined_keys += VIEW_KEYS
+        self.count_visits(view)
         view.close()
         return 0
+
+    cdef void count_visits(self, TableView view) noexcept:
+        self.work += KEY_WORK * view.examined_keys
+        view.examined_keys = 0
 
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only,
@@ -448,11 +535,11 @@ cdef class Keyspace:
         finally:
             self.close_now(view)
 
-    cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1:
+    cdef int remove_found(self, bytes key, Key record, Cause cause) except -1:
         cdef KeyState old
         cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(key)
         old.slot = self.active.find_slot(at, PyBytes_GET_SIZE(key))
-        old.record, old.nbytes = <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record)
+        old.record, old.nbytes = record.at, record.nbytes
         old.digest = digest_record(at, PyBytes_GET_SIZE(key), old.record, old.nbytes)
         return self.erase(at, PyBytes_GET_SIZE(key), &old, cause)
 
@@ -460,8 +547,12 @@ cdef class Keyspace:
         cdef HistoryPosition begin = self.history.seek_after(self.revision)
         cdef HistoryPosition position = begin
         cdef Event event
+        cdef bint blocking = self.blocking
+        self.blocking = True        # a rollback cannot be rolled back and retried
         while self.history.next(&position, &event):
             self.restore(&event)
+            self.spend(KEY_WORK + event.prev_len)
+        self.blocking = blocking
         self.history.truncate(begin, self.revision)
         self.deletions.rollback()
         self.dropped.length = 0
@@ -482,7 +573,6 @@ cdef class Keyspace:
         cdef Py_ssize_t key_len = event.key_len
         cdef KeyState state
         cdef Record* again
-        cdef bint blocking = self.blocking
         self.load_key_state(key, key_len, &state)
         if state.record != NULL:
             self.count_key(key, key_len, -1)
@@ -494,9 +584,7 @@ cdef class Keyspace:
             return self.write_tombstone(state.slot, self.revision, self.newest_view)
         if event.prev_omitted:      # the previous record is still below the new one, in this memtable or further down
             state.slot.newest = state.slot.newest.older
-            self.blocking = True
             self.load_key_state(key, key_len, &state)
-            self.blocking = blocking
             self.data_hash += state.digest
             self.usage.add(key, key_len, state.record, state.nbytes, 1)
         else:
@@ -509,6 +597,17 @@ cdef class Keyspace:
         if load_u64(event.prev + 24):
             self.leases.attach(key, key_len, load_u64(event.prev + 24))
         return 0
+
+
+cdef object read_stored(Keyspace keys, bytes key):
+    """Return a record from a store without a compiled lookup, or None."""
+    if keys.can_wait() or not keys.blocking:
+        try:
+            return keys.store_peek(key)
+        except WouldBlock as cold:
+            wanted = cold.args[0]
+        keys.wait_for(wanted)
+    return keys.store_get(key)
 
 
 cdef int mark_garbage(Keyspace keys) except -1:
@@ -524,6 +623,7 @@ cdef int mark_garbage(Keyspace keys) except -1:
         key = garbage_key(collection_id(head, HEAD_BYTES))
         keys.load_key_state(key, len(key), &old)
         keys.store_private(Key(key, len(key)), &old, head, HEAD_BYTES)
+        keys.spend(KEY_WORK)
     keys.blocking, keys.has_garbage = blocking, True
     keys.dropped.clear()
     return 0

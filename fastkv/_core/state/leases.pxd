@@ -28,6 +28,7 @@ cdef extern from *:
 
 cpdef enum:
     MAX_EXPIRED_PER_ENTRY = 1000          # maximum number of keys with their own TTL that one entry expires
+    LARGE_LEASE_KEYS = 4096               # the records of more keys are fetched in parts, while they are deleted
 
 
 # The first member of every struct in the heap.
@@ -43,6 +44,7 @@ cdef struct Lease:
     uint64_t ttl_ms
     uint64_t owner                  # ID of the user who granted it, or 0
     uint64_t attachments            # number of times this process has attached a key
+    uint64_t key_bytes              # the size of its keys
     ExpiringKey* first              # most recently attached key
     uint32_t count                  # number of keys
     bint changed                    # changed since the last checkpoint
@@ -91,13 +93,16 @@ cdef class Leases:
     cdef Lease* find(self, uint64_t lease_id) noexcept nogil
     cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline, uint64_t owner) except NULL
     cdef void keep_alive(self, Lease* lease) noexcept nogil
+    cdef void set_deadline(self, Lease* lease, uint64_t deadline) noexcept nogil
+    # Let the leases that have expired, but are not removed yet, expire `grace_ms` from now. Return the work.
+    cdef Py_ssize_t postpone_overdue(self, uint32_t grace_ms) except -1
     # Remove a lease. It must have no keys left.
     cdef int remove(self, Lease* lease) except -1
     # Return the earliest expiry, or NULL.
     cdef Expiry* next_expiry(self) noexcept nogil
-    # Return a lease's keys, sorted.
+    # Return a lease's keys, in any order.
     cdef list keys_of(self, Lease* lease)
-    # Return the keys that an ENTRY_TIME with this time and limit would expire.
+    # Return the keys that an ENTRY_TIME with this time and limit would expire, except those of large leases.
     cdef list keys_expiring_by(self, uint64_t time_ms, uint32_t limit)
 
     cdef ExpiringKey* find_key(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil

@@ -2,6 +2,7 @@ from collections.abc import Iterable
 from struct import Struct
 
 MAX_EXPIRED_PER_ENTRY: int
+LARGE_LEASE_KEYS: int
 LISTED_LEASE: Struct
 
 class Leases:

@@ -27,6 +27,7 @@ from fastkv._core.state.prefetch cimport prefetch
 
 cdef enum:
     FIRST_BUCKETS = 64
+    VISIT_WORK = 64                 # a visit in the heap takes about as long as copying this many bytes
 
 cdef struct ListedLease:
     uint64_t lease_id
@@ -162,6 +163,7 @@ cdef class Leases:
                 lease.first.previous = entry
             lease.first = entry
             lease.count += 1
+            lease.key_bytes += key_len
             lease.attachments += 1
         entry.chained = self.key_table[hash & (self.key_buckets - 1)]
         self.key_table[hash & (self.key_buckets - 1)] = entry
@@ -194,6 +196,7 @@ cdef class Leases:
             self.heap_remove(&entry.expiry)
         else:
             entry.lease.count -= 1
+            entry.lease.key_bytes -= key_len
             if entry.next != NULL:
                 entry.next.previous = entry.previous
             if entry.previous != NULL:
@@ -257,11 +260,21 @@ cdef class Leases:
         return lease
 
     cdef void keep_alive(self, Lease* lease) noexcept nogil:
+        self.set_deadline(lease, self.time_ms + lease.ttl_ms)
+
+    cdef void set_deadline(self, Lease* lease, uint64_t deadline) noexcept nogil:
         self.digest -= digest_of(lease)
-        lease.expiry.deadline = self.time_ms + lease.ttl_ms
+        lease.expiry.deadline = deadline
         lease.changed = True
         self.sift(lease.expiry.position)
         self.digest += digest_of(lease)
+
+    cdef Py_ssize_t postpone_overdue(self, uint32_t grace_ms) except -1:
+        cdef WriteBuffer overdue = WriteBuffer()
+        cdef Py_ssize_t at, visited = find_overdue(self, 1, overdue)
+        for at in range(0, overdue.length, 8):
+            self.set_deadline(self.find(load_u64(overdue.data + at)), self.time_ms + grace_ms)
+        return visited * VISIT_WORK
 
     cdef int remove(self, Lease* lease) except -1:
         cdef Lease** link = &self.leases[bucket_of(lease.lease_id, self.lease_buckets)]
@@ -282,7 +295,6 @@ cdef class Leases:
         while entry != NULL:
             keys.append(PyBytes_FromStringAndSize(<const char*>entry_key(entry), entry.key_len))
             entry = entry.next
-        keys.sort()
         return keys
 
     cdef int grow_leases(self) except -1:
@@ -322,6 +334,8 @@ cdef class Leases:
             if not count:
                 break
             expiry, first, last = self.heap[positions[1]], 2 * positions[1], 2 * positions[1] + 1
+            if expiry.is_lease and (<Lease*>expiry).count > LARGE_LEASE_KEYS:
+                break
             if expiry.is_lease:
                 keys += self.keys_of(<Lease*>expiry)
             else:
@@ -416,7 +430,7 @@ cdef class Leases:
     def describe_lease(self, uint64_t lease_id):
         """Return (TTL in ms, deadline, sorted keys) for a lease, or None if it does not exist."""
         cdef Lease* lease = self.find(lease_id)
-        return None if lease == NULL else (lease.ttl_ms, lease.expiry.deadline, self.keys_of(lease))
+        return None if lease == NULL else (lease.ttl_ms, lease.expiry.deadline, sorted(self.keys_of(lease)))
 
     def owner_of(self, uint64_t lease_id):
         """Return the ID of the user who granted a lease, or 0 if the lease has no owner or does not exist."""
@@ -474,6 +488,15 @@ cdef class Leases:
         cdef uint64_t lease
         for key, lease in pairs:
             self.attach(<const uint8_t*><const char*>key, len(key), lease)
+
+
+cdef Py_ssize_t find_overdue(Leases leases, size_t position, WriteBuffer found) except -1:
+    """Append the IDs of the overdue leases in a subtree of the heap. Return the number of its overdue elements."""
+    if position > leases.heap_count or leases.heap[position].deadline > leases.time_ms:
+        return 0
+    if leases.heap[position].is_lease:
+        found.put_u64((<Lease*>leases.heap[position]).lease_id)
+    return 1 + find_overdue(leases, 2 * position, found) + find_overdue(leases, 2 * position + 1, found)
 
 
 cdef tuple record_of(const Lease* lease):

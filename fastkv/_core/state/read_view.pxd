@@ -1,7 +1,8 @@
 # Views of the state for range reads. See read_view.pyx.
 
-from libc.stdint cimport uint64_t
+from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key
 from fastkv._core.state.memtable cimport Memtable, Record, Slot, TreePosition
 from fastkv._core.state.store_lookup cimport StoreLookup
@@ -23,10 +24,19 @@ cdef class TableView:
     cdef object on_close
     cdef public uint64_t revision
     cdef readonly bint is_open
-    # The next two are None, unless the view is closed before anything changes.
-    cdef StoreLookup store_lookup   # finds the store's records in place, so that they are not copied
-    cdef Gaps gaps
+    cdef bint is_borrowed           # another view closes `store_view`
+    cdef StoreLookup store_lookup   # None, or finds the store's latest records in place, so that they are not copied
+    cdef object borrowed            # keeps the last record from `store_view` alive
+    cdef Gaps gaps                  # None, unless the view belongs to a transaction
     cdef Py_ssize_t examined_keys   # including deleted ones
+
+    # Return a key's record or tombstone in the memtables, or NULL.
+    cdef Record* find_in_memory(self, const uint8_t* key, Py_ssize_t key_len) noexcept
+    # For a key that the memtables lack at `revision`, replace the store's latest record, or NULL, with the one at that
+    # revision. Return whether the key existed.
+    cdef bint confirm_stored(
+        self, const uint8_t* key, Py_ssize_t key_len, uint64_t revision, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1
 
 
 cdef class Overlay:
@@ -50,11 +60,12 @@ cdef class Merge:
     cdef bytes start
     cdef bytes end
     cdef bint reverse
+    cdef bint keys_only             # the caller needs only the header of each record
     cdef Overlay newer
     cdef Overlay older
     cdef object stored
     cdef object below               # the store's next (key, record)
-    cdef object borrowed            # keeps `record` alive
+    cdef object borrowed            # keeps `record` alive, unless it is read in place
     cdef bytes key
     cdef Key record                 # valid until the next `advance` or change
 
@@ -64,3 +75,7 @@ cdef class Merge:
     cdef bint step(self) except -1
     cdef int load_stored(self) except -1
     cdef bint skip_gap(self, bytes first) except -1
+
+
+# Append a key and its record as an item of a SCAN response.
+cdef int encode_item(WriteBuffer out, bytes key, Key record, bint keys_only) except -1

@@ -1,12 +1,14 @@
 """A consistent view of a table, for scans that run while writes continue."""
 
 from bisect import bisect_left, bisect_right
+from functools import partial
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key, key_bytes, to_user
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.memtable cimport (
@@ -67,7 +69,28 @@ cdef class TableView:
             self.is_open = False
             self.newer = self.older = None
             self.on_close(self.revision)
-            self.store_view.close()
+            if not self.is_borrowed:
+                self.store_view.close()
+
+    cdef Record* find_in_memory(self, const uint8_t* key, Py_ssize_t key_len) noexcept:
+        cdef Slot* slot = self.newer.find_slot(key, key_len)
+        cdef Record* found = NULL if slot == NULL else visible(slot, self.revision)
+        if found == NULL and self.older is not None:
+            slot = self.older.find_slot(key, key_len)
+            found = NULL if slot == NULL else visible(slot, self.revision)
+        return found
+
+    cdef bint confirm_stored(
+        self, const uint8_t* key, Py_ssize_t key_len, uint64_t revision, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1:
+        cdef bytes wanted
+        if record[0] != NULL and load_u64(record[0]) <= revision:
+            return True
+        wanted = (<const char*>key)[:key_len]
+        for _, self.borrowed in self.store_view.range(wanted, wanted + b"\0", False):
+            record[0], nbytes[0] = <bytes>self.borrowed, len(<bytes>self.borrowed)
+            return True
+        return False
 
     @property
     def nbytes(self):
@@ -82,51 +105,33 @@ cdef class TableView:
 
     def scan(
         self, bytes start not None, bytes end not None, Py_ssize_t limit, Py_ssize_t limit_bytes,
-        bint reverse=False, bint keys_only=False, revision=None, Py_ssize_t max_read_bytes=0,
+        bint reverse=False, bint keys_only=False, revision=None,
     ):
         """Read one page of [start, end), in order or in reverse. An empty `end` means unbounded.
 
         `revision` selects a revision that this view had before it was renewed. The page ends after `limit` items, or
-        with the item that reaches `limit_bytes` or whose record reaches `max_read_bytes`. 0 means no limit on bytes.
+        with the item that reaches `limit_bytes`. 0 means no limit on bytes.
 
         Returns (items, count, last key, whether there are more). Items are encoded as in a SCAN response:
         `u16 key length | u16 0 | u32 value length | record header | key | value`.
         """
         cdef WriteBuffer out = WriteBuffer()
-        cdef Merge merge = Merge(self, self.revision if revision is None else revision, start, end, reverse)
-        cdef Py_ssize_t count = 0, read_bytes = 0
+        cdef Merge merge = Merge(self, self.revision if revision is None else revision, start, end, reverse, keys_only)
+        cdef Py_ssize_t count = 0
         cdef bytes last = b""
         while merge.advance():
-            if count == limit or out.length >= limit_bytes > 0 or read_bytes >= max_read_bytes > 0:
+            if count == limit or out.length >= limit_bytes > 0:
                 return out.take(), count, last, True
             encode_item(out, merge.key, merge.record, keys_only)
             last = merge.key
             count += 1
-            read_bytes += merge.record.nbytes
         return out.take(), count, last, False
 
-    def records(self, bytes start not None, bytes end not None, Py_ssize_t limit, Py_ssize_t limit_bytes):
-        """Return the keys of [start, end) in order, each followed by its record.
-
-        Returns None if there are more than `limit` keys, or several keys whose records exceed `limit_bytes`. The list
-        is flat because the garbage collector would have to track each of many tuples.
-        """
-        cdef Merge merge = Merge(self, self.revision, start, end, False)
-        cdef Py_ssize_t nbytes = 0
-        cdef list found = []
-        while merge.advance():
-            nbytes += merge.record.nbytes
-            if len(found) == 2 * limit or (found and nbytes > limit_bytes):
-                return None
-            found.append(merge.key)
-            found.append(key_bytes(merge.record))
-        return found
-
-    def range(self, bytes start not None, bytes end not None, bint reverse):
+    def range(self, bytes start not None, bytes end not None, bint reverse, bint headers_only=False):
         """Yield (key, record) like `StoreView.range`. The table must not change between two items."""
         cdef Merge merge = Merge(self, self.revision, start, end, reverse)
         while merge.advance():
-            yield merge.key, key_bytes(merge.record)
+            yield merge.key, key_bytes(Key(merge.record.at, RECORD_HEADER_BYTES) if headers_only else merge.record)
 
     def items(self):
         """Iterate over all (key, record) pairs in order."""
@@ -164,14 +169,17 @@ cdef int encode_item(WriteBuffer out, bytes key, Key record, bint keys_only) exc
 cdef class Merge:
     """A merging iterator over the live keys of a range. `advance` sets `key` and `record`."""
 
-    def __init__(self, TableView view, uint64_t revision, bytes start, bytes end, bint reverse):
+    def __init__(self, TableView view, uint64_t revision, bytes start, bytes end, bint reverse, bint keys_only=False):
         self.view, self.revision, self.start, self.end, self.reverse = view, revision, start, end, reverse
+        self.keys_only = keys_only
         self.seek()
 
     cdef int seek(self) except -1:
         """Move before the first key of the range."""
         cdef TableView view = self.view
         read = view.store_view.range if view.store_lookup is None else view.store_view.range_keys
+        if self.keys_only and isinstance(view.store_view, TableView):      # a past revision above the current one
+            read = partial(read, headers_only=True)
         self.newer = Overlay(view.newer, self.revision, self.start, self.end, self.reverse)
         self.older = Overlay(view.older, self.revision, self.start, self.end, self.reverse)
         self.stored = iter(read(self.start, self.end, self.reverse))
@@ -220,8 +228,12 @@ cdef class Merge:
         if self.view.store_lookup is None:
             self.borrowed = record = self.below[1]
             self.record = Key(record, len(record))
-        elif not self.view.store_lookup.find(self.key, len(self.key), &self.record.at, &self.record.nbytes, True):
+            return 0
+        if not self.view.store_lookup.find(self.key, len(self.key), &self.record.at, &self.record.nbytes, True):
+            self.record.at = NULL
+        if not self.view.confirm_stored(self.key, len(self.key), self.revision, &self.record.at, &self.record.nbytes):
             raise AssertionError(f"the store lists a key of {len(self.key)} bytes, but has no record for it")
+        self.borrowed = self.view.borrowed
         return 0
 
     cdef bint skip_gap(self, bytes first) except -1:

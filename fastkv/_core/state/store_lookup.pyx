@@ -17,6 +17,10 @@ class WouldBlock(Exception):
     """The key or `Span` in `args[0]` is only on disk. A caller that must not block fetches it and retries."""
 
 
+class TooLong(Exception):
+    """A read on the event loop's own stack should pause. Its caller starts it again as a long read."""
+
+
 cdef class StoreLookup:
     """Looks up records by key. Subclasses implement `find`. Calling it from Python returns a record or None."""
 

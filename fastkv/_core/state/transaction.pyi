@@ -1,5 +1,5 @@
-"""Transaction execution for `apply`."""
+from fastkv._core.state.keyspace import Keyspace
 
-MAX_KEYS_COMPARED_PER_TXN: int
-MAX_MIB_READ_PER_TXN: int
-MAX_MIB_REWRITTEN_PER_TXN: int
+def read_txn(
+    keys: Keyspace, steps: bytes, blocking: bool = True, db: int = 0, may_restart: bool = False
+) -> tuple[int, bytes]: ...

@@ -9,20 +9,25 @@ If a step fails, the earlier steps are rolled back using the history.
 With TXN_ETCD_RULES, the comparisons of nested transactions are also evaluated before any step. They compare signed
 numbers, and a key with its own TTL has lease 0. Each result has the revision of the state after its step. A page has
 `u32 number of keys in the whole range` after its count, and is never shorter than requested.
+
+A transaction may use the memory and the work that the cluster's limits allow (`_core/limits.pyx`). Both are counted
+from the replicated state alone. A cluster without such limits counts keys instead.
 """
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, CompareTarget, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN, MAX_STEPS,
-    MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation, ScanFlag, Status,
-    TXN_ETCD_RULES,
+    CommandFlag, CompareTarget, FrameFlag, Kind, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN,
+    MAX_STEPS, MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation,
+    ScanFlag, Status, TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end
+from fastkv._core.limits cimport KEY_WORK, Limit, WORK_PER_MS, change_memory, dirty_memory
+from fastkv._core.log.command cimport node_flags
 from fastkv._core.log.txn_codec cimport (
     Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
     read_step,
@@ -32,14 +37,16 @@ from fastkv._core.record cimport record_version, visible_bytes
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.leases cimport TTL_FLAG
-from fastkv._core.state.read_view cimport Gaps, Merge, TableView
+from fastkv._core.state.range_walk cimport CHUNK_KEYS, RangeWalk, first_chunk
+from fastkv._core.state.read_view cimport Gaps, Merge, encode_item
 from fastkv._core.state.result cimport Result, write_result
 
 from fastkv._core.state.keyspace import scan_span
 from fastkv._core.state.store_lookup import Span, WouldBlock
 
 cdef enum:
-    MAX_CHECKED_SPANS = 256         # each check walks its range; further ranges read from the disk on the event loop
+    MAX_QUEUED_SPANS = 256          # each check walks a chunk; further ranges are fetched one at a time
+    UNLIMITED = 0x7FFF_FFFF
 
 
 cdef bytes internal_start(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
@@ -52,6 +59,28 @@ cdef bytes internal_end(uint8_t db, const uint8_t* at, Py_ssize_t nbytes):
     return key_bytes(to_internal_end(db, at, nbytes, &buffer))
 
 
+def read_txn(Keyspace keys not None, bytes steps not None, bint blocking=True, uint8_t db=0, bint may_restart=False):
+    """Execute a read-only transaction, and return (status, payload). For a limit, the payload is `keys.refusal`.
+
+    May raise WouldBlock unless `blocking`, and TooLong if `may_restart`.
+    """
+    cdef Result result = Result(0, NULL, 0, Status.OK, 0)
+    cdef Command txn
+    txn.value, txn.value_len, txn.db = <const uint8_t*>PyBytes_AS_STRING(steps), <uint32_t>len(steps), db
+    txn.flags = node_flags(Kind.ENTRY_TXN)
+    keys.changed_keys = keys.written_bytes = keys.replaced_bytes = 0
+    keys.blocking, keys.may_restart = blocking, may_restart
+    keys.begin_slice()
+    try:
+        if apply_txn(keys, &txn, keys.txn_payload, &result):
+            raise AssertionError("a read-only transaction modified the state")
+    finally:
+        keys.blocking, keys.may_restart = True, False
+    if result.status != Status.OK:
+        return result.status, (<const char*>keys.refusal)[:sizeof(keys.refusal)] if keys.limits.is_agreed else b""
+    return result.status, keys.txn_payload.take()
+
+
 cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* result) except -1:
     cdef TxnUsage usage = new_usage()
     cdef uint8_t[MAX_STEPS + 1] path
@@ -60,9 +89,11 @@ cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* r
     cdef TxnHeader txn_header
     cursor_init(&cursor, txn.value, txn.value_len)
     read_txn_header(&cursor, &txn_header)
-    usage.is_strict = txn.flags & CommandFlag.STRICT
+    usage.is_txn = True
+    keys.refusal[0] = keys.refusal[1] = keys.refusal[2] = 0     # it may become part of a saved result
     usage.result_limit = MAX_TXN_RESULT_BYTES if txn.flags & CommandFlag.LARGE_RESULTS else OLD_TXN_RESULT_BYTES
-    keys.replaced_bytes = keys.rewritten_bytes = 0
+    if keys.limits.is_agreed:
+        usage.result_limit, usage.store_bytes = keys.limits.entry_bytes, keys.store_bytes()
     out.clear()
     try:
         if txn_header.flags & TXN_ETCD_RULES:
@@ -79,7 +110,6 @@ cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* r
         raise
     finally:
         keys.gaps = None
-        keys.work += usage.compared_bytes + out.length
     if status != Status.OK:
         if usage.changed:
             keys.rollback()
@@ -90,10 +120,21 @@ cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* r
     return usage.changed
 
 
-cdef inline bint exceeds_limits(Keyspace keys, const TxnUsage* usage) noexcept:
-    return usage.is_strict and (
-        keys.replaced_bytes + usage.compared_bytes > <Py_ssize_t>MAX_MIB_READ_PER_TXN << 20
-        or keys.rewritten_bytes > <Py_ssize_t>MAX_MIB_REWRITTEN_PER_TXN << 20)
+cdef bint exceeds_limits(Keyspace keys, const TxnUsage* usage, Py_ssize_t result_bytes) noexcept:
+    """Return whether a transaction has used too much. The keys of a deleted range share their pages."""
+    cdef int64_t memory_bytes = change_memory(keys.changed_keys, keys.written_bytes + result_bytes) + dirty_memory(
+        &keys.limits, keys.changed_keys - usage.keys, usage.store_bytes)
+    if not keys.limits.is_agreed:
+        return result_bytes > usage.result_limit
+    return (
+        keys.exceeds(Limit.ENTRY_SIZE, result_bytes) or keys.exceeds(Limit.REQUEST_MEMORY, memory_bytes)
+        or exceeds_duration(keys, usage, 0, 0))
+
+
+cdef inline bint exceeds_duration(Keyspace keys, const TxnUsage* usage, int64_t more_keys, int64_t more_bytes) noexcept:
+    cdef int64_t work = KEY_WORK * (usage.keys_read + keys.changed_keys + more_keys)
+    work += usage.compared_bytes + keys.replaced_bytes + more_bytes
+    return keys.exceeds(Limit.REQUEST_DURATION, (work + WORK_PER_MS - 1) // WORK_PER_MS)
 
 
 cdef int queue_txn_reads(Keyspace keys, const Command* txn, TxnUsage* usage) except -1:
@@ -135,15 +176,16 @@ cdef int queue_txn_reads(Keyspace keys, const Command* txn, TxnUsage* usage) exc
 
 
 cdef int queue_key(Keyspace keys, uint8_t db, const uint8_t* at, Py_ssize_t nbytes) except -1:
-    cdef Key key = keys.internal(db, at, nbytes)
+    cdef Key key
+    keys.spend(KEY_WORK // 2)
+    key = keys.internal(db, at, nbytes)
     return keys.queue_if_cold(key.at, key.nbytes)
 
 
 cdef int queue_span(Keyspace keys, span, TxnUsage* usage) except -1:
-    try:
-        require_span(keys, span, usage)
-    except WouldBlock:
-        keys.fetch_queue.append(span)
+    usage.spans += 1
+    if usage.spans <= MAX_QUEUED_SPANS and keys.store_is_warm is not None and not keys.store_is_warm(first_chunk(span)):
+        keys.fetch_queue.append(first_chunk(span))
     return 0
 
 
@@ -175,6 +217,7 @@ cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage*
     cdef Compare compare
     cdef Step step
     cdef bint succeeded = True
+    cdef Py_ssize_t before
     cdef int i, _, status
     cursor_init(&cursor, txn.value, txn.value_len)
     read_txn_header(&cursor, &txn_header)
@@ -191,11 +234,13 @@ cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage*
     for i in range(txn_header.then + <int>txn_header.otherwise):
         read_step(&cursor, txn.db, &step)
         if succeeded == (i < txn_header.then):
+            before = out.length
             status = run_step(keys, &step, out, usage)
-            if status == Status.OK and (out.length > usage.result_limit or exceeds_limits(keys, usage)):
+            if status == Status.OK and exceeds_limits(keys, usage, out.length):
                 status = Status.TRANSACTION_TOO_LARGE
             if status != Status.OK:
                 return status
+            keys.spend(KEY_WORK + step.nbytes + out.length - before)
     return Status.OK
 
 
@@ -258,28 +303,67 @@ cdef int run_scan(Keyspace keys, const Step* step, TxnUsage* usage, WriteBuffer 
     """Read the first page of a range. No cursor is returned."""
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef ScanStep scan
-    cdef Py_ssize_t begin = out.length, result_limit = usage.result_limit, total = 0
-    cdef bytes items
+    cdef Py_ssize_t begin = out.length, items_at, count = 0, total = 0, limit, limit_bytes
+    cdef bint more = False
+    cdef RangeWalk walk
+    cdef int status
     read_scan_step(step, &scan)
     span = span_of_scan(step.db, &scan, usage)
-    items, count, _, more = scan_range(
-        keys, span, min(scan.limit_bytes or result_limit, result_limit), scan.flags & ScanFlag.KEYS_ONLY, usage)
+    limit = UNLIMITED if keys.limits.is_agreed and usage.path != NULL and not scan.limit else span.limit
+    limit_bytes = min(scan.limit_bytes or usage.result_limit, usage.result_limit)
+    out.extend(RESULT_BYTES + 16)
+    items_at, walk = out.length, open_range(keys, span, usage)
+    try:
+        while not more and walk.advance():
+            more = count == limit or out.length - items_at >= limit_bytes
+            if not more:
+                encode_item(out, walk.found.key, walk.found.record, scan.flags & ScanFlag.KEYS_ONLY)
+                count += 1
+    finally:
+        walk.close()
     if usage.path != NULL:
-        span = scan_span(span.start, span.end, MAX_KEYS_PER_ENTRY + 1, 0, False, True)
-        total = scan_range(keys, span, 0, True, usage)[1] if more else count
-        usage.keys_read += total
-        if total > MAX_KEYS_PER_ENTRY or usage.keys_read > MAX_KEYS_READ_PER_TXN:
-            return Status.TOO_MANY_KEYS
+        total = count
+        status = count_range(keys, span, usage, &total) if more else count_read(keys, usage, total)
+        if status != Status.OK:
+            return status
         if more and count != scan.limit:
+            keys.exceeds(Limit.ENTRY_SIZE, out.length)
             return Status.TRANSACTION_TOO_LARGE
         result.revision += usage.changed
-    out.extend(RESULT_BYTES)
-    out.put_u64(result.revision)
-    out.put_u32(count)
-    out.put_u32(<uint32_t>total)
-    out.put(<const uint8_t*>PyBytes_AS_STRING(items), PyBytes_GET_SIZE(items))
+    elif keys.limits.is_agreed:
+        usage.keys_read += count
+    store_u64(out.data + items_at - 16, result.revision)
+    store_u32(out.data + items_at - 8, <uint32_t>count)
+    store_u32(out.data + items_at - 4, <uint32_t>total)
     result.payload_len = <uint32_t>(out.length - begin - RESULT_BYTES)
     write_head(&result, out.data + begin)
+    return Status.OK
+
+
+cdef int count_range(Keyspace keys, span, TxnUsage* usage, Py_ssize_t* total) except -1:
+    """Count the keys of a whole range, and return a Status."""
+    cdef RangeWalk walk = open_range(keys, headers_of(span), usage)
+    total[0] = 0
+    try:
+        while not has_too_many(keys, usage, total[0]) and walk.advance():
+            total[0] += 1
+    finally:
+        walk.close()
+    return count_read(keys, usage, total[0])
+
+
+cdef inline bint has_too_many(Keyspace keys, const TxnUsage* usage, Py_ssize_t count) noexcept:
+    """Return whether a range with this many keys cannot be read."""
+    return exceeds_duration(keys, usage, count, 0) if keys.limits.is_agreed else count > MAX_KEYS_PER_ENTRY
+
+
+cdef int count_read(Keyspace keys, TxnUsage* usage, Py_ssize_t count) noexcept:
+    """Count the keys of a range that was read, and return a Status."""
+    if has_too_many(keys, usage, count):
+        return Status.TOO_MANY_KEYS
+    usage.keys_read += count
+    if usage.path != NULL and not keys.limits.is_agreed and usage.keys_read > MAX_KEYS_READ_PER_TXN:
+        return Status.TOO_MANY_KEYS
     return Status.OK
 
 
@@ -330,6 +414,7 @@ cdef int evaluate_compares(
         read_compare(cursor, db, &compare)
         if succeeded[0] and status == Status.OK:
             status = evaluate_compare(keys, &compare, usage, succeeded)
+            keys.spend(KEY_WORK + compare.operand_len)
     return status
 
 
@@ -337,7 +422,7 @@ cdef int evaluate_compare(Keyspace keys, const Compare* compare, TxnUsage* usage
     """Evaluate a comparison for a key, or for every key in a range. An empty range is treated as a missing key."""
     cdef const uint8_t* record = NULL
     cdef Py_ssize_t nbytes = 0
-    cdef TableView view
+    cdef RangeWalk walk
     cdef Key key = keys.internal(compare.db, compare.key, compare.key_len)
     if compare.what == CompareTarget.DELETION_OF:
         succeeded[0] = holds_for(compare, keys.deletions.last(key.at, key.nbytes, keys.revision))
@@ -347,37 +432,32 @@ cdef int evaluate_compare(Keyspace keys, const Compare* compare, TxnUsage* usage
             record, nbytes = NULL, 0
         succeeded[0] = holds(compare, record, visible_bytes(record, nbytes), usage.path != NULL)
         return Status.OK
-    span = span_of_compare(compare)
-    view = open_range(keys, span, usage)
+    walk = open_range(keys, span_of_compare(compare), usage)
     try:
-        return compare_range(keys, Merge(view, view.revision, span.start, span.end, False), compare, usage, succeeded)
+        return compare_range(keys, walk, compare, usage, succeeded)
     finally:
-        keys.close_now(view)
+        walk.close()
 
 
-cdef int compare_range(Keyspace keys, Merge found, const Compare* compare, TxnUsage* usage, bint* succeeded) except -1:
+cdef int compare_range(
+    Keyspace keys, RangeWalk walk, const Compare* compare, TxnUsage* usage, bint* succeeded,
+) except -1:
     """Compare the records in place. All keys are counted, so that the limits do not depend on the outcome."""
+    cdef Merge found = walk.found
     cdef Py_ssize_t nbytes, count = 0
     cdef bint etcd_rules = usage.path != NULL
-    while found.advance():
+    while not has_too_many(keys, usage, count) and walk.advance():
         count += 1
-        if count > MAX_KEYS_PER_ENTRY:
-            return Status.TOO_MANY_KEYS
         if succeeded[0]:
             nbytes = visible_bytes(found.record.at, found.record.nbytes)
             succeeded[0] = holds(compare, found.record.at, nbytes, etcd_rules)
             if compare.what == CompareTarget.VALUE_OF:
-                usage.compared_bytes += min(nbytes - RECORD_HEADER_BYTES, <Py_ssize_t>compare.operand_len)
-                if exceeds_limits(keys, usage):
-                    return Status.TRANSACTION_TOO_LARGE
-    usage.keys_read += count
-    if etcd_rules and usage.keys_read > MAX_KEYS_READ_PER_TXN:
-        return Status.TOO_MANY_KEYS
-    if usage.is_strict and usage.keys_read > MAX_KEYS_COMPARED_PER_TXN:
-        return Status.TRANSACTION_TOO_LARGE
+                nbytes = min(nbytes - RECORD_HEADER_BYTES, <Py_ssize_t>compare.operand_len)
+                usage.compared_bytes += nbytes
+                keys.work += nbytes
     if not count:
         succeeded[0] = holds(compare, NULL, 0, etcd_rules)
-    return Status.OK
+    return count_read(keys, usage, count)
 
 
 # -- ranges ------------------------------------------------------------------------------------------------------------
@@ -388,7 +468,7 @@ cdef object span_of_compare(const Compare* compare):
     return Span(
         internal_start(compare.db, compare.key, compare.key_len),
         internal_end(compare.db, compare.end, compare.end_len),
-        False, MAX_KEYS_PER_ENTRY, <Py_ssize_t>MAX_MIB_READ_PER_TXN << 20, RECORD_HEADER_BYTES + value_bytes)
+        False, UNLIMITED, UNLIMITED, RECORD_HEADER_BYTES + value_bytes)
 
 
 cdef object span_of_scan(uint8_t db, const ScanStep* scan, const TxnUsage* usage):
@@ -401,45 +481,72 @@ cdef object span_of_scan(uint8_t db, const ScanStep* scan, const TxnUsage* usage
 cdef object span_of_delete(const Command* command):
     return Span(
         internal_start(command.db, command.key, command.key_len),
-        internal_end(command.db, command.value, command.value_len), False, MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY)
+        internal_end(command.db, command.value, command.value_len), False, UNLIMITED, UNLIMITED)
 
 
-cdef int require_span(Keyspace keys, span, TxnUsage* usage) except -1:
+cdef object headers_of(span):
+    return Span(span.start, span.end, False, UNLIMITED, UNLIMITED, RECORD_HEADER_BYTES)
+
+
+cdef RangeWalk open_range(Keyspace keys, span, TxnUsage* usage):
     usage.spans += 1
-    return keys.require_span(span) if usage.spans <= MAX_CHECKED_SPANS else 0
-
-
-cdef TableView open_range(Keyspace keys, span, TxnUsage* usage):
-    """Open a view for reading a span. Raises WouldBlock if its records are on disk."""
-    require_span(keys, span, usage)
-    if keys.gaps is None and usage.spans > 1:
+    if keys.gaps is None and usage.spans > 1 and usage.is_txn:
         keys.gaps = Gaps()
-    return keys.open_now()
-
-
-cdef tuple scan_range(Keyspace keys, span, Py_ssize_t limit_bytes, bint keys_only, TxnUsage* usage):
-    cdef TableView view = open_range(keys, span, usage)
-    try:
-        return view.scan(span.start, span.end, span.limit, limit_bytes, span.reverse, keys_only)
-    finally:
-        keys.close_now(view)
+    return RangeWalk(keys, span)
 
 
 cdef int delete_range(Keyspace keys, const Command* command, TxnUsage* usage) except -1:
-    cdef Py_ssize_t i
-    cdef list found
+    cdef RangeWalk walk
+    cdef bint blocking = keys.blocking
     span = span_of_delete(command)
-    cdef TableView view = open_range(keys, span, usage)
-    try:
-        found = view.records(span.start, span.end, MAX_KEYS_PER_ENTRY - usage.keys, MAX_BYTES_PER_ENTRY - usage.nbytes)
-    finally:
-        keys.close_now(view)
-    if found is None:
-        keys.work += MAX_BYTES_PER_ENTRY        # it may have copied that much
+    if not may_delete(keys, span, usage):
         return Status.TOO_MANY_KEYS
-    for i in range(0, len(found), 2):
-        keys.remove_found(found[i], found[i + 1], Cause.DELETED)
-        usage.keys += 1
-        usage.nbytes += PyBytes_GET_SIZE(found[i + 1])
-        usage.changed = True
+    walk = open_range(keys, span, usage)
+    try:
+        keys.blocking = keys.blocking or not usage.is_txn       # only a transaction rolls back on WouldBlock
+        while delete_chunk(keys, walk, usage):
+            continue
+    finally:
+        keys.blocking = blocking
+        walk.close()
     return Status.OK
+
+
+cdef bint may_delete(Keyspace keys, span, TxnUsage* usage) except -1:
+    """Measure a range first: a rollback would leave all its keys in the memtable, and the disk may be full."""
+    cdef RangeWalk walk = open_range(keys, headers_of(span), usage)
+    cdef int64_t count = 0, nbytes = 0, names_bytes = 0
+    try:
+        while walk.advance():
+            count += 1
+            nbytes += walk.found.record.nbytes
+            names_bytes += len(walk.found.key)
+            if not keys.limits.is_agreed and (
+                usage.keys + count > MAX_KEYS_PER_ENTRY or count > 1 and usage.nbytes + nbytes > MAX_BYTES_PER_ENTRY
+            ):
+                return False
+            if exceeds_duration(keys, usage, count, nbytes) or keys.exceeds(
+                    Limit.REQUEST_MEMORY, change_memory(keys.changed_keys + count, keys.written_bytes + names_bytes)):
+                return False
+    finally:
+        walk.close()
+    return True
+
+
+cdef bint delete_chunk(Keyspace keys, RangeWalk walk, TxnUsage* usage) except -1:
+    """Delete the keys of the next chunk, and return whether more may follow."""
+    cdef Key[CHUNK_KEYS] records
+    cdef list names = [], borrowed = []
+    cdef Py_ssize_t i
+    cdef bint more = False
+    while not more and walk.advance():
+        records[len(names)] = walk.found.record
+        names.append(walk.found.key)
+        borrowed.append(walk.found.borrowed)
+        more = walk.ends_chunk()
+    for i in range(len(names)):
+        usage.keys += 1
+        usage.nbytes += records[i].nbytes
+        usage.changed = True
+        keys.remove_found(names[i], records[i], Cause.DELETED)
+    return more

@@ -81,7 +81,7 @@ class Requests:
         With `cleanup_s`, it is retried for that long, even if the call has ended.
         """
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + (cleanup_s or self._retry_s)
+        deadline = self.context.service.request_time() + (cleanup_s or self._retry_s)
         may_be_applied = False
         while True:
             future = loop.create_future()
@@ -91,7 +91,7 @@ class Requests:
                 return result
             may_be_applied |= result.status == Status.OUTCOME_UNKNOWN
             is_wanted = cleanup_s or may_be_applied or not self.call.is_finished
-            if result.status not in _TRANSIENT or not is_wanted or loop.time() >= deadline:
+            if result.status not in _TRANSIENT or not is_wanted or self.context.service.request_time() >= deadline:
                 is_rejected = result.status in _TRANSIENT or result.status in _REFUSED
                 return Failure(Status.OUTCOME_UNKNOWN) if may_be_applied and is_rejected else result
             await asyncio.sleep(RETRY_DELAY_S)

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv._core.redis.workspace import MAX_REQUEST_S
 from fastkv._core.state.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
@@ -29,9 +28,9 @@ def _values(session: Session) -> Mapping[str, object]:
     return {
         "appendfsync": "always",
         "appendonly": "yes",
-        "busy-reply-threshold": int(MAX_REQUEST_S * 1000),
+        "busy-reply-threshold": limits.request_duration_ms,
         "databases": limits.databases,
-        "lua-time-limit": int(MAX_REQUEST_S * 1000),
+        "lua-time-limit": limits.request_duration_ms,
         "maxclients": limits.connections,
         "maxmemory": quota_bytes,
         "maxmemory-policy": policy,

@@ -7,7 +7,8 @@ Clients resend commands automatically in three cases (docs/redis.md lists the ru
   resend the whole pipeline, in which other commands may have been executed. So the connection replaces LOADING with
   NOTDONE, which no client retries, unless the command came alone. TRYAGAIN is unsuitable because go-redis retries it.
 * No reply arrives for five seconds, which is also the default of `limits.request_timeout_ms`. So commands that wait for
-  the cluster get a reply after four fifths of that limit at the latest.
+  the cluster get a reply after four fifths of that limit at the latest. As in Redis, they wait longer only for a
+  long request.
 """
 
 from __future__ import annotations

@@ -66,6 +66,7 @@ class RedisServer:
     ) -> None:
         self._config = config
         self._node = node
+        self._delayed_s = 0.0
         self._service = service
         self._clients = ClientRegistry(service)
         self._clients.internal_channels[scans.CHANNEL] = partial(scans.remember_cursor, self._clients)
@@ -257,9 +258,12 @@ class RedisServer:
     def _tick(self) -> None:
         """Advance the command timeouts of all connections. The timer runs only while there are connections."""
         self._ticking = bool(self.connections)
+        tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
         if self._ticking:
-            tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
             asyncio.get_running_loop().call_later(tick_s, self._tick)
+        delayed_s, self._delayed_s = self._node.delayed_s - self._delayed_s, self._node.delayed_s
+        if 2 * delayed_s > tick_s:      # most of this tick went to a long request
+            return
         for connection in list(self.connections):
             connection.tick(COMMAND_TIMEOUT_TICKS)
 

@@ -330,11 +330,23 @@ class Session:
     @asynccontextmanager
     async def timeout(self, status: int) -> AsyncIterator[None]:
         """Raise the error for `status` if the block takes so long that the client would soon resend; see `errors`."""
+        loop, deadline = asyncio.get_running_loop(), self._deadline or self._new_deadline()
+
+        def check() -> None:
+            nonlocal timer
+            if (left_s := deadline - self.service.request_time()) > 0:      # the clock has stood still
+                timer = loop.call_later(left_s, check)
+            else:
+                timeout.reschedule(loop.time())
+
+        timer = loop.call_later(deadline - self.service.request_time(), check)
         try:
-            async with asyncio.timeout_at(self._deadline or self._new_deadline()):
+            async with asyncio.timeout(None) as timeout:
                 yield
         except TimeoutError:
             raise error_for_status(status) from None
+        finally:
+            timer.cancel()
 
     @contextmanager
     def shared_deadline(self) -> Iterator[None]:
@@ -347,7 +359,7 @@ class Session:
 
     def _new_deadline(self) -> float:
         timeout_s = self.service.config.limits.request_timeout_ms / 1000
-        return asyncio.get_running_loop().time() + timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS
+        return self.service.request_time() + timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS
 
     def reset_transaction(self) -> None:
         """Clear the MULTI and WATCH state."""

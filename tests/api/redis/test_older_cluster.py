@@ -97,7 +97,7 @@ def test_collections_wait_while_a_new_cluster_agrees_on_its_version():
 
 
 def test_mset_and_del_take_as_many_keys_as_a_transaction_has_steps(conn, monkeypatch):
-    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 60)
+    monkeypatch.setattr(workspace, "MAX_STALL_MS", 60_000)
     keys = [b"%d" % number for number in range(MAX_STEPS)]
     conn("MSET 1 v 2 v kept v")
     assert conn("DEL", *keys) == 2

@@ -5,7 +5,9 @@ from __future__ import annotations
 import itertools
 
 from fastkv._core.codes import Status
+from fastkv._core.fiber import Fiber
 from fastkv._core.frontend.replies import CallbackSink, Outbox
+from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
@@ -14,6 +16,8 @@ from fastkv._core.state.apply import Table
 from fastkv._core.state.quotas import POLICY_NAMES
 
 ORIGIN = 1
+LIMITS = RequestLimits(memory_bytes=256 << 20, duration_ms=2000, entry_bytes=32 << 20)
+"""Lower than the defaults, so that tests reach them quickly."""
 
 
 def words(arguments) -> list[bytes]:
@@ -40,19 +44,18 @@ class Request:
 class LocalEngine:
     """Executes commands as a leader does, and applies each entry to its own table and to that of a follower."""
 
-    def __init__(
-        self, *, value_limit_bytes=4 << 20, write_limit_bytes=32 << 20, databases=16, store_peek=None, tables=None
-    ):
+    def __init__(self, *, value_limit_bytes=4 << 20, databases=16, store_peek=None, tables=None, **limits):
         self.table, self.follower = tables or (Table({}.get, store_peek=store_peek), Table({}.get))
+        self.set_limits(**limits)
         self.table.effects.collecting = True
         self.engine = Engine(
-            self.table, value_limit_bytes=value_limit_bytes, write_limit_bytes=write_limit_bytes,
-            client_limit_bytes=1 << 30, databases=databases, seed=1,
-        )  # fmt: skip
+            self.table, value_limit_bytes=value_limit_bytes, client_limit_bytes=1 << 30, databases=databases, seed=1
+        )
         self.executor = Executor(self.engine)
         self.now_ms = 1_700_000_000_000
         self.entries = self.log_bytes = 0
         self.on_entry = lambda entry: None
+        self.on_pause = lambda: None
         self._outbox = Outbox()
         self._ids = itertools.count(1)
         self._batches = {}
@@ -82,8 +85,10 @@ class LocalEngine:
     def run(self) -> None:
         """Execute and apply everything that is queued, evict, and collect all garbage."""
         while self.executor.has_jobs or self.table.has_garbage or self.table.quotas.needs_eviction:
-            entry = self.executor.run(self.now_ms)
-            if entry is None:
+            fiber = Fiber(self.executor.run, self.now_ms)
+            while not self.table.run(fiber):
+                self.on_pause()
+            if (entry := fiber.result) is None:
                 continue
             self.on_entry(entry)
             self.apply(entry)
@@ -101,6 +106,10 @@ class LocalEngine:
         for table in (self.table, self.follower):
             table.apply(entry, 0, 1, self.entries)
         assert self.table.state_hash == self.follower.state_hash
+
+    def set_limits(self, **limits) -> None:
+        """Set the limits that differ from LIMITS."""
+        self.table.set_limits(LIMITS._replace(**limits))
 
     def set_quota(self, nbytes: int | None = None, policy: str | None = None, *, db: int = 0) -> None:
         """Change a database's quota or policy, or the quota of CLUSTER."""

@@ -314,7 +314,7 @@ def test_mget_of_cold_keys_waits_for_the_disk_once_and_looks_each_key_up_twice()
 
 
 def test_keys_that_expire_during_failed_commands_count_towards_the_write_limit():
-    engine = LocalEngine(write_limit_bytes=50_000)
+    engine = LocalEngine(entry_bytes=50_000)
     keys = [b"%04d" % number * 250 for number in range(100)]
     for key in keys:
         engine("PSETEX", key, 1, "v")

@@ -395,29 +395,30 @@ SLOW = [
 
 
 @pytest.mark.parametrize("script", SLOW, ids=lambda script: script[-50:])
-def test_a_script_has_a_time_limit(local, monkeypatch, script):
-    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 0.03)
-    assert b"ran for more than 30 ms" in local("EVAL", f"redis.call('set', 'k', 1); {script}", 0)
+def test_a_script_has_a_time_limit(local, script):
+    local.set_limits(duration_ms=30)
+    assert b"the limit is 30 (limits.request_duration_ms)" in local("EVAL", f"redis.call('set', 'k', 1); {script}", 0)
     assert local("EVAL", "return redis.call('exists', 'k')", 0) == b":0\r\n"
 
 
 def test_the_elapsed_time_is_limited_too(local, monkeypatch):
-    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 3600)
+    local.set_limits(duration_ms=3_600_000)
     monkeypatch.setattr(workspace, "MAX_SLOWDOWN", 1e-6)
-    assert b"was aborted" in local("EVAL", "for i = 1, 1e9 do end", 0)
+    assert b"request too long" in local("EVAL", "for i = 1, 1e9 do end", 0)
 
 
 def test_compilation_and_conversion_have_a_time_limit(local, monkeypatch):
-    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 0.03)
+    local.set_limits(duration_ms=30)
+    monkeypatch.setattr(workspace, "MAX_STALL_MS", 30)
     source = b"local a return a" + b" or a" * 100_000
-    assert b"ran for more than" in local("EVAL", source, 0)
-    assert b"ran for more than" in local("EVAL", SHARED + "return t", 0)
-    with pytest.raises(ReplyError, match="ran for more than"):
+    assert b"request too long" in local("EVAL", source, 0)
+    assert b"request too long" in local("EVAL", SHARED + "return t", 0)
+    with pytest.raises(ReplyError, match="request too long"):
         local.engine.scripts.load(source)
 
 
-def test_garbage_does_not_count_towards_the_memory_limit(local, monkeypatch):
-    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 60)
+def test_garbage_does_not_count_towards_the_memory_limit(local):
+    local.set_limits(memory_bytes=64 << 20, duration_ms=60_000)
     script = "local kept = ('x'):rep(12e6) for i = 1, 30 do local dropped = ('y'):rep(1e6 + i) end return #kept"
     assert local("EVAL", script, 0) == b":12000000\r\n"
 
@@ -432,10 +433,10 @@ OVER_A_LIMIT = {
     ),
     "memory for JSON": ("cjson.decode('[' .. ('[],'):rep(4e5) .. '1]')", "not enough memory"),
     "JSON": ("cjson.encode(repeated(ARGV[1], 20))", "not enough memory"),
-    "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "arguments of a command exceed"),
+    "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "half of limits.request_memory_bytes"),
     "written key": ("redis.call('set', ('k'):rep(4097), 1)", "key length must be"),
     "read key": ("redis.pcall('get', ('k'):rep(4097))", "key length must be"),
-    "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "exceeds maximum allowed size"),
+    "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "4,194,305 bytes, and the limit is 4,194,304 (limits.value_bytes)"),
 }
 CALLERS = {
     "alone": "f()",
@@ -447,8 +448,8 @@ CALLERS = {
 
 @pytest.mark.parametrize("caller", CALLERS)
 @pytest.mark.parametrize("limit", OVER_A_LIMIT)
-def test_a_script_that_exceeds_a_limit_changes_nothing(local, monkeypatch, limit, caller):
-    monkeypatch.setattr(workspace, "MAX_REQUEST_S", 60)
+def test_a_script_that_exceeds_a_limit_changes_nothing(local, limit, caller):
+    local.set_limits(memory_bytes=64 << 20, duration_ms=60_000)
     statement, error = OVER_A_LIMIT[limit]
     big = b"x" * (1 << 20)
     local("SET", "big", big)

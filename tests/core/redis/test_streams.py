@@ -252,7 +252,7 @@ def test_idle_time_starts_at_the_last_delivery(local):
 
 
 def test_a_read_that_exceeds_the_reply_limit_delivers_nothing():
-    local = LocalEngine(write_limit_bytes=1 << 20)
+    local = LocalEngine(entry_bytes=1 << 20)
     local("xgroup create s g $ mkstream")
     for _ in range(3):
         local("xadd", "s", "*", "f", bytes(400_000))
@@ -295,7 +295,7 @@ def test_trimming_and_destroying_groups_frees_their_pages(local):
 
 
 def stored(local, key):
-    return local.table.get(key)[RECORD_HEADER_BYTES:], Workspace(local.table, 0)
+    return local.table.get(key)[RECORD_HEADER_BYTES:], Workspace(local.table)
 
 
 def test_a_stream_is_described_outside_the_engine(local):

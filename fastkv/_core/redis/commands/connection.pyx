@@ -30,7 +30,7 @@ cdef int echo(Context c, list arguments) except -1:
 
 cdef int time(Context c, list arguments) except -1:
     """Read the clock for each call: all requests of an entry share `now_ms`, but scripts use TIME as a unique ID."""
-    cdef int64_t now_us = c.workspace.now_ms * 1000 if c.clock is None else c.clock()
+    cdef int64_t now_us = c.workspace.now_ms * 1000 if c.shared.clock is None else c.shared.clock()
     c.workspace.uses_time = True    # the entry carries the time, so that the next leader continues after it
     c.reply.array(2)
     c.reply.bulk(format_integer(now_us // 1_000_000))
@@ -47,7 +47,7 @@ cdef int publish(Context c, list arguments) except -1:
             b"nothing was changed", Status.UNSUPPORTED)
     c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)    # unlike a key, a channel may have any length
     c.workspace.publish(channel, arguments[2])
-    return c.reply.integer(0 if c.count_subscribers is None else c.count_subscribers(channel))
+    return c.reply.integer(0 if c.shared.count_subscribers is None else c.shared.count_subscribers(channel))
 
 
 cdef int watch(Context c, list arguments) except -1:

@@ -1,15 +1,16 @@
 """Commands on a whole database, as a transaction or script executes them: KEYS, SCAN, RANDOMKEY, DBSIZE and flushes.
 
 They see the applied keys merged with the workspace's changes. Their direct forms, in `api/redis`, read in pages between
-which the event loop runs; these cannot, so they are subject to the time limit of a request.
+which the event loop runs; these see one state, so they are subject to the time limit of a request.
 """
 
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
-from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
+from fastkv._core.limits cimport Limit, change_memory
 from fastkv._core.record cimport record_type
 from fastkv._core.redis.arguments cimport is_option, matches, to_cursor, to_integer
 from fastkv._core.redis.command_table cimport register
@@ -246,10 +247,7 @@ cdef int flush(Context c, list arguments, int first_db, int stop_db) except -1:
         search = Search(c, b"*")
         search.with_expired = True
         count += count_keys(c)
-        if count > MAX_KEYS_PER_ENTRY:
-            raise Abort(
-                b"ERR the request would change more than %d keys; send %b outside a transaction or script"
-                % (MAX_KEYS_PER_ENTRY, arguments[0].upper()))
+        c.workspace.check(Limit.REQUEST_MEMORY, change_memory(count, 0))
         search.read(FIRST_KEY, UNLIMITED)
         for key in search.found:
             c.delete(key)

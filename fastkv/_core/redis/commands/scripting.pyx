@@ -61,8 +61,7 @@ cdef class Scripts:
 
     cdef object cached              # the least recently used first
     cdef Py_ssize_t nbytes
-    cdef Interpreter interpreter    # None until it is needed
-    cdef readonly bint is_running   # the current command comes from a script
+    cdef Interpreter interpreter    # None until it is needed, and while a script is using it
 
     def __cinit__(self):
         self.cached = OrderedDict()
@@ -77,10 +76,13 @@ cdef class Scripts:
     def load(self, bytes source not None):
         """Compile and cache a script, and return its SHA-1. Raises ReplyError if it is invalid or exceeds a limit."""
         cdef Script script = self.script_for(source)
+        cdef Interpreter interpreter = self.take_interpreter()
         try:
-            self.compile(Workspace.__new__(Workspace), script)      # an empty workspace still limits the time
+            compile_script(interpreter, Workspace.__new__(Workspace), script)   # an empty workspace limits the time
         except Abort as abort:
             raise ReplyError(abort.text) from None
+        finally:
+            self.interpreter = interpreter
         return self.keep(script)
 
     def source(self, bytes name not None):
@@ -117,17 +119,22 @@ cdef class Scripts:
             self.nbytes -= len((<Script>self.cached.popitem(last=False)[1]).source)
         return script.name
 
-    cdef int compile(self, Pages meter, Script script) except -1:
-        """Return the script's function in the interpreter. Replacing a full interpreter frees the evicted scripts."""
-        if not script.code_offset and script.source.startswith(b"#!"):
-            script.parse_shebang()
-        if self.interpreter is None or self.interpreter.is_full():
-            self.interpreter = Interpreter()
-        return self.interpreter.compile(meter, script.name, script.source, script.code_offset)
+    cdef Interpreter take_interpreter(self):
+        """Return an interpreter that no paused script is using. Replacing a full one frees the evicted scripts."""
+        cdef Interpreter interpreter = self.interpreter
+        self.interpreter = None
+        return Interpreter() if interpreter is None or interpreter.is_full() else interpreter
+
+
+cdef int compile_script(Interpreter interpreter, Pages meter, Script script) except -1:
+    """Return the script's function in the interpreter."""
+    if not script.code_offset and script.source.startswith(b"#!"):
+        script.parse_shebang()
+    return interpreter.compile(meter, script.name, script.source, script.code_offset)
 
 
 cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) except -1:
-    cdef Scripts scripts = <Scripts>c.scripts
+    cdef Scripts scripts = <Scripts>c.shared.scripts
     cdef bytes given = arguments[1]
     cdef bint was_read_only = c.read_only
     cdef Interpreter interpreter
@@ -145,16 +152,16 @@ cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) excep
     script = scripts.find(given) if by_name else scripts.script_for(given)
     if script is None:
         raise ReplyError(NOT_CACHED)
-    function = scripts.compile(c.workspace, script)
-    scripts.keep(script)
-    if read_only and script.code_offset and not script.no_writes:
-        raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
-    interpreter = scripts.interpreter
-    c.read_only, scripts.is_running = was_read_only or read_only or script.no_writes, True
+    interpreter = scripts.take_interpreter()
     try:
+        function = compile_script(interpreter, c.workspace, script)
+        scripts.keep(script)
+        if read_only and script.code_offset and not script.no_writes:
+            raise ReplyError(b"ERR Can not execute a script with write flag using *_ro command.")
+        c.read_only, c.in_script = was_read_only or read_only or script.no_writes, True
         return interpreter.execute(c, script.name, function, arguments, key_count)
     finally:
-        c.read_only, scripts.is_running = was_read_only, False
+        c.read_only, c.in_script, scripts.interpreter = was_read_only, False, interpreter
 
 
 cdef int eval_source(Context c, list arguments) except -1:

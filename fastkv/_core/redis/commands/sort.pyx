@@ -116,7 +116,7 @@ cdef list read_elements(Context c, Collection source, Py_ssize_t start, Py_ssize
         c.workspace.spend(BATCH_ENTRIES)
         end = min(start + BATCH_ENTRIES, stop)
         for item in source.items.values(start, end) if is_list else source.items.keys(start, end):
-            count_row(total_bytes, len(item))
+            count_row(c.workspace, total_bytes, len(item))
             elements.append(item if is_list else item[prefix_bytes:])
         start = end
     return elements
@@ -151,7 +151,7 @@ cdef list sort_elements(Context c, Collection source, Options options):
         c.workspace.spend(2 + len(weight or b"") // BYTES_PER_WORK)
         if options.alpha:
             weight = b"" if weight is None else b"+" + weight           # a missing value precedes an empty one
-            count_row(&total_bytes, len(weight))
+            count_row(c.workspace, &total_bytes, len(weight))
             rows[i] = weight, -i if options.descending else i, element
         else:
             rows[i] = to_weight(weight), 0, element

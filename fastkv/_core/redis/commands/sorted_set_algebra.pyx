@@ -152,7 +152,7 @@ cdef dict unite(Context c, Query query, list sources):
             for i in range(0, len(batch), 2):
                 score, total = zero_if_nan(source.weigh(batch[i + 1])), result.get(batch[i])
                 if total is None:
-                    count_row(&query.result_bytes, len(batch[i]))
+                    count_row(c.workspace, &query.result_bytes, len(batch[i]))
                 result[batch[i]] = score if total is None else query.combine(total, score)
     return result
 
@@ -179,7 +179,7 @@ cdef dict intersection_of(Context c, Query query):
                     break
                 score = query.combine(score, source.weigh(value))
             else:
-                count_row(&query.result_bytes, len(batch[i]))
+                count_row(c.workspace, &query.result_bytes, len(batch[i]))
                 result[batch[i]] = score
                 if len(result) == query.limit:
                     return result

@@ -304,7 +304,7 @@ cdef ReadRequest parse_read(Context c, list arguments, bint for_group):
         if left and is_option(word, "streams"):
             break
         if left and is_option(word, "block"):
-            if not c.may_block and c.scripts.is_running:
+            if not c.may_block and c.in_script:
                 raise ReplyError(b"ERR %b command is not allowed with BLOCK option from scripts" % arguments[0])
             request.timeout_ms = to_timeout_ms(c, arguments[i], False)
             i += 1

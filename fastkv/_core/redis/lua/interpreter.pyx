@@ -6,6 +6,7 @@ from libc.stdint cimport uint8_t
 from libc.string cimport memcpy, strcmp, strlen
 
 from fastkv._core.frontend.acl cimport Denial
+from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY
@@ -17,8 +18,8 @@ from fastkv._core.redis.lua.cjson cimport open_cjson, reset_cjson
 from fastkv._core.redis.lua.cmsgpack cimport open_cmsgpack
 from fastkv._core.redis.lua.conversion cimport Protocols, push_error, push_field, push_reply, put_reply, wrap_in_table
 from fastkv._core.redis.lua.limits cimport (
-    BYTES_PER_WORK, INTERRUPTED, MEMORY_BYTES, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, compile_text, define,
-    open_vm, put, release_text, run_limited, spend, vm_of,
+    BYTES_PER_WORK, INTERRUPTED, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, compile_text, define, open_vm,
+    put, release_text, run_limited, spend, vm_of,
 )
 from fastkv._core.redis.lua.sandbox cimport ERROR_HANDLER, GLOBAL_VALUES, open_standard_libraries, protect_globals
 from fastkv._core.redis.reply cimport format_double
@@ -26,9 +27,8 @@ from fastkv._core.redis.workspace cimport Pages
 
 import hashlib
 import logging
-import time
 
-from fastkv._core.redis.errors import Abort, ReplyError
+from fastkv._core.redis.errors import ReplyError, over_limit
 
 
 cdef extern from "Python.h" nogil:
@@ -43,8 +43,6 @@ log = logging.getLogger(__name__)
 
 cdef enum:
     MAX_COMPILED_BYTES = 16 << 20
-    MAX_ARGUMENT_BYTES = 32 << 20   # of one command; each argument is a copy
-    MAX_REPLY_BYTES = 64 << 20
     MAX_LOGGED_LINES = 100          # by one script; waiting for the log does not count as CPU time
     MAX_LOGGED_BYTES = 4096         # of one line
     IDLE_GARBAGE_BYTES = 4 << 20
@@ -86,8 +84,7 @@ cdef list read_arguments(State L, Vm* vm):
             continue
         text = lua.tolstring(L, i, &nbytes)
         total += nbytes
-        if total > MAX_ARGUMENT_BYTES:
-            raise Abort(b"ERR the arguments of a command exceed %d bytes" % MAX_ARGUMENT_BYTES)
+        (<Interpreter>vm.owner).meter.check(Limit.INTERMEDIATE_MEMORY, total)      # each argument is a copy
         arguments.append(text[:nbytes])
     vm.work += total // BYTES_PER_WORK
     return arguments
@@ -444,7 +441,7 @@ cdef int run_script(State L) noexcept nogil:
     lua.rawgeti(L, REGISTRY, run.function)
     status = lua.pcall(L, 0, 1, -2)
     check_limits(L, &run.vm)
-    run.vm.text_bytes, run.vm.text_limit_bytes = 0, MAX_REPLY_BYTES
+    run.vm.text_bytes = 0
     if not status:
         put_reply(L, &run.vm, Protocols(run.client_protocol, run.script_protocol), 0)
         return 0
@@ -506,6 +503,7 @@ cdef class Interpreter:
         cdef Vm* vm = &self.run.vm
         cdef int status
         self.meter, self.charged_s, self.run.failed = meter, 0, False
+        vm.script_bytes = allowed(&meter.limits, Limit.SCRIPT_MEMORY)
         status = run_limited(vm, function, self.base_bytes)
         meter.work += vm.work
         if self.charged_s:
@@ -515,7 +513,7 @@ cdef class Interpreter:
             error, self.interruption = self.interruption, None
             raise error
         if vm.outcome == OUT_OF_MEMORY:
-            raise Abort(b"ERR not enough memory: a script can use at most %d MiB" % (MEMORY_BYTES >> 20))
+            raise over_limit(Limit.SCRIPT_MEMORY, vm.wanted_bytes, vm.script_bytes)
         if status:
             raise RuntimeError(f"the Lua interpreter failed with status {status}")
         if self.run.failed:
@@ -524,7 +522,7 @@ cdef class Interpreter:
 
     cdef int charge_time(self) except -1:
         """Count the CPU time of a slow script as work, so that it ends its batch. Its own count can be far too low."""
-        cdef double now_s = time.thread_time()
+        cdef double now_s = self.meter.cpu_time()
         if self.charged_s and now_s - self.charged_s > 0.001:
             self.meter.work += <Py_ssize_t>((now_s - self.charged_s) * 1e7)
         self.charged_s = now_s

@@ -7,7 +7,6 @@ from fastkv._core.redis.lua.capi cimport Function, State, lua
 
 
 cdef enum:
-    MEMORY_BYTES = 16 << 20         # for one script
     SIZE_CLASSES = 9
     BYTES_PER_WORK = 64
     JSON_SETTINGS = 9
@@ -30,7 +29,9 @@ cdef struct Vm:
     int hook_interval
     int[SIZE_CLASSES] large_blocks
     size_t used_bytes
-    size_t limit_bytes              # 0 between scripts
+    size_t script_bytes             # that one script may use
+    size_t limit_bytes              # of `used_bytes`; 0 between scripts
+    size_t wanted_bytes             # with OUT_OF_MEMORY: what the script asked for, at least
     # A buffer for building strings. Callers append to it, and finish with `push_text`.
     char* text
     size_t text_bytes

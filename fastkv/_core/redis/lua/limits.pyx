@@ -37,13 +37,18 @@ cdef long coarse_clock() noexcept nogil:
     return now.tv_sec * 1_000_000_000 + now.tv_nsec
 
 
+cdef void run_out_of_memory(Vm* vm, size_t excess_bytes) noexcept nogil:
+    if vm.outcome == RUNNING:
+        vm.outcome, vm.wanted_bytes = OUT_OF_MEMORY, vm.script_bytes + excess_bytes
+
+
 cdef void check_limits(State L, Vm* vm) noexcept nogil:
     cdef long now_ns = coarse_clock()
     vm.next_check = vm.work + CHECK_INTERVAL
     if vm.outcome == RUNNING and vm.used_bytes > vm.limit_bytes:
         lua.gc(L, GC_COLLECT, 0)
         if vm.used_bytes > vm.limit_bytes:
-            vm.outcome = OUT_OF_MEMORY
+            run_out_of_memory(vm, vm.used_bytes - vm.limit_bytes)
     if vm.outcome == RUNNING and now_ns != vm.clock_ns:
         vm.clock_ns = now_ns
         if vm.is_late(vm):
@@ -95,8 +100,7 @@ cdef void* allocate(void* user, void* block, size_t old_bytes, size_t new_bytes)
         else:
             block = realloc(block, padded(new_bytes))
         if block == NULL:
-            if vm.outcome == RUNNING:
-                vm.outcome = OUT_OF_MEMORY
+            run_out_of_memory(vm, max(vm.used_bytes + new_bytes - old_bytes, vm.limit_bytes) - vm.limit_bytes)
             return NULL
     vm.used_bytes += new_bytes - old_bytes
     if old_bytes >= LARGE_BYTES:
@@ -124,7 +128,7 @@ cdef void close_vm(Vm* vm) noexcept nogil:
 cdef int run_limited(Vm* vm, Function function, size_t base_bytes) noexcept nogil:
     cdef int status
     vm.outcome, vm.work, vm.next_check, vm.clock_ns = RUNNING, 0, CHECK_INTERVAL, coarse_clock()
-    vm.limit_bytes, vm.text_bytes, vm.text_limit_bytes = base_bytes + MEMORY_BYTES, 0, MEMORY_BYTES
+    vm.limit_bytes, vm.text_bytes, vm.text_limit_bytes = base_bytes + vm.script_bytes, 0, vm.script_bytes
     lua.sethook(vm.main, hook, MASK_CALL | MASK_COUNT, vm.hook_interval)
     status = lua.cpcall(vm.main, function, NULL)
     vm.limit_bytes = 0
@@ -136,8 +140,7 @@ cdef void grow_text(State L, Vm* vm, size_t nbytes) noexcept nogil:
     cdef size_t capacity = min(2 * (vm.text_bytes + nbytes) + 1024, vm.text_limit_bytes + 1)
     cdef void* grown = realloc(vm.text, capacity) if nbytes <= vm.text_limit_bytes - vm.text_bytes else NULL
     if grown == NULL:
-        if vm.outcome == RUNNING:
-            vm.outcome = OUT_OF_MEMORY
+        run_out_of_memory(vm, max(vm.text_bytes + nbytes, vm.text_limit_bytes) - vm.text_limit_bytes)
         check_limits(L, vm)
     vm.text, vm.text_capacity = <char*>grown, capacity
 
@@ -152,12 +155,12 @@ cdef const char* read_source(State L, void* user, size_t* nbytes) noexcept nogil
     """Return the next small part of the source. Some programs take quadratic time to compile."""
     cdef Source* source = <Source*>user
     cdef Vm* vm = vm_of(L)
-    if vm.used_bytes > vm.limit_bytes + MEMORY_BYTES and vm.outcome == RUNNING:
-        vm.outcome = OUT_OF_MEMORY
-    vm.limit_bytes += MEMORY_BYTES          # so that the check collects no garbage
+    if vm.used_bytes > vm.limit_bytes + vm.script_bytes:
+        run_out_of_memory(vm, vm.used_bytes - vm.limit_bytes)
+    vm.limit_bytes += vm.script_bytes       # so that the check collects no garbage
     vm.work += SOURCE_CHUNK_BYTES // 4
     check_limits(L, vm)
-    vm.limit_bytes -= MEMORY_BYTES
+    vm.limit_bytes -= vm.script_bytes
     nbytes[0] = min(source.left, <size_t>SOURCE_CHUNK_BYTES)
     source.at += nbytes[0]
     source.left -= nbytes[0]

@@ -13,7 +13,7 @@ from fastkv._core.redis.lua.capi cimport (
     ALL_RESULTS, FUNCTION, Function, GC_COLLECT, GLOBALS, NIL, REGISTRY, State, TABLE, UPVALUE, lua,
 )
 from fastkv._core.redis.lua.limits cimport (
-    MEMORY_BYTES, RUNNING, Vm, check_limits, compile_text, define, extend, pop, push_text, put, spend, vm_of,
+    RUNNING, Vm, check_limits, compile_text, define, extend, pop, push_text, put, spend, vm_of,
 )
 from fastkv._core.redis.lua.patterns cimport define_patterns
 
@@ -187,7 +187,7 @@ cdef int unpack(State L) noexcept nogil:
     cdef int64_t first, last
     lua.checktype(L, 1, TABLE)
     first, last = <int>lua.optinteger(L, 2, 1), <int>lua.optinteger(L, 3, lua.objlen(L, 1))
-    if last - first >= MEMORY_BYTES or first <= last == INT_MAX:
+    if last - first >= <int64_t>vm_of(L).script_bytes or first <= last == INT_MAX:
         lua.fail(L, "too many results to unpack")
     spend(L, vm_of(L), max(0, last - first) // 8)
     return lua.tocfunction(L, UPVALUE)(L)

@@ -1,0 +1,25 @@
+import logging
+from enum import IntEnum
+from typing import NamedTuple
+
+log: logging.Logger
+LOG_INTERVAL_S: int
+OLD_ENTRY_BYTES: int
+
+class Limit(IntEnum):
+    REQUEST_MEMORY = 1
+    REQUEST_DURATION = 2
+    ENTRY_SIZE = 3
+    LEASE_MEMORY = 4
+    REPLY_SIZE = 5
+    SCRIPT_MEMORY = 6
+    INTERMEDIATE_MEMORY = 7
+    VALUE_SIZE = 8
+    STALL_DURATION = 9
+
+class RequestLimits(NamedTuple):
+    memory_bytes: int = ...
+    duration_ms: int = ...
+    entry_bytes: int = ...
+
+def refusal(limit: int, measured: int, maximum: int) -> bytes: ...

@@ -1,0 +1,79 @@
+"""Reads that take more than a slice of work. They run one at a time on a frozen state, while entries are applied."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from fastkv._core.codes import Status
+from fastkv._core.fiber import Fiber
+from fastkv._core.state.apply import Table
+from fastkv._core.state.frozen import FrozenKeyspace
+from fastkv._core.state.keyspace import Keyspace
+from fastkv.kv.disk_reads import DiskReader
+
+MAX_QUEUED = 1024
+"""Further long reads fail with OVERLOADED."""
+
+
+class _Read(NamedTuple):
+    execute: Callable[[Keyspace], Any]
+    done: Callable[[Any], object]
+    fail: Callable[[int], object]
+
+
+class LongReads:
+    """The queue of a table's long reads. Its owner calls `advance` in each iteration."""
+
+    def __init__(self, table: Table, disk_reader: DiskReader) -> None:
+        self._table, self._disk_reader = table, disk_reader
+        self._queue: deque[_Read] = deque()
+        self._running: tuple[FrozenKeyspace, Fiber] | None = None
+        self._ticket = 0
+        table.read_later = self.submit
+
+    def __len__(self) -> int:
+        return len(self._queue)
+
+    def submit(
+        self, execute: Callable[[Keyspace], Any], done: Callable[[Any], object], fail: Callable[[int], object]
+    ) -> None:
+        """Queue a read. `execute` runs in a fiber, and `done` receives its result. Otherwise `fail` gets a Status."""
+        if len(self._queue) >= MAX_QUEUED:
+            fail(Status.OVERLOADED)
+        else:
+            self._queue.append(_Read(execute, done, fail))
+        self._disk_reader.on_done()
+
+    def advance(self) -> bool:
+        """Run the first read for a slice. Return whether to call again without waiting for anything."""
+        table = self._table
+        if not self._queue or self._ticket > self._disk_reader.done or (self._running is None and table.is_applying):
+            return False
+        if self._running is None:
+            frozen = FrozenKeyspace(table)
+            self._running = frozen, Fiber(self._queue[0].execute, frozen)
+        frozen, fiber = self._running
+        has_ended = frozen.run(fiber)
+        table.work, frozen.work = table.work + frozen.work, 0
+        if has_ended:
+            self._release()
+            self._queue.popleft().done(fiber.result)
+        elif frozen.fetch_queue:
+            table.fetch_queue.extend(frozen.take_fetch_queue())
+            self._ticket = self._disk_reader.request_fetch()
+            return False
+        return True
+
+    def fail_all(self, status: int) -> None:
+        """End all reads with `status`, and release the frozen state."""
+        self._release()
+        while self._queue:
+            self._queue.popleft().fail(status)
+
+    def _release(self) -> None:
+        if self._running is not None:
+            (frozen, fiber), self._running = self._running, None
+            fiber.cancel()
+            frozen.close()

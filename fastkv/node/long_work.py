@@ -1,0 +1,87 @@
+"""Keeps a long request from costing the others more than latency (docs/adr/0074).
+
+A request is long while the leader executes it, while its large entry is replicated, and while a node applies it.
+Meanwhile, the clock that times out requests stands still, and leases get a grace period. The leader tells its followers
+in its status.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from fastkv._core.frontend.ingress import Ingress
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.gossip import Gossip
+from fastkv.raft import Raft
+from fastkv.raft_log_types import Segment
+
+_MS: Final = 1_000_000
+LONG_MS: Final = 50
+"""Shorter work changes no timeout."""
+PATIENCE_MS: Final = 2000
+"""Work that makes no progress for this long is stuck, as on a hung disk, so requests time out as usual."""
+LARGE_ENTRY_BYTES: Final = 16 << 20
+SLOWEST_BYTES_PER_MS: Final = 10_000
+"""The replication of a large entry counts as progress for as long as it takes at this rate."""
+
+
+class LongWork:
+    """What this node knows about long requests."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        machine: StateMachine,
+        ingress: Ingress,
+        gossip: Gossip,
+        time: ClusterTime,
+        clock: Callable[[], int],
+    ) -> None:
+        self._raft, self._machine, self._ingress = raft, machine, ingress
+        self._gossip, self._time, self._clock = gossip, time, clock
+        self._is_working = False
+        self._began_ns = self._stuck_at_ns = self._pauses = self._large_index = 0
+        self.is_own = False
+        """Whether this node is making progress with a long request."""
+        self.delays_requests = False
+        """Whether this node or its leader is."""
+        self.delayed_ns = self._delayed_at_ns = 0
+        """For how long requests may have waited for a long one, including a long read."""
+
+    def appended(self, segments: list[Segment]) -> None:
+        """Look for a large entry among those that this node writes to its log."""
+        for segment in segments:
+            if segment.nbytes > LARGE_ENTRY_BYTES:
+                self._large_index = segment.last_index
+                self._stuck_at_ns = self._clock() + (PATIENCE_MS + segment.nbytes // SLOWEST_BYTES_PER_MS) * _MS
+
+    def update(self) -> None:
+        """Follow this node's own work. Call it after any that may have paused, and before proposing the time."""
+        machine = self._machine
+        is_working = machine.is_pinned or machine.is_applying or machine.applied_index < self._large_index
+        if not (is_working or self._is_working):
+            return
+        now_ns = self._clock()
+        if not self._is_working:
+            self._began_ns = now_ns
+        if machine.table.pauses != self._pauses:
+            self._pauses, self._stuck_at_ns = machine.table.pauses, max(self._stuck_at_ns, now_ns + PATIENCE_MS * _MS)
+        lasted_ms, self._is_working = (now_ns - self._began_ns) // _MS, is_working
+        if now_ns < self._stuck_at_ns:
+            self._time.extend_grace(lasted_ms)
+        if self.is_own != (is_working and lasted_ms >= LONG_MS and now_ns < self._stuck_at_ns):
+            self.is_own = not self.is_own
+            self._gossip.broadcast_soon()
+        self._ingress.separates_keep_alives = self.delays_requests or machine.is_pinned
+
+    def follow_leader(self, now: int) -> None:
+        """Update `delays_requests`. Call it on each tick, and when the leader's status changes."""
+        self.update()
+        leader = self._gossip.status_of(self._raft.leader, now)
+        self.delays_requests = self.is_own or (leader is not None and leader.has_long_work)
+        self._ingress.separates_keep_alives = self.delays_requests or self._machine.is_pinned
+        now_ns = self._clock() if self.delays_requests or len(self._machine.long_reads) else 0
+        self.delayed_ns += now_ns - self._delayed_at_ns if now_ns and self._delayed_at_ns else 0
+        self._delayed_at_ns = now_ns

@@ -1,0 +1,83 @@
+"""A long read sees one state, while entries are applied and checkpointed."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from fastkv._core.codes import Kind, Status
+from fastkv._core.state.transaction import read_txn
+from fastkv.kv import long_reads
+from fastkv.wire.transactions import encode_reads
+from tests.kv.lmdb_machine import Machine, delete_range
+from tests.kv.machine import Harness, delete, put
+from tests.reference.txn_codec import Transaction, scan
+from tests.seeds import seeds
+
+KEYS = [b"k%04d" % number for number in range(3000)]
+
+
+def submit(machine, steps):
+    """Queue a transaction, and return a list that will receive its result or its failure."""
+    outcome = []
+    machine.long_reads.submit(lambda frozen: read_txn(frozen, steps), outcome.append, outcome.append)
+    return outcome
+
+
+@pytest.mark.parametrize("seed", seeds(6, quick=2))
+@pytest.mark.parametrize("kind", ["keys", "ranges"])
+def test_later_changes_are_invisible(opened, kind, seed):
+    rng, state = random.Random(seed), Machine(opened, slice_work=400_000)
+
+    def change():
+        state.apply(*(rng.choice([delete(key), put(key, rng.randbytes(9))]) for key in rng.sample(KEYS, 600)))
+        if rng.random() < 0.2:
+            state.apply(delete_range(*sorted(rng.sample(KEYS, 2))))
+        if state.machine.writing:
+            state.finish_checkpoint()
+        elif rng.random() < 0.7:
+            state.machine.start_checkpoint()
+
+    state.apply(*map(put, KEYS))
+    for _ in range(rng.randrange(4)):
+        change()
+    ranges = Transaction([], [scan(b"k", b"l"), scan(b"k", b"l", flags=1)] * 3).encode()
+    steps = encode_reads(KEYS[::2]) if kind == "keys" else ranges
+    expected, outcome, slices = read_txn(state.table, steps), submit(state.machine, steps), 0
+    state.on_pause = state.machine.long_reads.advance
+    while not outcome:
+        state.machine.long_reads.advance()
+        change()
+        slices += 1
+    assert outcome == [expected]
+    assert slices > 1
+
+
+def test_it_waits_for_the_disk_without_blocking():
+    harness = Harness()
+    harness.apply(*map(put, KEYS[:100]))
+    harness.checkpoint()
+    steps = encode_reads(KEYS[:100])
+    expected, read_at_once = read_txn(harness.machine.table, steps), []
+    get = harness.store.get
+    cold = Harness(harness.disk, is_cold=lambda key: True)
+    cold.store.get = lambda key: (key in cold.store._fetched or read_at_once.append(key), get(key))[1]
+    outcome = submit(cold.machine, steps)
+    while not outcome:
+        assert cold.machine.long_reads.advance() != bool(cold.store.jobs)
+        while cold.store.jobs:
+            cold.store.step()
+    assert (outcome, read_at_once) == ([expected], [])
+
+
+def test_a_closing_machine_fails_its_reads_and_releases_the_store(opened, monkeypatch):
+    monkeypatch.setattr(long_reads, "MAX_QUEUED", 2)
+    state = Machine(opened, slice_work=4000)
+    state.apply(*map(put, KEYS), (Kind.NOOP, b""))
+    outcomes = [submit(state.machine, Transaction([], [scan(b"k", b"l")]).encode()) for _ in range(3)]
+    state.machine.long_reads.advance()
+    assert opened.store._views == 1
+    state.machine.close()
+    assert outcomes == [[Status.SHUTTING_DOWN], [Status.SHUTTING_DOWN], [Status.OVERLOADED]]
+    assert opened.store._views == 0

@@ -1,0 +1,254 @@
+"""A long request pauses, and costs the other requests only latency."""
+
+from __future__ import annotations
+
+import orjson
+import pytest
+
+from fastkv._core.codes import LIMITS_MIN_VERSION, Consistency, Kind, LeaseOp, Opcode, Status
+from fastkv._core.limits import RequestLimits
+from fastkv._core.log.command import encode_command
+from fastkv._core.redis.requests import CommandBatch
+from fastkv.node import cluster_time
+from fastkv.raft import Message
+from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY
+from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
+from tests.node.conftest import Bench
+
+LEASE, TTL_MS = 7, 200
+LONG_WRITE = b"for i = 1, 2000 do redis.call('incr', 'n') end return redis.call('get', 'seen')"
+LONG_READ = b"local sum = 0 for i = 1, 2000 do sum = sum + redis.call('hget', 'h', i % 300) end return sum"
+"""Each takes more ticks than the timeout of a request."""
+
+
+class Cluster(Bench):
+    """A leader whose followers, if any, acknowledge everything."""
+
+    def __init__(self, voters=("node-1",), **options):
+        super().__init__(voters, protocol_version=LIMITS_MIN_VERSION, slice_work=16_000, **options)
+        self.limits = dict.fromkeys(voters[1:], RequestLimits())
+        self.lead()
+        self.step(20)
+        assert self.node.versions.cluster == LIMITS_MIN_VERSION
+
+    def step(self, count=1):
+        """Let ticks pass, with one pump for each."""
+        raft = self.node.raft
+        for _ in range(count):
+            self.clock_ns += 5_000_000
+            self.node.tick()
+            for peer, limits in self.limits.items():
+                self.node.peer_frame(peer, Opcode.PEER_STATUS, 0, 0, status_of(limits=list(limits)))
+                raft.step(Message(APPEND_REPLY, peer, "node-1", 1, index=raft.log.last_index))
+                raft.step(Message(HEARTBEAT_REPLY, peer, "node-1", 1))
+            while self.store.jobs:
+                self.store.step()
+            self.sync()
+
+    def finish(self, answers):
+        """Return the status and the payload of a request, once it has them."""
+        for _ in range(100_000):
+            if answers:
+                return answers[0][0], answers[0][3]
+            self.step()
+        raise AssertionError("no answer")
+
+    def redis(self, *arguments, writes=True):
+        answers, commands = [], self.node.commands.ingress
+        batch = commands.open_writes() if writes else commands.open_reads()
+        batch.add(self.sink, self.sink.expect(lambda *answer: answers.append(answer)), [list(arguments)])
+        return answers
+
+    def lease(self, op):
+        return self.ask(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(op, LEASE, TTL_MS)))
+
+    def put_with(self, key, lease):
+        return self.ask(Opcode.PUT, encode_command(Kind.ENTRY_PUT, key, b"v", lease=lease))
+
+    def hold_lock(self):
+        self.finish(self.lease(LeaseOp.GRANT_WITH_ID))
+        assert self.finish(self.put_with(b"lock", LEASE))[0] == Status.OK
+
+    def start_long_write(self):
+        answers = self.redis(b"eval", LONG_WRITE, b"0")
+        self.step(20)
+        assert self.machine.is_pinned
+        return answers
+
+    def fill(self, count):
+        for start in range(0, count, 200):
+            pairs = [part for number in range(start, start + 200) for part in (b"a%d" % number, b"")]
+            self.finish(self.redis(b"mset", *pairs))
+
+    def start_long_deletion(self):
+        answers = self.ask(Opcode.DELETE_RANGE, encode_command(Kind.ENTRY_DELETE_RANGE, b"a", b"b"))
+        while not self.machine.is_applying:
+            self.step()
+        return answers
+
+
+def status_of(role=0, **fields):
+    status = {"role": role, "term": 1, "commit": 0, "applied": 0, "leader": "", "raft": "", "http": "", "hashes": []}
+    return orjson.dumps(status | {"disks": {}, "time": [1, 0], "protocol": LIMITS_MIN_VERSION} | fields)
+
+
+THREE = ("node-1", "node-2", "node-3")
+
+
+def test_a_leader_sends_heartbeats_and_serves_reads_during_a_long_write():
+    cluster = Cluster(THREE)
+    script = cluster.start_long_write()
+    cluster.wire.sent.clear()
+    cluster.step(20)
+    assert sum(message.kind == HEARTBEAT for message in cluster.wire.messages()) >= 6
+    assert all(orjson.loads(frame[3])["long_work"] for _, frame in cluster.wire.take(Opcode.PEER_STATUS))
+    assert cluster.finish(cluster.get(b"n", Consistency.STALE_READ))[0] == Status.KEY_NOT_FOUND
+    assert not script
+    assert cluster.finish(script) == (Status.OK, b"$-1\r\n")
+
+
+def test_other_writes_wait_for_a_long_write_and_do_not_time_out():
+    cluster = Cluster()
+    script, began = cluster.start_long_write(), cluster.node.now
+    native, other = cluster.put(b"seen"), cluster.redis(b"incr", b"n")
+    read = cluster.redis(b"eval_ro", b"return redis.call('get', 'n')", b"0", writes=False)
+    assert cluster.finish(read)[1] == b"$-1\r\n"
+    assert cluster.finish(script) == (Status.OK, b"$-1\r\n")
+    assert cluster.node.now - began > cluster.node.parameters.request_timeout_ticks
+    assert (cluster.finish(native)[0], cluster.finish(other)[1]) == (Status.OK, b":2001\r\n")
+
+
+def test_keep_alives_are_answered_during_a_long_write_and_nothing_expires():
+    cluster = Cluster()
+    cluster.hold_lock()
+    cluster.finish(cluster.put_with(b"seen", TTL_FLAG | 150))
+    script, answered = cluster.start_long_write(), 0
+    while not script:
+        cluster.put(b"waits")
+        assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
+        answered += 1
+        cluster.step(20)
+    assert answered > 4
+    assert cluster.finish(script)[1] == b"$1\r\nv\r\n"
+    assert [cluster.finish(cluster.get(key))[0] for key in (b"lock", b"seen")] == [Status.OK, Status.KEY_NOT_FOUND]
+
+
+@pytest.mark.parametrize("kind", ["write", "deletion"])
+def test_a_lease_outlives_a_long_request_and_then_expires(kind):
+    cluster = Cluster()
+    cluster.fill(4000 * (kind == "deletion"))
+    cluster.hold_lock()
+    request = cluster.start_long_write() if kind == "write" else cluster.start_long_deletion()
+    cluster.clock_ns += 2 * TTL_MS * 1_000_000
+    assert cluster.finish(request)[0] == Status.OK
+    cluster.step(10)
+    assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
+    cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10)
+    assert cluster.finish(cluster.get(b"lock"))[0] == Status.KEY_NOT_FOUND
+
+
+def test_long_requests_in_a_row_do_not_keep_an_abandoned_lease():
+    cluster = Cluster()
+    cluster.hold_lock()
+    began_ms = cluster.node.time.now_ms
+    while cluster.machine.table.leases.count:
+        assert cluster.node.time.now_ms - began_ms < 2 * cluster_time.MAX_GRACE_PERIOD_MS
+        script = cluster.redis(b"eval", LONG_WRITE.replace(b"2000", b"100"), b"0")
+        while not script:
+            cluster.clock_ns += 500_000_000 * cluster.machine.is_pinned
+            cluster.step()
+
+
+def test_reads_wait_for_a_long_deletion():
+    cluster = Cluster()
+    cluster.fill(4000)
+    deletion, stale = cluster.start_long_deletion(), []
+    batch = CommandBatch()
+    batch.add(cluster.sink, cluster.sink.expect(lambda *answer: stale.append(answer)), [[b"dbsize"]])
+    cluster.node.commands.ingress.serve_stale(batch)
+    reads = [cluster.get(b"a999", level) for level in Consistency]
+    assert cluster.finish(deletion) == (Status.OK, (4000).to_bytes(8, "little"))
+    assert [cluster.finish(read)[0] for read in reads] == [Status.KEY_NOT_FOUND] * 3
+    assert cluster.finish(stale)[1] == b":0\r\n"
+
+
+def test_a_long_read_sees_one_state_while_writes_continue():
+    cluster = Cluster()
+
+    def set_all(value):
+        for first in (0, 150):
+            pairs = [part for field in range(first, first + 150) for part in (b"%d" % field, value)]
+            cluster.finish(cluster.redis(b"hset", b"h", *pairs))
+
+    set_all(b"1")
+    read = cluster.redis(b"eval_ro", LONG_READ, b"0", writes=False)
+    cluster.step(5)
+    set_all(b"2")
+    cluster.finish(cluster.redis(b"del", b"h"))
+    assert cluster.finish(cluster.redis(b"exists", b"h", writes=False))[1] == b":0\r\n"
+    assert not read
+    assert cluster.finish(read)[1] == b":2000\r\n"
+
+
+def test_a_deposed_leader_drops_its_paused_request():
+    cluster = Cluster(THREE)
+    cluster.start_long_write()
+    last_index = cluster.node.raft.log.last_index
+    cluster.follow(term=2)
+    cluster.ticks(5)
+    assert not cluster.machine.is_pinned
+    assert cluster.node.raft.log.last_index == last_index
+
+
+def test_permissions_change_only_after_a_long_write():
+    cluster = Cluster()
+    script, answers = cluster.start_long_write(), []
+    request = {"do": "rules", "change": "add_role", "name": "reader"}
+    cluster.node.admin(request, lambda status, fields: answers.append(bool(script)))
+    cluster.step(5)
+    assert not answers
+    cluster.finish(script)
+    cluster.step(5)
+    assert answers
+
+
+@pytest.mark.parametrize("has_long_work", [True, False])
+def test_a_follower_waits_for_its_leader_s_long_request(three, has_long_work):
+    three.follow()
+    answers = three.put(b"k")
+    for _ in range(2 * three.node.parameters.request_timeout_ticks):
+        three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, status_of(long_work=has_long_work))
+        three.follow()
+        three.ticks(1)
+    assert [answer[0] for answer in answers] == ([] if has_long_work else [Status.OUTCOME_UNKNOWN])
+
+
+def test_the_cluster_uses_the_lowest_limits_and_raises_them_only_while_all_members_are_up():
+    cluster = Cluster(THREE)
+    raft, low = cluster.node.raft, RequestLimits(memory_bytes=1 << 26)
+    assert raft.membership.limits == RequestLimits()
+    cluster.limits = {"node-2": low, "node-3": RequestLimits(duration_ms=100)}
+    cluster.step(5)
+    assert raft.membership.limits == low._replace(duration_ms=100)
+    cluster.limits = {"node-3": RequestLimits()}
+    cluster.step(100)
+    assert raft.membership.limits[0] == low.memory_bytes
+    cluster.limits["node-2"] = RequestLimits()
+    cluster.step(5)
+    assert raft.membership.limits == RequestLimits()
+
+
+def test_a_refusal_names_the_limit_and_is_logged_once(caplog, monkeypatch):
+    monkeypatch.setattr("fastkv._core.limits.LOG_INTERVAL_S", 0)
+    cluster = Cluster(THREE)
+    cluster.fill(1000)
+    cluster.limits["node-2"] = RequestLimits(memory_bytes=100_000)
+    cluster.step(5)
+    for _ in range(3):
+        deletion = cluster.ask(Opcode.DELETE_RANGE, encode_command(Kind.ENTRY_DELETE_RANGE, b"a", b"b"))
+        status, text = cluster.finish(deletion)
+        monkeypatch.setattr("fastkv._core.limits.LOG_INTERVAL_S", 3600)
+    assert status == Status.TOO_MANY_KEYS
+    assert text.startswith(b"request too large: it needs at least 100,")
+    assert b"bytes of memory, and the limit is 100,000 (limits.request_memory_bytes); nothing was changed" in text
+    assert [record.getMessage().count(text.decode()) for record in caplog.records if "limits" in record.name] == [1]
