@@ -39,7 +39,8 @@ RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /
     && /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --no-index --no-deps /wheels/*.whl \
     && cd /usr/local/lib/fastkv \
     && find . -name '*.so' -exec strip --strip-unneeded {} + \
-    && find . \( -name '*.pyx' -o -name '*.pxd' -o -name '*.c' -o -name '*.h' -o -name '*.pyi' \) -delete \
+    && find . \( -name '*.pyx' -o -name '*.pxd' -o -name '*.c' -o -name '*.h' -o -name '*.[ch]pp' -o -name '*.pyi' \) \
+       -delete \
     && find . -type d \( -name tests -o -name testing -o -name include \) -prune -exec rm -rf {} + \
     && find . -path '*/pygments/lexers/*.py' ! -name '_*' ! -name python.py ! -name special.py -delete \
     && find . -path '*/lupa/lua*.so' ! -name 'lua51.*' -delete \

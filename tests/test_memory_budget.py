@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from operator import attrgetter
@@ -57,10 +58,23 @@ def sizes(tmp_path: Path, text: str) -> dict[str, int]:
 
 def test_a_small_budget_lowers_only_the_sizes_that_are_not_set(tmp_path: Path) -> None:
     usual = {path: attrgetter(path)(NodeConfig()) for path in SETTING_SHARES}
-    assert sizes(tmp_path, "limits: {memory_bytes: 2GiB}") == usual
+    assert sizes(tmp_path, "limits: {memory_bytes: 4GiB}") == usual
+    assert sizes(tmp_path, "limits: {memory_bytes: 2GiB}") == usual | {"limits.request_memory_bytes": 512 << 20}
     small = sizes(tmp_path, "limits: {memory_bytes: 256MiB}\nhistory: {bytes: 100MiB}")
     assert small.pop("history.bytes") == 100 << 20
     assert all(1 << 20 <= nbytes < usual[path] for path, nbytes in small.items())
+
+
+def test_the_manual_has_the_limits_of_small_nodes(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[1] / "docs/limits.md").read_text().split("## Small nodes")[1].split("\n## ")[0]
+    rows = [re.findall(r"(\d+) ([MG])iB", line) for line in page.splitlines() if re.match(r"\| \d", line)]
+    assert len(rows) == 5
+    for row in rows:
+        budget_bytes, *documented = [int(number) << (20 if unit == "M" else 30) for number, unit in row]
+        (tmp_path / "node.yaml").write_text(f"limits: {{memory_bytes: {budget_bytes}}}")
+        limits = load_config(tmp_path / "node.yaml", {}, {}).limits
+        actual = [limits.request_memory_bytes, limits.value_bytes, limits.client_frame_bytes, limits.entry_bytes]
+        assert (actual, limits.http_body_bytes) == (documented, documented[2])
 
 
 def test_a_budget_below_the_minimum_has_a_warning() -> None:

@@ -183,15 +183,24 @@ cpdef enum:
     SESSION_ENTRY_BYTES = 8
     SESSION_WITH_ID_BYTES = 16      # a session entry followed by the session ID
     LEASE_REQUEST_BYTES = 24
-    MAX_STEPS = 25_000              # per transaction, including comparisons and nested steps
-    MAX_WRITES_WITH_RANGES = 1024   # per transaction with a range write; each range is compared with every write
+    MAX_WIDE_STEPS = 2_000_000      # per transaction, including comparisons and nested steps
+    MAX_NESTED_TXNS = 25_000
+    MAX_OVERLAP_CHECKS = 1 << 22    # per transaction; each deleted range is compared with every other write
     MAX_DEPTH = 4                   # nesting depth of transactions
     TXN_ETCD_RULES = 1              # a flag in the header of the outermost transaction
+    TXN_WIDE = 2                    # a flag in any header: the high halves of its counts follow
+
+    # The fixed limits before LIMITS_MIN_VERSION.
+    MAX_STEPS = 25_000
+    MAX_WRITES_WITH_RANGES = 1024   # per transaction that deletes a range
+    OLD_VALUE_BYTES = 16 << 20
+    OLD_ENTRY_BYTES = 32 << 20
     MAX_KEYS_READ_PER_TXN = 100_000     # with TXN_ETCD_RULES: keys in the ranges of all scans and comparisons
     MAX_TXN_RESULT_BYTES = 20 << 20
     OLD_TXN_RESULT_BYTES = 4 << 20  # for a logged transaction without CommandFlag.LARGE_RESULTS
     MAX_KEYS_PER_ENTRY = 25_000     # keys per lease, deleted by one entry, or read by one comparison
     MAX_BYTES_PER_ENTRY = 64 << 20  # record bytes that one entry deletes by range; the history keeps them
+
     MAX_LEASES = 1_000_000
     OPEN_SESSION = 1                # first byte of a SESSION request and of its entry
     MAX_SESSIONS = 65536
@@ -220,4 +229,4 @@ cpdef enum:
     STRICT_APPLY_MIN_VERSION = 9          # a node sets STRICT on LEASE, so that no overdue lease is renewed
     CLIENTS_MIN_VERSION = 9               # CLIENTS and CLIENTS_REPLY
     QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS
-    LIMITS_MIN_VERSION = 9                # the membership has `RequestLimits`, and ENTRY_TIME a grace period
+    LIMITS_MIN_VERSION = 9                # `RequestLimits`, TXN_WIDE, and the grace period of ENTRY_TIME

@@ -15,6 +15,12 @@ cpdef enum Limit:                   # results in the log carry these numbers
     INTERMEDIATE_MEMORY = 7
     VALUE_SIZE = 8
     STALL_DURATION = 9
+    FRAME_SIZE = 10
+    BODY_SIZE = 11
+    RANGE_SIZE = 12
+    MATCH_STEPS = 13
+    RANGES_MEMORY = 14
+    MESSAGE_SIZE = 15
 
 
 cdef enum:

@@ -4,7 +4,6 @@ from typing import NamedTuple
 
 log: logging.Logger
 LOG_INTERVAL_S: int
-OLD_ENTRY_BYTES: int
 
 class Limit(IntEnum):
     REQUEST_MEMORY = 1
@@ -16,6 +15,12 @@ class Limit(IntEnum):
     INTERMEDIATE_MEMORY = 7
     VALUE_SIZE = 8
     STALL_DURATION = 9
+    FRAME_SIZE = 10
+    BODY_SIZE = 11
+    RANGE_SIZE = 12
+    MATCH_STEPS = 13
+    RANGES_MEMORY = 14
+    MESSAGE_SIZE = 15
 
 class RequestLimits(NamedTuple):
     memory_bytes: int = ...
@@ -23,3 +28,4 @@ class RequestLimits(NamedTuple):
     entry_bytes: int = ...
 
 def refusal(limit: int, measured: int, maximum: int) -> bytes: ...
+def maximum_of(limits: RequestLimits, limit: Limit) -> int: ...

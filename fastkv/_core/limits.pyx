@@ -15,8 +15,6 @@ log = logging.getLogger("fastkv.limits")
 
 LOG_INTERVAL_S = 10
 """The refusals for one limit are logged at most this often."""
-OLD_ENTRY_BYTES = 32 << 20
-"""The largest entry that a node of protocol version 8 accepts with its default settings."""
 
 RequestLimits = namedtuple(
     "RequestLimits", "memory_bytes duration_ms entry_bytes", defaults=[1 << 30, 5000, 256 << 20])
@@ -43,8 +41,17 @@ cdef dict TEXTS = {
         "half of limits.request_memory_bytes", READ_LESS),
     Limit.VALUE_SIZE: ("value too large: it has {:,} bytes", "limits.value_bytes", SPLIT),
     Limit.STALL_DURATION: (
-        "request too long: it needs at least {:,} ms", "fixed for compiling a script, and during an upgrade from 0.2",
-        "split it"),
+        "request too long: it needs at least {:,} ms without a pause", "not a setting", "split or simplify it"),
+    Limit.FRAME_SIZE: ("request too large: it has at least {:,} bytes", "limits.client_frame_bytes", SPLIT),
+    Limit.BODY_SIZE: ("request body too large: it has at least {:,} bytes", "limits.http_body_bytes", SPLIT),
+    Limit.RANGE_SIZE: (
+        "response too large: it cannot be streamed, and has at least {:,} bytes", "limits.etcd_range_bytes", READ_LESS),
+    Limit.RANGES_MEMORY: (
+        "too many concurrent range reads: they need {:,} bytes of memory", "twice limits.etcd_range_bytes",
+        "retry later, read smaller pages, or raise the setting"),
+    Limit.MESSAGE_SIZE: ("response too large: it has {:,} bytes", "set by Protocol Buffers", "read it in pages"),
+    Limit.MATCH_STEPS: (
+        "pattern too costly: matching one name needs at least {:,} steps", "not a setting", "simplify the pattern"),
 }
 cdef dict logged = {}               # by Limit: when it was last logged, and the refusals since
 
@@ -61,3 +68,9 @@ cpdef bytes refusal(Limit limit, int64_t measured, int64_t maximum):
         logged[limit] = now_s, 0
         log.warning("refused a request: %s%s", text, f" ({skipped} more since the last report)" if skipped else "")
     return text.encode()
+
+
+def maximum_of(limits, Limit limit):
+    """Return the maximum of a limit that derives from the `RequestLimits`."""
+    cdef Limits fields = Limits(limits.memory_bytes, limits.duration_ms, limits.entry_bytes, True)
+    return allowed(&fields, limit)

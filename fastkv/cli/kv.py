@@ -195,8 +195,8 @@ def delete(
 ) -> None:
     """Delete KEY. Exit status 3 if the key is not found.
 
-    With --prefix or --all, prints the number of deleted keys. Up to 25,000 keys are deleted atomically at one revision;
-    more are deleted in batches. An empty PREFIX acts like --all, with a warning.
+    With --prefix or --all, prints the number of deleted keys. They are deleted atomically, or in batches if they
+    exceed the limits of one request. An empty PREFIX acts like --all, with a warning.
 
     \b
     Example:

@@ -349,9 +349,9 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     ) -> int:
         """Delete all keys with a prefix.
 
-        Up to 25,000 keys are deleted atomically, at one revision. Larger ranges are deleted in chunks, so other clients
-        may see a partial result. A cluster that is still being upgraded and lacks range deletes deletes each key
-        separately.
+        The keys are deleted atomically, at one revision. A range that exceeds the limits of one request is deleted in
+        chunks, so other clients may see a partial result. A cluster that is still being upgraded and lacks range
+        deletes deletes each key separately.
 
         Args:
             prefix: The key prefix. An empty prefix deletes every key and issues a UserWarning; use `delete_all` to

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 MAX_ATOMIC_READ_KEYS = 1024
 """The maximum number of keys that `get_many` reads in one transaction."""
 DELETE_CHUNK_KEYS = MAX_KEYS_PER_ENTRY // 2
-"""Keys per chunk of a large range: half the limit of one command, because other clients may add keys meanwhile."""
+"""Keys per chunk of a range that is too large: half the limit of a cluster of 0.3, since others may add keys."""
 
 RemainingTimeout = Callable[[], float | None]
 """Returns the seconds left for the call's next request, or None for the client's default timeout."""

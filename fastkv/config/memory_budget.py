@@ -27,6 +27,14 @@ SETTING_SHARES = {
     "limits.etcd_range_bytes": 8,
 }
 """A setting's default is at most this fraction of the budget."""
+REQUEST_SHARES = {
+    "limits.value_bytes": (8, 4 * MIB),
+    "limits.client_frame_bytes": (4, 16 * MIB),
+    "limits.http_body_bytes": (4, 16 * MIB),
+    "limits.peer_frame_bytes": (2, 64 * MIB),
+    "raft.max_uncommitted_bytes": (2, 64 * MIB),
+}
+"""A setting's default is at most this fraction of `limits.request_memory_bytes`, or else its default in 0.3."""
 ETCD_HISTORY_BYTES = 512 * MIB
 """etcd's clients resume watches and page through lists at old revisions, so they get more history."""
 LMDB_DIRTY_BYTES = 512 * MIB

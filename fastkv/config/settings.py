@@ -177,7 +177,7 @@ class RaftSettings:
         8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The maximum data in flight to one follower before the leader waits."
     )
     max_uncommitted_bytes: int = integer(
-        64 * MIB, "bytes", 1 * MIB, 4 * GIB,
+        256 * MIB, "bytes", 1 * MIB, 4 * GIB,
         "The maximum size of uncommitted entries. Beyond it, writes are rejected as OVERLOADED.",
     )
     log_memory_bytes: int = integer(
@@ -359,21 +359,21 @@ class Limits:
         16, "databases", 1, 255, "The number of databases. They are numbered from 0, and each has its own keys."
     )
     value_bytes: int = integer(
-        4 * MIB, "bytes", 1, 16 * MIB,
-        "The maximum size of a value. The default is lower if [other limits](#constraints-between-settings) require "
-        "it.",
+        64 * MIB, "bytes", 1, 256 * MIB,
+        "The maximum size of a value. The default is lower if the [memory budget](limits.md#small-nodes) or "
+        "[other limits](#constraints-between-settings) require it.",
     )
     client_frame_bytes: int = integer(
-        16 * MIB, "bytes", 64 * KIB, 64 * MIB, "The maximum size of a frame from a client."
+        128 * MIB, "bytes", 64 * KIB, 512 * MIB, "The maximum size of a frame from a client."
     )
     peer_frame_bytes: int = integer(
-        64 * MIB, "bytes", 1 * MIB, 256 * MIB,
+        512 * MIB, "bytes", 1 * MIB, 1 * GIB,
         "The maximum size of a frame from another node, and of the data queued for that node.",
     )
     hello_bytes: int = integer(
         4096, "bytes", 512, 64 * KIB, "The maximum size of a frame before the handshake is complete."
     )
-    http_body_bytes: int = integer(16 * MIB, "bytes", 1 * KIB, 256 * MIB, "The maximum size of an HTTP request body.")
+    http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 512 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
         16_384, "connections", 8, 1_000_000, "The maximum number of open connections on each of the two ports."
     )
@@ -395,7 +395,8 @@ class Limits:
     scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")
     etcd_range_bytes: int = integer(
         256 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "The maximum size of the response to an etcd Range request. All such requests together may use twice as much.",
+        "The memory for one etcd Range that is not [streamed](etcd.md#large-ranges). All Range requests together may "
+        "use twice as much.",
     )
     snapshots: int = integer(
         64, "snapshots", 1, 10_000, "The maximum number of views that open scans may hold. Scans share views."

@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import Any
 
 from fastkv.config.fields import OFF
-from fastkv.config.memory_budget import SETTING_SHARES, MemoryBudget
+from fastkv.config.memory_budget import REQUEST_SHARES, SETTING_SHARES, MemoryBudget
 from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
@@ -66,6 +66,10 @@ def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
     """Fit the sizes that are not set to the memory budget, and lengthen the history if the etcd port is enabled."""
     budget = MemoryBudget.of(config.limits.memory_bytes)
     defaults = {path: budget.share(fraction, attrgetter(path)(config)) for path, fraction in SETTING_SHARES.items()}
+    is_set = "limits.request_memory_bytes" in origins
+    request_bytes = config.limits.request_memory_bytes if is_set else defaults["limits.request_memory_bytes"]
+    for path, (fraction, min_bytes) in REQUEST_SHARES.items():
+        defaults[path] = min(attrgetter(path)(config), max(request_bytes // fraction, min_bytes))
     if config.server.etcd_port:
         defaults |= {"history.bytes": budget.etcd_history_bytes, "history.age_s": ETCD_HISTORY_AGE_S}
     for path, value in defaults.items():
@@ -73,7 +77,7 @@ def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
             section, _, name = path.partition(".")
             changed: dict[str, Any] = {section: dataclasses.replace(config.section(section), **{name: value})}
             config = dataclasses.replace(config, **changed)
-    return config
+    return fit_default_limits(config, origins)
 
 
 def validate_config(config: NodeConfig, origins: Origins) -> None:

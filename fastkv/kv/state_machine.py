@@ -151,7 +151,7 @@ class StateMachine:
         self.table.max_prev_bytes = max_prev_bytes
         self.disk_reader = DiskReader(store, self.table)
         self.long_reads = LongReads(self.table, self.disk_reader)
-        self.own_limits = own_limits or RequestLimits()
+        self.limits = self.own_limits = own_limits or RequestLimits()
         self._applying: Fiber | None = None
         self._results: WriteBuffer | None = None
         """The buffer that the paused call writes to."""
@@ -261,7 +261,8 @@ class StateMachine:
     def _set_membership(self, membership: bytes) -> None:
         self.membership = membership
         agreed = json.loads(membership).get("limits") if b'"limits"' in membership else None
-        self.table.set_limits(RequestLimits(*agreed) if agreed else self.own_limits, is_agreed=bool(agreed))
+        self.limits = RequestLimits(*agreed) if agreed else self.own_limits
+        self.table.set_limits(self.limits, is_agreed=bool(agreed))
 
     @property
     def is_applying(self) -> bool:

@@ -62,7 +62,7 @@ def status(file: Path | Pipe, stage: Stage = silent_stage) -> dict[str, Any]:
     if identify_file(file) is BBOLT:
         with open_snapshot(file, stage) as snapshot:
             described = snapshot.describe()
-            described["warnings"] += snapshot.find_obstacles(Limits().value_bytes)
+            described["warnings"] += snapshot.find_obstacles(Limits())
             return described
     return describe(file, verify_backup(file, stage))
 

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterator
 from typing import BinaryIO, NamedTuple
 
-MAX_ITEM_BYTES = 64 << 20
+MAX_ITEM_BYTES = 512 << 20
 """The largest key and value that are read, together. This bounds the memory that a corrupt length can claim."""
 MAX_DEPTH = 64
 

@@ -20,12 +20,15 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from fastkv._core.codes import MAX_KEY_BYTES, MAX_KEYS_PER_ENTRY, MAX_LEASES
+from fastkv._core.codes import MAX_KEY_BYTES, MAX_LEASES
 from fastkv.codec.record import Record
+from fastkv.config import Limits
 from fastkv.errors import BadBackup, StorageError
 from fastkv.offline.bbolt import BboltError, BboltFile, Span
 from fastkv.storage.backup_format import Progress, Stage, silent_stage
 
+LEASED_KEY_BYTES = 1024
+"""A generous estimate of the memory for deleting one key of a lease."""
 MAX_TTL_S = 3_162_240_000
 """MAX_TTL_MS of `_core/state/leases.pxd`. etcd allows almost three times as much."""
 MAX_NAMED = 10
@@ -70,12 +73,13 @@ class EtcdSnapshot:
             key, created, modified, version, value, lease = self._decode(Span(offset, nbytes), _KEY_VALUE)
             yield key, Record(modified, created, version, lease if lease in self.leases else 0, value)
 
-    def find_obstacles(self, value_limit_bytes: int) -> list[str]:
+    def find_obstacles(self, limits: Limits) -> list[str]:
         """Describe everything that exceeds fastkv's limits, and so prevents a restore."""
-        select = self._index.execute
+        select, value_limit_bytes = self._index.execute, limits.value_bytes
+        max_keys = limits.request_memory_bytes // LEASED_KEY_BYTES
         long_keys = select("SELECT key FROM keys WHERE length(key) > ? ORDER BY key", (MAX_KEY_BYTES,))
         large = select("SELECT key, value_bytes FROM keys WHERE value_bytes > ? ORDER BY key", (value_limit_bytes,))
-        crowded = select("SELECT lease FROM keys WHERE lease GROUP BY lease HAVING count(*) > ?", (MAX_KEYS_PER_ENTRY,))
+        crowded = select("SELECT lease FROM keys WHERE lease GROUP BY lease HAVING count(*) > ?", (max_keys,))
         return [
             *_report(
                 f"keys longer than {MAX_KEY_BYTES:,} bytes",
@@ -88,9 +92,9 @@ class EtcdSnapshot:
                 "Raise that limit, or delete them in etcd",
             ),
             *_report(
-                f"leases with more than {MAX_KEYS_PER_ENTRY:,} keys",
+                f"leases with more than {max_keys:,} keys",
                 (f"{lease:x}" for (lease,) in crowded if lease in self.leases),
-                "Move some of their keys to other leases in etcd",
+                "Raise limits.request_memory_bytes, or move some of their keys to other leases in etcd",
             ),
             *_report("leases with a negative ID", (f"{n:x}" for n in self.leases if n < 0), "Revoke them in etcd"),
         ]

@@ -31,7 +31,7 @@ class EtcdSource:
         self.index = self.revision = snapshot.revision      # no entry adds more than one to the revision
         self._members = replace(initial_membership(config.cluster), version=ETCD_MIN_VERSION)
         check_version_supported(self._members, config.cluster.protocol_version, f"the data of {snapshot.path}")
-        if obstacles := snapshot.find_obstacles(config.limits.value_bytes):
+        if obstacles := snapshot.find_obstacles(config.limits):
             raise RestoreRefused("\n  ".join([f"{snapshot.path} exceeds fastkv's limits:", *obstacles]))
 
     def describe(self) -> dict[str, Any]:

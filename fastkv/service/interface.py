@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from fastkv._core.limits import RequestLimits
 from fastkv.config import NodeConfig
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
@@ -85,6 +86,10 @@ class Service(Protocol):
 
     on_published: Callable[[bytes, bytes], object]
     """Called with the channel and the message when a client publishes on another node."""
+
+    @property
+    def request_limits(self) -> RequestLimits:
+        """The limits on one request: the cluster's, or this node's until it has agreed on any."""
 
     def request_time(self) -> float:
         """Return the seconds on the clock for timeouts, which stands still while a long request delays the others."""

@@ -14,6 +14,7 @@ from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
 from fastkv._core.frontend.denials import action_denied, admin_denied, range_denied
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.internal_key import split_key
+from fastkv._core.limits import RequestLimits
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.leases import LISTED_LEASE
 from fastkv._core.state.store_lookup import WouldBlock
@@ -477,6 +478,11 @@ class NodeService:
         self.confirm_permissions(confirmed)
 
     # -- state -------------------------------------------------------------------------------------------------------
+
+    @property
+    def request_limits(self) -> RequestLimits:
+        """The limits on one request."""
+        return self._node.machine.limits
 
     def request_time(self) -> float:
         """Return the seconds on the clock for timeouts; see `Service.request_time`."""

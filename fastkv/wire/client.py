@@ -21,7 +21,7 @@ from fastkv.version import OLDEST_PROTOCOL_VERSION as OLDEST_PROTOCOL_VERSION
 from fastkv.version import PROTOCOL_VERSION as PROTOCOL_VERSION
 
 MAGIC = b"fkv1"
-ANSWER_LIMIT_BYTES = 64 << 20
+ANSWER_LIMIT_BYTES = 1 << 30
 """The maximum size of a response: a scan page has at most 32 MiB plus one more value of at most 16 MiB.
 
 The node's configured limits do not apply: they govern requests, and may have been larger when a value was stored.

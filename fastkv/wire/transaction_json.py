@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
-from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Relation, prefix_end
+from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_WIDE_STEPS, CompareTarget, Relation, prefix_end
 from fastkv.config.parsers import parse_quantity
 from fastkv.wire.counter import HIGH, LOW
 from fastkv.wire.requests import (
@@ -159,7 +159,8 @@ class _Object:
             self.fail("value or value_base64 is required")
         found = self.data("value")
         if limit_bytes is not None and len(found) > limit_bytes:
-            self.fail(f"value must be at most {limit_bytes} bytes, got {len(found)}", "VALUE_TOO_LARGE")
+            message = f"value must be at most {limit_bytes} bytes (limits.value_bytes), got {len(found)}"
+            self.fail(message, "VALUE_TOO_LARGE")
         return found
 
     def integer(self, name: str, low: int, high: int, default: int = 0) -> int:
@@ -221,8 +222,8 @@ class _Parser:
             obj.fail(f"{part} must be a list")
         place = f"{obj.place}.{part}" if obj.place else part
         self._steps += len(elements)
-        if self._steps > MAX_STEPS:
-            message = f"{place}: a transaction may have at most {MAX_STEPS} comparisons and steps"
+        if self._steps > MAX_WIDE_STEPS:
+            message = f"{place}: a transaction may have at most {MAX_WIDE_STEPS} comparisons and steps"
             raise DocumentError(message, "TRANSACTION_TOO_LARGE")
         return ((f"{place}[{number}]", each) for number, each in enumerate(elements))
 

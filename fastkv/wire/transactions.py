@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from fastkv.codec import OPERATIONS, RESULT_BYTES, CompareTarget, Opcode, Relation, Status, encode_command
+from fastkv.codec import OPERATIONS, RESULT_BYTES, TXN_WIDE, CompareTarget, Opcode, Relation, Status, encode_command
 from fastkv.codec.record import TTL_FLAG as TTL_FLAG
 from fastkv.wire.client import ScanRequest, encode_get, encode_scan_request
 
@@ -89,11 +89,18 @@ def encode_transaction(compares: Sequence[Compare], then: Sequence[Step], otherw
     return b"".join(encode_parts(compares, then, otherwise))
 
 
+def _encode_outline(*counts: int, flags: int = 0) -> bytes:
+    if max(counts) <= 0xFFFF:
+        return _OUTLINE.pack(*counts, flags)
+    low, high = [count & 0xFFFF for count in counts], [count >> 16 for count in counts]
+    return _OUTLINE.pack(*low, flags | TXN_WIDE) + _OUTLINE.pack(*high, 0)
+
+
 def encode_parts(
     compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step], flags: int = 0
 ) -> Iterator[bytes]:
     """Yield the argument of TXN, one comparison or step at a time."""
-    yield _OUTLINE.pack(len(compares), len(then), len(otherwise), flags)
+    yield _encode_outline(len(compares), len(then), len(otherwise), flags=flags)
     yield from map(Compare.encode, compares)
     yield from map(Step.encode, (*then, *otherwise))
 
@@ -101,7 +108,7 @@ def encode_parts(
 def encode_reads(keys: Sequence[bytes]) -> bytes:
     """Encode the argument of a TXN that only reads these keys."""
     steps = [_READ.pack(_GET_BYTES + len(key), Opcode.GET, 0, 0, 0, 0, len(key)) + key for key in keys]
-    return _OUTLINE.pack(0, len(keys), 0, 0) + b"".join(steps)
+    return _encode_outline(0, len(keys), 0) + b"".join(steps)
 
 
 class StepResult(NamedTuple):

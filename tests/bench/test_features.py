@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import expiry
+from bench.cluster import expiry, large_requests
 from bench.cluster.nodes import running
 from bench.features.__main__ import FEATURES, Round, measure, started, table
 from bench.features.fastkv import FastKVStore
@@ -39,3 +39,11 @@ def test_table_shows_medians_and_watcher_memory() -> None:
     *_, watchers, leases = table([*rounds, Round("etcd", "leases", 10, 9, 1)]).splitlines()
     assert watchers == "| watchers | fastkv | 100 | 90 | 0.90 | 85.0 |"
     assert leases == "| leases | etcd | 10 | 9 | 0.90 |  |"
+
+
+@pytest.mark.e2e
+def test_a_large_request_takes_time_and_memory(tmp_path: Path) -> None:
+    with large_requests.started(None, tmp_path) as target:
+        costs = large_requests.measure(*target, 50_000)
+    assert list(costs) == ["MSET", "DEL"]
+    assert costs["MSET"].added_bytes > 0

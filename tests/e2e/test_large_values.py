@@ -16,32 +16,37 @@ from tests.e2e.load import Writers
 pytestmark = pytest.mark.e2e
 
 VALUE = os.urandom(4 << 20)
+LARGEST_BYTES = 64 << 20
 RAW = "application/octet-stream"
 
 
-def test_the_largest_value_passes_through_a_follower_and_a_restart(tmp_path: Path) -> None:
-    keys = [f"large/{number}" for number in range(4)]
-    with running_cluster(tmp_path) as cluster:
+@pytest.mark.parametrize("nbytes", [len(VALUE), pytest.param(LARGEST_BYTES, marks=pytest.mark.long)])
+def test_the_largest_value_passes_through_a_follower_and_a_restart(tmp_path: Path, nbytes: int) -> None:
+    keys, value = [f"large/{number}" for number in range(3)], os.urandom(nbytes)
+    lower = f"limits: {{value_bytes: {nbytes}, client_frame_bytes: {2 * nbytes}, peer_frame_bytes: {8 * nbytes}}}"
+    with running_cluster(tmp_path, extra=lower if nbytes < LARGEST_BYTES else "") as cluster:
         node = cluster.followers()[0]
         with (
             fastkv.connect(node.endpoint, follow_leader=False, exactly_once=True, timeout=60) as kv,
             redis.Redis("127.0.0.1", node.raft_port) as resp,
             kv.watch(prefix="large/", prev=True) as watch,
         ):
-            kv.put(keys[0], VALUE[::-1])
-            assert kv.get_and_set(keys[0], VALUE).value == VALUE[::-1]
-            assert node.request("PUT", f"/kv/{keys[1]}", VALUE, {"Content-Type": RAW})[0] in (200, 201)
-            assert resp.set(keys[2], VALUE)
+            kv.put(keys[0], value[::-1])
+            assert kv.get_and_set(keys[0], value).value == value[::-1]
+            assert node.request("PUT", f"/kv/{keys[1]}", value, {"Content-Type": RAW})[0] in (200, 201)
+            assert resp.set(keys[2], value)
             with kv.txn() as transaction:
-                transaction.require(keys[2], value=VALUE)
-                transaction.put(keys[3], VALUE)
+                transaction.require(keys[2], value=value)
+                transaction.put("other", "")
                 reads = [transaction.get(key) for key in keys]
-            assert [read.result.value == VALUE for read in reads] == [True] * 4
-            assert [next(watch).item.value == VALUE for _ in range(5)] == [False] + [True] * 4
-            assert [value == VALUE for value in resp.mget(keys)] == [True] * 4
-            assert resp.eval("return #redis.call('get', KEYS[1])", 1, keys[0]) == len(VALUE)
+            assert [read.result.value == value for read in reads] == [True] * 3
+            assert [next(watch).item.value == value for _ in range(4)] == [False] + [True] * 3
+            assert [each == value for each in resp.mget(keys)] == [True] * 3
+            pipeline = resp.pipeline(transaction=False)
+            assert [each == value for each in pipeline.get(keys[0]).get(keys[1]).get(keys[2]).execute()] == [True] * 3
+            assert resp.eval("return #redis.call('get', KEYS[1])", 1, keys[0]) == len(value)
             with pytest.raises(fastkv.ValueTooLarge):
-                kv.put(keys[0], VALUE + b"!")
+                kv.put(keys[0], value + b"!")
             with pytest.raises(fastkv.ValueTooLarge):
                 kv.append(keys[0], b"!")
             too_large = fastkv.Transaction()
@@ -54,8 +59,8 @@ def test_the_largest_value_passes_through_a_follower_and_a_restart(tmp_path: Pat
         node.start()
         cluster.leader()
         with fastkv.connect(node.endpoint, follow_leader=False, timeout=60) as kv:
-            assert [item.value == VALUE for item in kv.scan("large/")] == [True] * 4
-        assert node.request("GET", f"/kv/{keys[1]}", headers={"Accept": RAW}) == (200, VALUE)
+            assert [item.value == value for item in kv.scan("large/")] == [True] * 3
+        assert node.request("GET", f"/kv/{keys[1]}", headers={"Accept": RAW}) == (200, value)
 
 
 @pytest.mark.long

@@ -32,5 +32,15 @@ class EtcdClient:
         kind = "_".join("stream" if each else "unary" for each in (method.streams_requests, method.streams_responses))
         return getattr(self.channel, kind)(method.path, method.request.SerializeToString, method.response.FromString)
 
+    @staticmethod
+    def request(name, /, **fields):
+        return METHODS[name].request(**fields)
+
+    def keep_alive(self, lease):
+        """Renew a lease once, and return its TTL; 0 if it has expired."""
+        name = "Lease/LeaseKeepAlive"
+        (response,) = self.stub(name)(iter([self.request(name, ID=lease)]), timeout=TIMEOUT_S)
+        return response.TTL
+
     def call(self, name, /, metadata=(), **fields):
-        return self.stub(name)(METHODS[name].request(**fields), timeout=TIMEOUT_S, metadata=metadata)
+        return self.stub(name)(self.request(name, **fields), timeout=TIMEOUT_S, metadata=metadata)

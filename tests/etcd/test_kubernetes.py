@@ -21,6 +21,7 @@ WAIT_S = 120
 POLL_S = 0.2
 COMPACTION_INTERVAL_S = 15
 """A revision stays readable for at least this long, and at most twice as long."""
+RANGE_BYTES = 6 << 20
 CORE = "/api/v1/namespaces/default"
 MAPS, SECRETS, EVENTS, PODS = (f"{CORE}/{name}" for name in ("configmaps", "secrets", "events", "pods"))
 UNCACHED = f"{CORE}/serviceaccounts"
@@ -41,7 +42,8 @@ class Store:
         client = authority.client("kube-apiserver-etcd-client", 2)
         self.tls = EtcdTls(directory / CA_CERT, client, client.with_suffix(".key"))
         files = {"ca": str(self.tls.ca), "cert": str(own), "key": str(own.with_suffix(".key"))}
-        self.cluster = Cluster(directory, extra=yaml.safe_dump({"tls": {**files, "verify_clients": True}}))
+        settings = {"tls": {**files, "verify_clients": True}, "limits": {"etcd_range_bytes": RANGE_BYTES}}
+        self.cluster = Cluster(directory, extra=yaml.safe_dump(settings))
         self._ports = dict(zip(self.cluster, free_ports(3), strict=True))
         self.urls = [f"https://{HOST}:{port}" for port in self._ports.values()]
         for node in self.cluster:
@@ -244,6 +246,14 @@ def test_a_secret_of_the_maximum_size(api):
         assert next(events) == {"type": "MODIFIED", "object": changed}      # from the store, with both values
     assert changed["data"] != created["data"]
     assert api.get(f"{SECRETS}/large") == changed
+
+
+def test_a_list_that_exceeds_the_memory_for_one_range(api):
+    annotations, names = {"padding": "p" * 250_000}, [f"padded-{number:02}" for number in range(RANGE_BYTES // 220_000)]
+    for name in names:
+        api.create(UNCACHED, {"metadata": {"name": name, "labels": {"padded": "yes"}, "annotations": annotations}})
+    assert [item["metadata"]["name"] for item in api.get(UNCACHED, labelSelector="padded")["items"]] == names
+    api.delete(UNCACHED, labelSelector="padded")
 
 
 def deploy(api, name):

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 import fastkv
 from fastkv.cli import cli
+from fastkv.config import Limits
 from fastkv.errors import BadBackup
 from fastkv.offline import etcd_snapshot, new_store
 from fastkv.offline.etcd_snapshot import open_snapshot
@@ -140,7 +141,7 @@ def test_the_revision_is_bumped_only_on_request(saved, tmp_path):
 
 
 def test_everything_beyond_the_limits_is_named(saved, tmp_path, monkeypatch):
-    monkeypatch.setattr(etcd_snapshot, "MAX_KEYS_PER_ENTRY", 10)
+    monkeypatch.setattr(etcd_snapshot, "LEASED_KEY_BYTES", Limits().request_memory_bytes // 10)
     status, result = restore(saved.oversized.path, one_node(tmp_path, "limits:\n  value_bytes: 100000\n"), "node-1")
     assert (status, result["code"]) == (1, "RESTORE_REFUSED")
     for text in ("xxx'… (4,097 bytes)", "'large' (1,048,576 bytes)", "negative ID: -5", f"10 keys: {saved.lease:x}"):

@@ -42,7 +42,7 @@ from fastkv.api.http.responses import HttpError
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.api.http.txn_json import parse as parse_transaction
 from fastkv.api.redis.arguments import parse_int64
-from fastkv.api.redis.globs import glob
+from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
 from fastkv.cli.import_export.detect_format import read_entries
 from fastkv.cli.import_export.records import BadImportError
@@ -347,7 +347,7 @@ DECODERS: dict[str, Decoder] = {
     "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
     "credentials": Decoder(lambda data: decode_basic_credentials(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # client requests
-    "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
+    "redis pattern": Decoder(lambda data: matches(data, data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_int64, [b"-15", b"0"], (CommandError,)),
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),

@@ -11,6 +11,7 @@ import pytest
 from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
+from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.state.apply import SLICE_WORK
 from fastkv.kv.state_machine import StateMachine
@@ -87,6 +88,7 @@ class Bench:
         loaded_ticks: int = 1,
         slice_work: int = SLICE_WORK,
         history_bytes: int = 64 << 20,
+        own_limits: RequestLimits | None = None,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -103,6 +105,7 @@ class Bench:
             first_view_id=1,
             slice_work=slice_work,
             history_bytes=history_bytes,
+            own_limits=own_limits,
         )
         raft = Raft(
             RaftParameters(

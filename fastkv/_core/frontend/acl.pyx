@@ -217,7 +217,7 @@ cdef class Grants:
                 allowed = self.allow_key(KeyAccess.READS, compare.db, compare.key, compare.key_len, denial)
             if not allowed:
                 return False
-        for _ in range(txn_header.then + <int>txn_header.otherwise):
+        for _ in range(txn_header.then + txn_header.otherwise):
             read_step(&cursor, txn.db, &step)
             if step.opcode == Opcode.GET:
                 read_get_step(&step, &key, &key_len)

@@ -22,6 +22,7 @@ from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
+from fastkv._core.limits cimport Limit, refusal
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.frames import FrameTooLarge
@@ -118,7 +119,10 @@ cdef class BinaryConnection(BaseConnection):
             while self.role < CLOSING and self.reader.next(&frame):
                 self.handle_frame(&frame)
         except FrameTooLarge as error:
-            self.close_with_error(Status.FRAME_TOO_LARGE, str(error))
+            text = str(error)
+            if self.role == CLIENT:
+                text = refusal(Limit.FRAME_SIZE, error.nbytes, self.reader.limit_bytes).decode()
+            self.close_with_error(Status.FRAME_TOO_LARGE, text)
         self.reader.compact()
         if self.role == CLOSING:
             self.close()

@@ -144,7 +144,7 @@ cdef int find_attachments(const Operation* operation, const Command* command, li
     read_txn_header(&cursor, &txn_header)
     for _ in range(txn_header.compares):
         read_compare(&cursor, command.db, &compare)
-    for _ in range(txn_header.then + <int>txn_header.otherwise):
+    for _ in range(txn_header.then + txn_header.otherwise):
         read_step(&cursor, command.db, &step)
         operation = read_command_step(&step, &nested)
         if operation != NULL:

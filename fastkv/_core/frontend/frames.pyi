@@ -7,6 +7,8 @@ _Frame = tuple[int, int, int, int, bytes]
 class FrameTooLarge(ValueError):
     """A frame header declares a body that exceeds the limit."""
 
+    nbytes: int
+
 @final
 class FrameReader:
     """Splits a stream into frames, in place in the receive buffer."""

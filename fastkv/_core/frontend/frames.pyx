@@ -14,7 +14,9 @@ from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 
 
 class FrameTooLarge(ValueError):
-    """A frame header declares a body that exceeds the limit."""
+    """A frame header declares a body that exceeds the limit. `nbytes` is its size."""
+
+    nbytes = 0
 
 
 cdef class FrameReader(RecvBuffer):
@@ -38,7 +40,9 @@ cdef class FrameReader(RecvBuffer):
         """Return the body length declared by the header at `start`. Raises FrameTooLarge."""
         cdef Py_ssize_t nbytes = load_u32(self.data + self.start)
         if nbytes > self.limit_bytes:
-            raise FrameTooLarge(f"frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
+            error = FrameTooLarge(f"frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
+            error.nbytes = nbytes
+            raise error
         return nbytes
 
     cdef int next(self, Frame* out) except -1:

@@ -16,15 +16,18 @@ from fastkv._core.state.apply cimport Table
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, Kind, LARGE_RESULTS_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
-    MAX_KEY_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES,
-    STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
+    MAX_KEY_BYTES, OLD_VALUE_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES,
+    SESSION_WITH_ID_BYTES, STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key
+from fastkv._core.limits cimport Limit, refusal
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
-from fastkv._core.log.txn_codec cimport Requirements, check_request, complete_command, is_keep_alive, required_version
+from fastkv._core.log.txn_codec cimport (
+    Requirements, check_request, complete_command, is_keep_alive, longest_value, required_version,
+)
 from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.frontend.acl cimport Denial
@@ -128,8 +131,12 @@ cdef class Ingress:
             status = Status.INVALID_DATABASE
         if status == Status.OK and needs.version > self.newest_version:
             status = Status.UNSUPPORTED
+        if status == Status.VALUE_TOO_LARGE:
+            return refuse_value(self, sink, request_id, operation, body, nbytes)
         if status != Status.OK:
             return self.reject(sink, request_id, operation.opcode, status)
+        if needs.log and nbytes > entry_limit_bytes(self):
+            return refuse_entry(self, sink, request_id, operation.opcode, nbytes)
         if sink.grants is not None and not sink.grants.allow(operation, &command, &denial):
             text = command_denied(sink.caller, operation, &command, &denial)
             return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)
@@ -161,7 +168,7 @@ cdef class Ingress:
             entry[2] |= node_flags(operation.kind)
         elif operation.opcode == Opcode.TXN and self.protocol_version >= LARGE_RESULTS_MIN_VERSION:
             entry[2] |= <uint8_t>CommandFlag.LARGE_RESULTS
-        complete_command(operation, &command, entry + nbytes, self.value_limit_bytes)
+        complete_command(operation, &command, entry + nbytes, append_limit_bytes(self))
         batch.entries.needs_time = batch.entries.needs_time or needs.time
         return self.wake_for(batch)
 
@@ -200,7 +207,10 @@ cdef class Ingress:
         if since > self.newest_version:
             return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > max_argument_bytes(operation, self.value_limit_bytes):
-            return self.reject(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
+            text = refusal(Limit.VALUE_SIZE, command.value_len, self.value_limit_bytes)
+            return self.reject_with(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE, text)
+        if nbytes > entry_limit_bytes(self):
+            return refuse_entry(self, sink, request_id, operation.opcode, nbytes)
         if operation.argument != Argument.NOTHING and self.writes.entries.buffer.length >= self.growth_limit_bytes:
             return refuse_growth(self, sink, request_id, operation.opcode)
         batch = self.batch_for_version(since)
@@ -208,7 +218,7 @@ cdef class Ingress:
         if entry == NULL:
             return 0
         write_command(command, entry)
-        complete_command(operation, command, entry + nbytes, self.value_limit_bytes)
+        complete_command(operation, command, entry + nbytes, append_limit_bytes(self))
         return self.wake_for(batch)
 
     def get(
@@ -445,6 +455,31 @@ cdef class Ingress:
     def reset_wake(self):
         """Record that the node is starting to run, so that the next request wakes it again."""
         self.awake = self.clock_read = False
+
+
+cdef inline Py_ssize_t entry_limit_bytes(Ingress ingress) noexcept:
+    """Return the size of the largest entry. Until there are agreed limits, `required_version` holds back large ones."""
+    return ingress.table.limits.entry_bytes if ingress.table.limits.is_agreed else PY_SSIZE_T_MAX
+
+
+cdef inline Py_ssize_t append_limit_bytes(Ingress ingress) noexcept:
+    """Return the size to which an append may grow a value."""
+    if ingress.table.limits.is_agreed:
+        return min(ingress.value_limit_bytes, entry_limit_bytes(ingress))
+    return min(ingress.value_limit_bytes, <Py_ssize_t>OLD_VALUE_BYTES)
+
+
+cdef int refuse_entry(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, Py_ssize_t nbytes) except -1:
+    text = refusal(Limit.ENTRY_SIZE, nbytes, entry_limit_bytes(ingress))
+    cdef uint16_t status = Status.TRANSACTION_TOO_LARGE if opcode == Opcode.TXN else Status.VALUE_TOO_LARGE
+    return ingress.reject_with(sink, request_id, opcode, status, text)
+
+
+cdef int refuse_value(
+    Ingress ingress, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
+) except -1:
+    text = refusal(Limit.VALUE_SIZE, longest_value(operation, body, nbytes), ingress.value_limit_bytes)
+    return ingress.reject_with(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE, text)
 
 
 cdef int refuse_growth(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode) except -1:

@@ -54,6 +54,7 @@ QUIET_S = 0.25
 cdef enum:
     MAX_WRITE_BYTES = 1 << 18       # in flight per connection; a longer pipeline waits instead of being rejected
     MAX_IN_FLIGHT = 1 << 12         # commands without a reply
+    FIRST_BATCH_COMMANDS = 8        # at least, while the size of the replies is unknown
     SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
     CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
@@ -135,7 +136,12 @@ cdef class RedisConnection(BaseConnection):
         self.dispatched = self.replied = 0
         self.out_of_order = {}
         self.batch, self.batch_bytes = None, 0
-        self.value_bytes = ingress.value_limit_bytes // 4       # so that the longest values cause no congestion
+        self.value_bytes = min(ingress.value_limit_bytes // 4, output_limit_bytes // FIRST_BATCH_COMMANDS)
+
+    @property
+    def oversized_bytes(self):
+        """The size at which the latest oversized request exceeded a limit."""
+        return self.reader.oversized_bytes
 
     # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 

@@ -11,8 +11,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
-    Kind, MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_STEPS, MAX_TXN_RESULT_BYTES,
-    RESULT_BYTES, Status,
+    Kind, MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS,
+    MAX_TXN_RESULT_BYTES, MAX_WIDE_STEPS, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.denials cimport entry_denied
@@ -259,9 +259,9 @@ cdef bytes TOO_MANY_KEYS_MESSAGE = (
     b"too many keys: until all nodes of the cluster are upgraded, a range or lease is limited to %d keys, and a deleted"
     b" range to %d MiB; nothing was changed, split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
-    b"transaction too large: the limits are %d comparisons and steps, %d nesting levels and, until all nodes of the"
-    b" cluster are upgraded, %d MiB of results; nothing was changed, split it"
-    % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20))
+    b"transaction too large: the limits are %d comparisons and steps, %d nested transactions in %d levels, %d deleted"
+    b" ranges times writes and, until all nodes of the cluster are upgraded, %d MiB of results; nothing was changed,"
+    b" split it" % (MAX_WIDE_STEPS, MAX_NESTED_TXNS, MAX_DEPTH, MAX_OVERLAP_CHECKS, MAX_TXN_RESULT_BYTES >> 20))
 
 
 # The default message for each error status. Validation errors are included, so that all protocols use the same text.

@@ -29,6 +29,7 @@ cdef class RequestReader(RecvBuffer):
     cdef bint complete              # the request is fully parsed
     cdef bint skips                 # an oversized request is skipped instead of raising RespProtocolError
     cdef bint oversized             # this request is being skipped: `arguments` must not be used
+    cdef Py_ssize_t oversized_bytes     # its size when it exceeded a limit
     cdef bytes oversized_name       # its first argument, unless that was skipped too
     cdef Py_ssize_t skip_bytes      # what is left of the argument that is being skipped
     cdef public Py_ssize_t limit_bytes

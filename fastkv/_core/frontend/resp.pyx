@@ -156,7 +156,7 @@ cdef class RequestReader(RecvBuffer):
         if not self.oversized and (
                 self.parsed_bytes + line + nbytes > self.limit_bytes
                 or self.count and self.expected_count > MAX_ARGUMENTS):
-            self.oversized = True
+            self.oversized, self.oversized_bytes = True, self.parsed_bytes + line + nbytes
             self.oversized_name = self.argument(0) if self.count else b""
         if nbytes < 0 or self.oversized and (not self.skips or nbytes > MAX_SKIPPED_BYTES):
             raise RespProtocolError("invalid bulk length")

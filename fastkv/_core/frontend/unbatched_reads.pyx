@@ -43,7 +43,8 @@ cdef class UnbatchedRead:
             if self.opcode == Opcode.GET:
                 status, payload = self.table.get_as_of(internal_key(self.db, self.body), self.revision)
             else:
-                status, payload = read_txn(self.table, self.body, blocking, self.db, may_restart=True)
+                may_restart = self.table.read_later is not None
+                status, payload = read_txn(self.table, self.body, blocking, self.db, may_restart)
         except WouldBlock as cold:
             self.table.defer(cold.args[0], partial(self.serve, True), self.fail)
             return

@@ -153,6 +153,19 @@ cdef class Call(Sink):
         self.send_message(message)
         self.finish()
 
+    @property
+    def sends_parts(self):
+        """Whether a message can be sent in parts."""
+        return False
+
+    def begin_message(self, uint32_t nbytes):
+        """Announce a message of this size. `send_part` must then send exactly that much, unless the call fails."""
+        raise NotImplementedError(type(self).__name__)
+
+    def send_part(self, bytes part not None):
+        """Send the next bytes of the message that has begun."""
+        raise NotImplementedError(type(self).__name__)
+
     def fail(self, int status, bytes message not None=b""):
         """End the call with the etcd error for a fastkv status and its message."""
         self.finish(*self.endpoint.error_of(status, message))

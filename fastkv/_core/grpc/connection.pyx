@@ -21,6 +21,7 @@ from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.grpc.call cimport Call, Code, Endpoint, Handler
+from fastkv._core.limits cimport Limit, refusal
 from fastkv._core.grpc.nghttp2 cimport (
     DATA_EOF, DATA_NO_END_STREAM, ERROR_CALLBACK, ERROR_DEFERRED, FLAG_END_STREAM, FRAME_DATA, FRAME_HEADERS,
     HEADER_NO_COPY, SETTING_MAX_HEADER_BYTES, SETTING_MAX_STREAMS, SETTING_WINDOW_BYTES, DataProvider, FrameHeader,
@@ -91,7 +92,7 @@ cdef class GrpcCall(Call):
     cdef bint is_throttled              # its next message exceeds a rate limit, and waits for `check_timeouts`
     cdef WriteBuffer input
     cdef Py_ssize_t input_at            # the start of the first message that is not dispatched yet
-    cdef list output                    # the queued messages, from `output_index`
+    cdef list output                    # the queued messages, from `output_index`; a part of one is in a tuple
     cdef Py_ssize_t output_index
     cdef Py_ssize_t output_at           # the bytes of that message, including its prefix, that were sent
     cdef Py_ssize_t output_bytes
@@ -99,6 +100,22 @@ cdef class GrpcCall(Call):
     cdef str text
 
     cpdef int write_message(self, bytes message) except -1:
+        return self.queue_output(message, PREFIX_BYTES + PyBytes_GET_SIZE(message))
+
+    @property
+    def sends_parts(self):
+        """Whether a message can be sent in parts."""
+        return True
+
+    def begin_message(self, uint32_t nbytes):
+        self.send_part(b"\0" + int(nbytes).to_bytes(4, "big"))
+
+    def send_part(self, bytes part not None):
+        if part and not self.is_finished:
+            self.queue_output((part,), len(part))
+            self.endpoint.ingress.wake()
+
+    cdef int queue_output(self, item, Py_ssize_t nbytes) except -1:
         cdef DataProvider provider = DataProvider(<void*>self, read_output)
         if self.is_stream_closed:
             return 0
@@ -107,8 +124,8 @@ cdef class GrpcCall(Call):
             check(h2.submit_response(self.connection.session, self.stream_id, RESPONSE_HEADERS, 2, &provider))
         elif not self.output_bytes:
             h2.session_resume_data(self.connection.session, self.stream_id)     # fails if it was not deferred yet
-        self.output.append(message)
-        self.count_output(PREFIX_BYTES + PyBytes_GET_SIZE(message))
+        self.output.append(item)
+        self.count_output(nbytes)
         return self.connection.mark_dirty()
 
     cpdef int write_status(self, int code, str text) except -1:
@@ -159,7 +176,10 @@ cdef class GrpcCall(Call):
         cdef Py_ssize_t length = 0, nbytes, part
         cdef bytes message
         while length < capacity and self.output_index < len(self.output):
-            message = self.output[self.output_index]
+            item = self.output[self.output_index]
+            if type(item) is tuple:
+                item, self.output_at = (<tuple>item)[0], max(self.output_at, <Py_ssize_t>PREFIX_BYTES)
+            message = item
             nbytes = PyBytes_GET_SIZE(message)
             while self.output_at < PREFIX_BYTES and length < capacity:
                 out[length] = <uint8_t>(nbytes >> (32 - 8 * self.output_at))
@@ -209,7 +229,8 @@ cdef class GrpcCall(Call):
 
     cdef int add_input(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
         cdef Py_ssize_t total = nbytes + self.input_bytes()
-        cdef Py_ssize_t budget = MAX_BUFFERED_BYTES if self.connection.is_trusted else MAX_BUFFERED_BYTES // 2
+        cdef Py_ssize_t budget = max(<Py_ssize_t>MAX_BUFFERED_BYTES, 2 * self.endpoint.message_limit_bytes)
+        budget //= 1 if self.connection.is_trusted else 2
         if self.is_finished or self.is_over_budget or self.has_request and not self.handler.streams_requests:
             return 0
         if total > SMALL_REQUEST_BYTES and (
@@ -256,7 +277,7 @@ cdef class GrpcCall(Call):
             if at[0]:
                 return self.refuse(Code.UNIMPLEMENTED, "fastkv: compressed messages are not supported")
             if nbytes > self.endpoint.message_limit_bytes:
-                self.fail(Status.FRAME_TOO_LARGE)
+                self.fail(Status.FRAME_TOO_LARGE, refusal(Limit.FRAME_SIZE, nbytes, self.endpoint.message_limit_bytes))
                 return 0
             if buffer.length - self.input_at < PREFIX_BYTES + nbytes:
                 break

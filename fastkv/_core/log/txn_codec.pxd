@@ -8,10 +8,10 @@ from fastkv._core.operations cimport Command, Operation
 
 # The start of a transaction: the number of comparisons, and the number of steps in each branch.
 cdef struct TxnHeader:
-    uint16_t compares
-    uint16_t then
-    uint16_t otherwise
-    uint16_t flags                  # TXN_ETCD_RULES or 0
+    int compares
+    int then
+    int otherwise
+    uint16_t flags                  # TXN_ETCD_RULES and TXN_WIDE
 
 
 # A condition on one key, or on every key in [key, end); an empty `end` is unbounded.
@@ -81,3 +81,6 @@ cdef int check_request(
 cdef void complete_command(
     const Operation* operation, const Command* command, uint8_t* end, size_t value_limit) noexcept nogil
 cdef bint is_keep_alive(const Operation* operation, const Command* command) noexcept nogil
+# Return the length of the longest value in a command that was refused as VALUE_TOO_LARGE.
+cdef size_t longest_value(
+    const Operation* operation, const uint8_t* body, size_t nbytes, int depth=*) noexcept nogil

@@ -10,20 +10,23 @@ SCAN, TXN or an operation on keys. `database` is 0 for that of the enclosing tra
 A transaction that can never succeed is rejected here, before it reaches the log: one with too many steps, an invalid
 step, or two writes to one key that could both execute. Writes in opposite branches are mutually exclusive.
 
-Only the outermost transaction has flags. With TXN_ETCD_RULES, deletes may overlap each other.
+With TXN_WIDE, the flags are followed by the high halves of the three counts, and a u16 0. Only the outermost transaction
+may have TXN_ETCD_RULES, with which deletes may overlap each other.
 """
 
 from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
+from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcmp, memset
 
 from fastkv._core.codes cimport (
     COMPARE_DELETION_MIN_VERSION, CommandFlag, CompareTarget, DATABASE_MIN_VERSION, ENTRY_HEADER_BYTES,
-    ETCD_MIN_VERSION, Kind, LEASE_MIN_VERSION, LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES,
-    MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WRITES_WITH_RANGES, Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION,
-    ScanFlag, Status, TXN_ETCD_RULES,
+    ETCD_MIN_VERSION, Kind, LEASE_MIN_VERSION, LIMITS_MIN_VERSION, LONG_KEY_MIN_VERSION, LeaseOp, MAX_DEPTH,
+    MAX_KEY_BYTES, MAX_NESTED_TXNS, MAX_OVERLAP_CHECKS, MAX_SHORT_KEY_BYTES, MAX_STEPS, MAX_WIDE_STEPS,
+    MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_VALUE_BYTES, Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION,
+    ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
 )
 from fastkv._core.cursor cimport (
-    Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u16, store_u32,
+    Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32,
 )
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport KEEP_FLAGS, node_flags, parse_command
@@ -33,7 +36,8 @@ from fastkv._core.state.leases cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
 from fastkv._core.state.memtable cimport compare_keys, hash_key
 
 cdef enum:
-    BUCKETS = 2048
+    MIN_BUCKETS = 16
+    KEPT_WRITES = 2048              # the scratch memory for more is freed after each transaction
 
 
 # A key or key range that a step writes.
@@ -45,19 +49,22 @@ cdef struct Write:
     bint is_range
     bint may_repeat                 # a delete under etcd's rules
     uint8_t db
-    uint16_t next_in_bucket         # index + 1 of the next single-key write in the bucket
+    uint32_t earlier                # index + 1 of the write before it in its bucket, or of the range before it
     uint16_t depth
     uint16_t[MAX_DEPTH] branches    # per nesting level: 2 × transaction number, + 1 in `otherwise`
 
 
 cdef struct CheckState:
-    Write[MAX_STEPS] writes
-    uint16_t[BUCKETS] buckets               # hash table of single-key writes: index + 1 of the newest
-    uint16_t count
-    uint16_t steps
+    Write* writes
+    uint32_t* buckets               # hash table of single-key writes: index + 1 of the newest
+    uint32_t capacity               # of both arrays
+    uint32_t bucket_count           # in use: a power of two, and at least `count`
+    uint32_t count
+    uint32_t last_range             # index + 1
+    uint32_t overlap_checks
+    int steps
     uint16_t transactions
     bint etcd_rules
-    bint has_ranges
     bint writes_any
     bint adds_data
     bint needs_time
@@ -72,11 +79,17 @@ cdef CheckState STATE
 
 
 cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil:
-    if read_u16(cursor, &out.compares) < 0 or read_u16(cursor, &out.then) < 0:
+    cdef const uint8_t* at = NULL
+    if read_span(cursor, 8, &at) < 0:
         return -1
-    if read_u16(cursor, &out.otherwise) < 0 or read_u16(cursor, &out.flags) < 0 or out.flags & ~TXN_ETCD_RULES:
-        return -1
-    return 0
+    out.compares, out.then, out.otherwise, out.flags = load_u16(at), load_u16(at + 2), load_u16(at + 4), load_u16(at + 6)
+    if out.flags & TXN_WIDE:
+        if read_span(cursor, 8, &at) < 0 or load_u64(at) & 0xFFFF_FF00_FF00_FF00ULL:      # no sum may overflow
+            return -1
+        out.compares += at[0] << 16
+        out.then += at[2] << 16
+        out.otherwise += at[4] << 16
+    return -1 if out.flags & ~(TXN_ETCD_RULES | TXN_WIDE) else 0
 
 
 cdef inline int read_db(const uint8_t* at, uint8_t inherited, uint8_t* db) noexcept nogil:
@@ -157,38 +170,75 @@ cdef bint overlap(const Write* a, const Write* b) noexcept nogil:
     return a.db == b.db and starts_before_end(a, b) and starts_before_end(b, a)
 
 
+cdef inline uint32_t* bucket_of(const Write* write) noexcept:
+    return &STATE.buckets[hash_key(write.key, write.key_len) & (STATE.bucket_count - 1)]
+
+
+cdef void link_write(uint32_t index) noexcept:
+    cdef Write* write = &STATE.writes[index]
+    cdef uint32_t* newest = &STATE.last_range if write.is_range else bucket_of(write)
+    write.earlier, newest[0] = newest[0], index + 1
+
+
+cdef bint grow_writes() noexcept:
+    """Double the room for writes. Return False if there is no memory."""
+    cdef uint32_t i, count = max(2 * STATE.bucket_count, <uint32_t>MIN_BUCKETS)
+    cdef Write* writes
+    if count > STATE.capacity:
+        writes = <Write*>realloc(STATE.writes, count * sizeof(Write))
+        STATE.writes = writes if writes != NULL else STATE.writes
+        free(STATE.buckets)
+        STATE.buckets = <uint32_t*>calloc(count, sizeof(uint32_t))
+        STATE.capacity = count if writes != NULL and STATE.buckets != NULL else 0
+        if not STATE.capacity:
+            return False
+    memset(STATE.buckets, 0, count * sizeof(uint32_t))
+    STATE.bucket_count, STATE.last_range = count, 0
+    for i in range(STATE.count):
+        link_write(i)
+    return True
+
+
+cdef void release_writes() noexcept:
+    if STATE.capacity > KEPT_WRITES:
+        free(STATE.writes)
+        free(STATE.buckets)
+        STATE.writes, STATE.buckets, STATE.capacity = NULL, NULL, 0
+
+
+cdef int check_overlap(const Write* write, const Write* other) noexcept:
+    """Return a Status: WRITTEN_TWICE if both writes can change one key."""
+    STATE.overlap_checks += 1
+    if STATE.overlap_checks > MAX_OVERLAP_CHECKS:
+        return Status.TRANSACTION_TOO_LARGE
+    if STATE.count >= MAX_WRITES_WITH_RANGES:
+        require(LIMITS_MIN_VERSION)
+    if write.may_repeat and other.may_repeat or not overlap(write, other) or are_exclusive(write, other):
+        return Status.OK
+    return Status.WRITTEN_TWICE
+
+
 cdef int add_write(const Write* write) noexcept:
     """Record a write. Returns a Status: WRITTEN_TWICE if it conflicts with an earlier write."""
-    cdef Write* other
-    cdef uint16_t place, i
-    cdef uint16_t* bucket = &STATE.buckets[hash_key(write.key, write.key_len) & (BUCKETS - 1)]
-    if write.is_range or STATE.has_ranges:
-        if STATE.count >= MAX_WRITES_WITH_RANGES:
-            return Status.TRANSACTION_TOO_LARGE
-        for i in range(STATE.count):
-            other = &STATE.writes[i]
-            if (write.is_range or other.is_range) and not (write.may_repeat and other.may_repeat) and (
-                    overlap(write, other) and not are_exclusive(write, other)):
-                return Status.WRITTEN_TWICE
-    if not write.is_range:
-        place = bucket[0]
-        while place:
-            other = &STATE.writes[place - 1]
-            if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and (
-                    other.db == write.db and not are_exclusive(write, other)):
-                if not (write.may_repeat and other.may_repeat):
-                    return Status.WRITTEN_TWICE
-                if STATE.count >= MAX_WRITES_WITH_RANGES:       # each repetition is compared with all earlier ones
-                    return Status.TRANSACTION_TOO_LARGE
-            place = other.next_in_bucket
+    cdef const Write* other
+    cdef int status = Status.OK
+    cdef uint32_t place
+    if STATE.count == STATE.bucket_count and not grow_writes():
+        return Status.OVERLOADED
+    place = STATE.count if write.is_range else STATE.last_range
+    while place and status == Status.OK:
+        status = check_overlap(write, &STATE.writes[place - 1])
+        place = place - 1 if write.is_range else STATE.writes[place - 1].earlier
+    place = 0 if write.is_range else bucket_of(write)[0]
+    while place and status == Status.OK:
+        other = &STATE.writes[place - 1]
+        if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0:
+            status = check_overlap(write, other)
+        place = other.earlier
     STATE.writes[STATE.count] = write[0]
+    link_write(STATE.count)
     STATE.count += 1
-    if write.is_range:
-        STATE.has_ranges = True
-    else:
-        STATE.writes[STATE.count - 1].next_in_bucket = bucket[0]
-        bucket[0] = STATE.count
-    return Status.OK
+    return status
 
 
 cdef inline bint names_lease(const Command* command) noexcept nogil:
@@ -196,6 +246,9 @@ cdef inline bint names_lease(const Command* command) noexcept nogil:
 
 
 cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
+    if command.value_len > OLD_VALUE_BYTES and (
+            operation.argument != Argument.STEPS or command.value_len > OLD_ENTRY_BYTES):
+        return LIMITS_MIN_VERSION
     if command.flags & KEEP_FLAGS or (
             operation.argument == Argument.LEASE_REQUEST and command.value[0] == LeaseOp.GRANT_WITH_ID):
         return ETCD_MIN_VERSION
@@ -291,15 +344,16 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
     cdef const uint8_t* header
     cdef int i, _, status = Status.OK
     cursor_init(&cursor, at, nbytes)
-    if read_txn_header(&cursor, &txn_header) < 0 or txn_header.flags and place.depth:
+    if read_txn_header(&cursor, &txn_header) < 0 or txn_header.flags & TXN_ETCD_RULES and place.depth:
         return Status.INVALID_REQUEST
     if txn_header.flags & TXN_ETCD_RULES:
         STATE.etcd_rules = True
         require(ETCD_MIN_VERSION)
-    if place.depth == MAX_DEPTH or (
-            STATE.steps + <int>txn_header.compares + txn_header.then + txn_header.otherwise > MAX_STEPS):
-        return Status.TRANSACTION_TOO_LARGE
     STATE.steps += txn_header.compares + txn_header.then + txn_header.otherwise
+    if place.depth == MAX_DEPTH or STATE.steps > MAX_WIDE_STEPS or STATE.transactions > MAX_NESTED_TXNS:
+        return Status.TRANSACTION_TOO_LARGE
+    if STATE.steps > MAX_STEPS or txn_header.flags & TXN_WIDE:
+        require(LIMITS_MIN_VERSION)
     place.branches[place.depth] = 2 * STATE.transactions
     place.depth += 1
     STATE.transactions += 1
@@ -315,7 +369,7 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
         if compare.what == CompareTarget.DELETION_OF:
             STATE.compares_deletions = True
             require(COMPARE_DELETION_MIN_VERSION)
-    for i in range(txn_header.then + <int>txn_header.otherwise):
+    for i in range(txn_header.then + txn_header.otherwise):
         if i == txn_header.then:
             place.branches[place.depth - 1] |= 1
         header = cursor.at
@@ -384,14 +438,14 @@ cdef int check_command(
         return check_lease(operation, command)
     if command.flags & CommandFlag.WITH_LEASE:
         return Status.INVALID_REQUEST
-    memset(STATE.buckets, 0, sizeof(STATE.buckets))
-    STATE.count = STATE.steps = STATE.transactions = 0
-    STATE.has_ranges = STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
+    STATE.count = STATE.bucket_count = STATE.overlap_checks = STATE.steps = STATE.transactions = 0
+    STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
     STATE.etcd_rules = STATE.adds_data = False
     STATE.value_limit = value_limit
     STATE.version, STATE.last_db = needs.version, command.db
     outermost.depth, outermost.db = 0, command.db
     status = check_steps(command.value, command.value_len, &outermost)
+    release_writes()
     needs.time, needs.lease, needs.space = STATE.needs_time, STATE.names_lease, STATE.adds_data
     needs.version, needs.last_db = STATE.version, STATE.last_db
     needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking
@@ -413,11 +467,34 @@ cdef void complete_command(
         read_txn_header(&cursor, &txn_header)
         for _ in range(txn_header.compares):
             read_compare(&cursor, 0, &compare)
-        for _ in range(txn_header.then + <int>txn_header.otherwise):
+        for _ in range(txn_header.then + txn_header.otherwise):
             read_step(&cursor, 0, &step)
             operation = read_command_step(&step, &nested)
             if operation != NULL:
                 complete_command(operation, &nested, <uint8_t*>step.body + step.nbytes, value_limit)
+
+
+cdef size_t longest_value(const Operation* operation, const uint8_t* body, size_t nbytes, int depth=0) noexcept nogil:
+    cdef Command command
+    cdef Cursor cursor
+    cdef TxnHeader txn_header
+    cdef Compare compare
+    cdef Step step
+    cdef size_t longest = 0
+    cdef int _
+    if operation == NULL or parse_command(operation, body, nbytes, UINT32_MAX, &command) != Status.OK:
+        return 0
+    if operation.argument != Argument.STEPS:
+        return command.value_len - (4 if operation.argument == Argument.SUFFIX else 0)
+    cursor_init(&cursor, command.value, command.value_len)
+    if depth == MAX_DEPTH or read_txn_header(&cursor, &txn_header) < 0:        # validation has stopped at the value
+        return 0
+    for _ in range(txn_header.compares):
+        if read_compare(&cursor, 0, &compare) < 0:
+            return 0
+    while read_step(&cursor, 0, &step) == 0:
+        longest = max(longest, longest_value(operation_by_opcode(step.opcode), step.body, step.nbytes, depth + 1))
+    return longest
 
 
 cdef bint is_keep_alive(const Operation* operation, const Command* command) noexcept nogil:

@@ -4,7 +4,6 @@
 from libc.stdint cimport int64_t, uint64_t
 
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.workspace cimport Pages
 
 
 cdef int64_t to_integer(bytes text, bytes message=*) except? -1
@@ -23,7 +22,5 @@ cdef bint is_option(bytes argument, const char* option) noexcept
 cdef bint clamp_range(int64_t* start, int64_t* stop, int64_t length) noexcept
 # Return the error for a number of arguments that the arity does not exclude.
 cdef object wrong_arity(bytes name)
-# Return whether `text` matches a glob-style pattern.
-cdef bint matches(Pages pages, bytes pattern, bytes text) except -1
 # Parse the cursor of the SCAN family.
 cdef uint64_t to_cursor(bytes text) except? 0

@@ -9,7 +9,6 @@ from libc.string cimport strlen
 
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.workspace cimport Pages
 
 from fastkv._core.redis.errors import NOT_AN_INTEGER, NOT_A_FLOAT, ReplyError
 
@@ -18,7 +17,6 @@ cdef extern from "<strings.h>" nogil:
 
 cdef enum:
     MAX_FLOAT_BYTES = 5 * 1024
-    STEPS_PER_WORK = 64
 
 
 cdef int64_t to_integer(bytes text, bytes message=None) except? -1:
@@ -120,61 +118,3 @@ cdef uint64_t to_cursor(bytes text) except? 0:
     if not text.isdigit() or len(text) > 20 or int(text) > UINT64_MAX:
         raise ReplyError(b"ERR invalid cursor")
     return int(text)
-
-
-cdef Py_ssize_t match_one(const uint8_t* pattern, Py_ssize_t at, Py_ssize_t end, uint8_t letter, bint* found) noexcept:
-    """Compare a letter with the element of a pattern that starts at `at`, and return the position after it."""
-    cdef bint negated
-    if pattern[at] != b"[":
-        found[0] = pattern[at] == b"?"
-        at += pattern[at] == b"\\" and at + 1 < end
-        found[0] = found[0] or pattern[at] == letter
-        return at + 1
-    negated = at + 1 < end and pattern[at + 1] == b"^"
-    at += 1 + negated
-    found[0] = False
-    while at < end and pattern[at] != b"]":
-        if pattern[at] == b"\\" and at + 1 < end:
-            at += 1
-            found[0] |= pattern[at] == letter
-        elif at + 2 < end and pattern[at + 1] == b"-":
-            found[0] |= min(pattern[at], pattern[at + 2]) <= letter <= max(pattern[at], pattern[at + 2])
-            at += 2
-        else:
-            found[0] |= pattern[at] == letter
-        at += 1
-    found[0] = found[0] != negated
-    return min(at + 1, end)
-
-
-cdef bint matches(Pages pages, bytes pattern, bytes text) except -1:
-    """Match from left to right. After a mismatch, only the last `*` has to absorb one more letter."""
-    cdef const uint8_t* glob = pattern
-    cdef const uint8_t* letters = text
-    cdef Py_ssize_t at = 0, position = 0, after_star = -1, absorbed = 0, steps = 0, after = 0
-    cdef bint found = False
-    while position < len(text):
-        if at < len(pattern) and glob[at] == b"*":
-            at = after_star = at + 1
-            absorbed = position
-            steps += 1
-            continue
-        if at < len(pattern):
-            after = match_one(glob, at, len(pattern), letters[position], &found)
-            steps += after - at
-        if at < len(pattern) and found:
-            at, position = after, position + 1
-        elif after_star < 0:
-            break
-        elif after_star == len(pattern):
-            position = len(text)
-        else:
-            absorbed += 1
-            at, position = after_star, absorbed
-        if steps >= STEPS_PER_WORK:
-            pages.spend(steps // STEPS_PER_WORK)
-            steps = 0
-    while at < len(pattern) and glob[at] == b"*":
-        at, steps = at + 1, steps + 1
-    pages.spend(1 + steps // STEPS_PER_WORK)
-    return position == len(text) and at == len(pattern)

@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
-from fastkv._core.codes cimport MAX_KEY_BYTES, Status
+from fastkv._core.codes cimport MAX_KEY_BYTES, OLD_VALUE_BYTES, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport ESCAPE, KeyBuffer, key_bytes, to_internal
 from fastkv._core.limits cimport Limit
@@ -130,6 +130,10 @@ cdef class Context:
     cdef int check_length(self, Py_ssize_t nbytes) except -1:
         if nbytes > self.value_limit_bytes:
             raise over_limit(Limit.VALUE_SIZE, nbytes, self.value_limit_bytes, Status.VALUE_TOO_LARGE)
+        if nbytes > OLD_VALUE_BYTES and not self.workspace.limits.is_agreed:
+            raise Abort(
+                b"ERR value too large: it has %d bytes, and the limit is %d until all nodes of the cluster are upgraded"
+                % (nbytes, OLD_VALUE_BYTES), Status.VALUE_TOO_LARGE)
         return 0
 
     # -- commands ------------------------------------------------------------------------------------------------------

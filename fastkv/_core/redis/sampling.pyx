@@ -2,7 +2,8 @@
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
-from fastkv._core.redis.arguments cimport format_integer, is_option, matches, to_cursor, to_integer
+from fastkv._core.redis.arguments cimport format_integer, is_option, to_cursor, to_integer
+from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.collection cimport HASH_BYTES, scan_hashed
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.tree cimport Tree

@@ -10,8 +10,6 @@ from fastkv._core.state.recency import Recency
 from fastkv._core.state.store_lookup import Span
 from fastkv._core.state.usage import Usage
 
-OLD_ENTRY_BYTES: int
-
 class EmptyView:
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...
     def range_keys(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...

@@ -16,7 +16,9 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
-from fastkv._core.codes cimport CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, PRIVATE_DB, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport (
+    CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, OLD_ENTRY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES, Status,
+)
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, key_bytes
@@ -33,7 +35,6 @@ from fastkv._core.state.quotas cimport QUOTAS_KEY
 from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.result cimport Result
 
-from fastkv._core.limits import OLD_ENTRY_BYTES
 from fastkv._core.state.store_lookup import Span, TooLong, WouldBlock
 
 cdef enum:

@@ -78,7 +78,7 @@ cdef class LeaseAccess:
         read_txn_header(&cursor, &txn_header)
         for _ in range(txn_header.compares):
             read_compare(&cursor, txn.db, &compare)
-        for _ in range(txn_header.then + <int>txn_header.otherwise):
+        for _ in range(txn_header.then + txn_header.otherwise):
             read_step(&cursor, txn.db, &step)
             operation = read_command_step(&step, &command)
             if operation != NULL and not self.allows_command(user, operation, &command):

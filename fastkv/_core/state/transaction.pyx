@@ -21,7 +21,7 @@ from libc.string cimport memcmp
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, CompareTarget, FrameFlag, Kind, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_KEYS_READ_PER_TXN,
-    MAX_STEPS, MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation,
+    MAX_NESTED_TXNS, MAX_TXN_RESULT_BYTES, OLD_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation,
     ScanFlag, Status, TXN_ETCD_RULES,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64, store_u32, store_u64
@@ -83,7 +83,7 @@ def read_txn(Keyspace keys not None, bytes steps not None, bint blocking=True, u
 
 cdef int apply_txn(Keyspace keys, const Command* txn, WriteBuffer out, Result* result) except -1:
     cdef TxnUsage usage = new_usage()
-    cdef uint8_t[MAX_STEPS + 1] path
+    cdef uint8_t[MAX_NESTED_TXNS + 1] path
     cdef int status = Status.OK
     cdef Cursor cursor
     cdef TxnHeader txn_header
@@ -156,7 +156,7 @@ cdef int queue_txn_reads(Keyspace keys, const Command* txn, TxnUsage* usage) exc
             queue_span(keys, span_of_compare(&compare), usage)
         else:
             queue_key(keys, compare.db, compare.key, compare.key_len)
-    for _ in range(txn_header.then + <int>txn_header.otherwise):
+    for _ in range(txn_header.then + txn_header.otherwise):
         read_step(&cursor, txn.db, &step)
         if step.opcode == Opcode.GET:
             read_get_step(&step, &key, &key_len)
@@ -202,7 +202,7 @@ cdef int choose_path(Keyspace keys, const Command* txn, TxnUsage* usage) except 
     status = evaluate_compares(keys, &cursor, txn_header.compares, txn.db, usage, &succeeded)
     usage.path[0] = succeeded
     usage.path += 1
-    for i in range(txn_header.then + <int>txn_header.otherwise):
+    for i in range(txn_header.then + txn_header.otherwise):
         read_step(&cursor, txn.db, &step)
         if status == Status.OK and step.opcode == Opcode.TXN and succeeded == (i < txn_header.then):
             read_command_step(&step, &nested)
@@ -231,7 +231,7 @@ cdef int run_steps(Keyspace keys, const Command* txn, WriteBuffer out, TxnUsage*
         for _ in range(txn_header.compares):
             read_compare(&cursor, txn.db, &compare)
     store_u64(out.extend(8), succeeded)
-    for i in range(txn_header.then + <int>txn_header.otherwise):
+    for i in range(txn_header.then + txn_header.otherwise):
         read_step(&cursor, txn.db, &step)
         if succeeded == (i < txn_header.then):
             before = out.length

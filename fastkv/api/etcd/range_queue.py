@@ -11,6 +11,7 @@ from typing import Protocol
 
 from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code
+from fastkv._core.limits import Limit, refusal
 from fastkv.kv.range_reads import Steps
 from fastkv.service.interface import Service
 
@@ -23,17 +24,20 @@ TOTAL_RESPONSES = 2
 """All calls together may use this multiple of `limits.etcd_range_bytes`."""
 SMALL_BYTES = 64 << 10
 """A call that needs less memory is never refused for it, so large lists do not starve small ones."""
+WINDOW_BYTES = 1 << 20
+"""A streamed response waits while more of it is unsent."""
+STALL_TIMEOUT_S = 30
 
 
 class Job(Protocol):
-    """One call's read. `steps` returns the response, or None if it has failed the call."""
+    """One call's read. `steps` returns the response, or None if it has finished the call."""
 
     call: Call
     steps: Steps[bytes | None]
 
     @property
     def response_bytes(self) -> int:
-        """The size of the response so far."""
+        """The size of the part of the response that it holds."""
 
     @property
     def nbytes(self) -> int:
@@ -88,6 +92,9 @@ class RangeQueue:
         call = job.call
         if call.is_finished:
             return
+        if call.unsent_bytes() > WINDOW_BYTES:
+            self._wait_for_client(job)
+            return
         try:
             span = next(job.steps)
         except StopIteration as stop:
@@ -105,24 +112,36 @@ class RangeQueue:
         else:
             self._service.ranges.fetch(span, partial(self._resume, job), partial(self._fail, job))
 
+    def _wait_for_client(self, job: Job) -> None:
+        """Resume a job once its client has read what was sent, or has gone. Fail its call if it stops reading."""
+        call, unsent_bytes = job.call, job.call.unsent_bytes()
+
+        def resume() -> None:
+            timer.cancel()
+            call.on_drained = call.on_close = None
+            self._resume(job)
+
+        def check_progress() -> None:
+            resume()
+            if call.unsent_bytes() == unsent_bytes:
+                call.finish(Code.DEADLINE_EXCEEDED, f"fastkv: the client has read nothing for {STALL_TIMEOUT_S} s")
+
+        timer = asyncio.get_running_loop().call_later(STALL_TIMEOUT_S, check_progress)
+        call.on_drained = call.on_close = resume
+
     def _reserve(self, job: Job, response_bytes: int, nbytes: int) -> bool:
         """Count a job's memory. Fail its call and return False if that exceeds a limit."""
         self._total_bytes += nbytes - self._jobs[job]
         self._jobs[job] = nbytes
         total_limit_bytes = TOTAL_RESPONSES * self._limit_bytes
         if response_bytes > self._limit_bytes:
-            job.call.finish(
-                Code.RESOURCE_EXHAUSTED,
-                f"fastkv: the range is larger than limits.etcd_range_bytes ({self._limit_bytes}); read it in pages",
-            )
+            text = refusal(Limit.RANGE_SIZE, response_bytes, self._limit_bytes).decode()
+            job.call.finish(Code.RESOURCE_EXHAUSTED, f"fastkv: {text}")
         elif nbytes > SMALL_BYTES and self._total_bytes > total_limit_bytes:
             self._forget_sent()
             if self._total_bytes > total_limit_bytes:
-                job.call.finish(
-                    Code.RESOURCE_EXHAUSTED,
-                    f"fastkv: concurrent range reads need more than {total_limit_bytes} bytes; retry later, read "
-                    "smaller pages, or raise limits.etcd_range_bytes",
-                )
+                text = refusal(Limit.RANGES_MEMORY, self._total_bytes, total_limit_bytes).decode()
+                job.call.finish(Code.RESOURCE_EXHAUSTED, f"fastkv: {text}")
         return not job.call.is_finished
 
     def _forget_sent(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from io import BytesIO
 from operator import attrgetter, itemgetter
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 from fastkv._core.codes import RECORD_HEADER_BYTES, Status
 from fastkv._core.grpc.call import Call, Code
 from fastkv._core.grpc.range_encoder import RangeEncoder
+from fastkv._core.limits import Limit, refusal
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.schema import pb
@@ -16,6 +18,10 @@ from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.range_reads import CHUNK_BYTES, CHUNK_KEYS, WHOLE_RECORDS, RangeReader, Steps
 from fastkv.service.results import Failure
 
+BUFFER_SHARE = 16
+"""A response is streamed if it exceeds this fraction of `limits.etcd_range_bytes`."""
+MAX_MESSAGE_BYTES = (1 << 31) - 1
+"""The largest message that Protocol Buffers can decode."""
 MAX_SORTED_KEYS = 200_000
 SORTED_KEY_OVERHEAD_BYTES = 150
 INVALID_SORT = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: invalid sort option")
@@ -106,13 +112,29 @@ def _scan_limit(request: Any) -> int:
     return int(request.limit) + 1
 
 
+@dataclass(slots=True)
+class _Rest:
+    """The part of a response that was only measured."""
+
+    position: bytes
+    matched: int
+    """The number of keys before it that pass the filters."""
+    nbytes: int = 0
+
+
 class _RangeJob:
-    """Builds one RangeResponse in steps; see `range_queue.Job`."""
+    """Builds one RangeResponse in steps; see `range_queue.Job`.
+
+    gRPC sends the size of a message first. So what does not fit the buffer is read twice at the same revision: first to
+    measure it, and then to send it as fast as the client reads.
+    """
 
     def __init__(self, context: Context, call: Call, request: Any, end: bytes) -> None:
         self.call = call
         self._request = request
         self._out = BytesIO()       # it grows in place and yields its contents without a copy
+        self._buffer_bytes = context.service.config.limits.etcd_range_bytes // BUFFER_SHARE
+        self._rest: _Rest | None = None
         self._sorted: list[tuple[Any, bytes]] = []
         self._sorted_bytes = 0
         self._reader: RangeReader | None = None
@@ -125,7 +147,8 @@ class _RangeJob:
     @property
     def nbytes(self) -> int:
         sorting_bytes = self._sorted_bytes + SORTED_KEY_OVERHEAD_BYTES * len(self._sorted)      # for the sort targets
-        return self.response_bytes + sorting_bytes + (self._reader.nbytes if self._reader else 0)
+        reader_bytes = self._reader.nbytes if self._reader else 0
+        return self.response_bytes + sorting_bytes + reader_bytes + self.call.unsent_bytes()
 
     def _run(self, context: Context, end: bytes) -> Steps[bytes | None]:
         request, readers, ingress = self._request, context.service.ranges, context.endpoint.ingress
@@ -141,7 +164,7 @@ class _RangeJob:
                     span = next(steps)
                 except StopIteration as stop:
                     more = stop.value
-                    return self._out.getvalue()
+                    return None if self._rest else self._out.getvalue()
                 yield span
             self.call.fail(ingress.refuse_reads)
         except FutureRevision:
@@ -160,15 +183,16 @@ class _RangeJob:
         request = self._request
         encoder = RangeEncoder(request)
         scan_limit, needs_sorting = _scan_limit(request), _needs_sorting(request)
-        needs_values = not request.keys_only or request.sort_target == _VALUE
         count = 0
         while not (request.count_only or reader.at_end or 0 < scan_limit <= count):
-            chunk, keys = yield from reader.read(
-                scan_limit - count if scan_limit else CHUNK_KEYS, WHOLE_RECORDS if needs_values else RECORD_HEADER_BYTES
-            )
+            if not self._rest and self._out.tell() > self._buffer_bytes and self.call.sends_parts:
+                self._rest = _Rest(reader.position, encoder.matched)
+            chunk, keys = yield from self._read_chunk(reader, scan_limit - count if scan_limit else CHUNK_KEYS)
             count += keys
             if needs_sorting:
                 self._add_sorted(encoder.encode_for_sorting(chunk))
+            elif self._rest:
+                self._rest.nbytes += len(encoder.encode(chunk, request.limit))
             else:
                 self._out.write(encoder.encode(chunk, request.limit))
             del chunk       # it is not counted in `nbytes`
@@ -182,8 +206,36 @@ class _RangeJob:
             del self._sorted[:written]
             yield None
         more = bool(0 < request.limit < encoder.matched)
-        self._out.write(pb.RangeResponse(more=more, count=count).SerializeToString())
+        tail = pb.RangeResponse(more=more, count=count).SerializeToString()
+        if self._rest:
+            yield from self._stream(reader, self._rest, tail)
+        else:
+            self._out.write(tail)
         return more
+
+    def _read_chunk(self, reader: RangeReader, limit: int = CHUNK_KEYS) -> Steps[tuple[bytes, int]]:
+        needs_values = not self._request.keys_only or self._request.sort_target == _VALUE
+        return reader.read(limit, WHOLE_RECORDS if needs_values else RECORD_HEADER_BYTES)
+
+    def _stream(self, reader: RangeReader, rest: _Rest, tail: bytes) -> Steps[None]:
+        """Send the buffer, the rest and the tail as one message, and finish the call."""
+        call, limit, encoder = self.call, self._request.limit, RangeEncoder(self._request)
+        if (nbytes := self._out.tell() + rest.nbytes + len(tail)) > MAX_MESSAGE_BYTES:
+            text = refusal(Limit.MESSAGE_SIZE, nbytes, MAX_MESSAGE_BYTES).decode()
+            call.finish(Code.RESOURCE_EXHAUSTED, f"fastkv: {text}")
+            return
+        call.begin_message(nbytes)
+        call.send_part(self._out.getvalue())
+        self._out, reader.position = BytesIO(), rest.position
+        while rest.nbytes:
+            yield None
+            assert not reader.at_end, "a range at one revision does not change"
+            part = encoder.encode((yield from self._read_chunk(reader))[0], limit - rest.matched if limit > 0 else 0)
+            rest.nbytes -= len(part)
+            call.send_part(part)
+            del part
+        call.send_part(tail)
+        call.finish()
 
     def _add_sorted(self, items: list[tuple[Any, bytes]]) -> None:
         """Merge a chunk into the sorted items, and drop those beyond the limit. Equal items stay in key order."""

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from fastkv._core.codes import Status
+from fastkv._core.limits import Limit, refusal
 from fastkv.api.http.body_parser import value_from_body
 from fastkv.api.http.long_poll import wait_for_change
 from fastkv.api.http.params import (
@@ -50,7 +51,7 @@ def put(context: Context, request: Request) -> None:
     request.value = value_from_body(request)
     data = request.value.encode() if isinstance(request.value, str) else request.value
     if len(data) > context.limits.value_bytes:
-        message = f"value too large: {len(data)} bytes, the limit is {context.limits.value_bytes} (limits.value_bytes)"
+        message = refusal(Limit.VALUE_SIZE, len(data), context.limits.value_bytes).decode()
         raise HttpError(413, "VALUE_TOO_LARGE", message)
     write = Put(request.key, data, expiry, params.boolean("prev"), params.db(context.limits.databases))
     done = request.callback(_put_with_prev_done if write.with_prev else _put_done)

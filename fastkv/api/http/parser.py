@@ -22,6 +22,7 @@ from httptools import (
     HttpRequestParser,
 )
 
+from fastkv._core.limits import Limit, refusal
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 
 HEAD_LIMIT_BYTES: Final = 64 * 1024
@@ -319,12 +320,12 @@ class RequestParser:
     def _refuse_if_too_large(self, request: RequestParsed, body_bytes: int) -> bool:
         """Refuse a body of at least `body_bytes` before it is buffered, if that is too large. Return whether it is."""
         if body_bytes > self._body_limit_bytes:
-            message = f"request body too large: the limit is {self._body_limit_bytes} bytes (limits.http_body_bytes)"
+            message = refusal(Limit.BODY_SIZE, body_bytes, self._body_limit_bytes)
         elif body_bytes > self._value_limit_bytes and _is_raw_value(request):
-            message = f"value too large: the limit is {self._value_limit_bytes} bytes (limits.value_bytes)"
+            message = refusal(Limit.VALUE_SIZE, body_bytes, self._value_limit_bytes)
         else:
             return False
-        self._refuse(413, "VALUE_TOO_LARGE", message)
+        self._refuse(413, "VALUE_TOO_LARGE", message.decode())
         return True
 
     def _feed_upgrade_body(self, data: bytes) -> bytes:

@@ -52,8 +52,8 @@ class HttpServer:
         self.requests = requests or RequestMetrics()
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
-        share_bytes = max(MemoryBudget.of(limits.memory_bytes).client_bytes, limits.http_body_bytes)
-        self.body_budget = BodyBudget(min(BODIES_LIMIT_BYTES, share_bytes))
+        share_bytes = min(MemoryBudget.of(limits.memory_bytes).client_bytes, BODIES_LIMIT_BYTES)
+        self.body_budget = BodyBudget(max(share_bytes, limits.http_body_bytes))
         self.disconnects = ChunkedCalls()
         self.now = 0.0
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from fastkv.api.redis.command_table import Command, find
-from fastkv.api.redis.globs import glob
+from fastkv.api.redis.globs import matching
 from fastkv.api.redis.key_positions import MOVABLE, keys_of
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply, SimpleString
@@ -39,8 +39,7 @@ def build_commands(table: Table) -> Sequence[Command]:
             case []:
                 return sorted(table)
             case [b"filterby", b"pattern", _]:
-                pattern = glob(arguments[2], ignore_case=True)
-                return sorted(name for name in table if pattern.fullmatch(name))
+                return await matching(arguments[2].lower(), sorted(table))
         raise CommandError(SYNTAX_ERROR)
 
     async def get_keys(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -11,7 +11,7 @@ from fastkv._core.codes import Status
 from fastkv._core.state.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.globs import glob
+from fastkv.api.redis.globs import matching
 from fastkv.api.redis.info import counters, memory_settings
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
@@ -46,9 +46,9 @@ def _values(session: Session) -> Mapping[str, object]:
 async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG GET pattern …: return the matching settings."""
     check_lookups(arguments)
-    patterns = [glob(argument, ignore_case=True) for argument in arguments]
     shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
-    return {name: value for name, value in shown.items() if any(pattern.fullmatch(name) for pattern in patterns)}
+    wanted = {name for pattern in arguments for name in await matching(pattern.lower(), shown)}
+    return {name: value for name, value in shown.items() if name in wanted}
 
 
 async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -115,7 +115,7 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
     reply = await command.run(session, arguments)
     # Commands with side effects are bounded before they act, since this error would imply that nothing was done.
     if command.name != "exec" and not isinstance(reply, ReplySequence):
-        ReplyBudget().add(reply)
+        ReplyBudget(session.service.request_limits).add(reply)
     return reply
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 from fastkv._core.codes import Status
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.replies import status_message
+from fastkv._core.limits import Limit, refusal
 from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError
 
 TIMEOUT_TICKS = 5
@@ -45,11 +46,13 @@ def error_for_status(status: int, payload: bytes = b"") -> CommandError:
     return CommandError(REDIS_MESSAGES.get(status, f"{CODES.get(status, 'ERR')} {text}"), Status(status).name)
 
 
-def over_limit(status: int) -> CommandError:
-    """Return the error for a command that exceeds a rate limit (OVERLOADED) or the size limit (FRAME_TOO_LARGE)."""
+def over_limit(status: int, request_bytes: int, limit_bytes: int) -> CommandError:
+    """Return the error for a command that exceeds a rate limit (OVERLOADED) or a size limit (FRAME_TOO_LARGE)."""
     if status == Status.OVERLOADED:
         return error_for_status(status, RATE_LIMITED_MESSAGE)
-    return CommandError("ERR the request exceeds limits.client_frame_bytes or 1048576 arguments", Status(status).name)
+    if request_bytes > limit_bytes:
+        return error_for_status(status, refusal(Limit.FRAME_SIZE, request_bytes, limit_bytes))
+    return error_for_status(status, b"the request has more than 1048576 arguments; split it")
 
 
 def without_retry(error: CommandError) -> CommandError:

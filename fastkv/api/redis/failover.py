@@ -11,7 +11,7 @@ import logging
 import time
 from collections.abc import Callable, Collection
 
-from fastkv.api.redis.globs import glob
+from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import Push, encode
 from fastkv.api.redis.sentinel import SWITCH_MASTER, address_of, choose_master, serving_nodes
 from fastkv.api.redis.session import Session
@@ -101,6 +101,6 @@ class FailoverMonitor:
                 session.push_message(encode(Push((b"message", SWITCH_MASTER, text)), session.protocol))
             if session.on_sentinel_port or session.used_sentinel:
                 for pattern in session.patterns:
-                    if glob(pattern).fullmatch(SWITCH_MASTER):
+                    if matches(pattern, SWITCH_MASTER):
                         push = Push((b"pmessage", pattern, SWITCH_MASTER, text))
                         session.push_message(encode(push, session.protocol))

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.events import EVENT_NAMES
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.globs import glob, literal_prefix
-from fastkv.api.redis.replies import Push, encode
+from fastkv.api.redis.globs import literal_prefix, matches
+from fastkv.api.redis.replies import CommandError, Push, encode
 from fastkv.api.redis.session import Session
 from fastkv.service.results import Events, Failure
 from fastkv.wire.requests import Watch
@@ -31,13 +32,13 @@ ALL_EVENTS = sum(1 << event for event in EVENT_NAMES)
 
 
 def _matcher(name: bytes, *, by_pattern: bool) -> Callable[[bytes], object]:
-    return glob(name).fullmatch if by_pattern else name.__eq__
+    return partial(matches, name) if by_pattern else name.__eq__
 
 
 def watches_for(name: bytes, databases: int, *, by_pattern: bool) -> Iterator[Watch]:
     """Yield a watch for each database from which a channel or pattern can receive notifications."""
     prefix = literal_prefix(name) if by_pattern else name
-    matches = _matcher(name, by_pattern=by_pattern)
+    covers = _matcher(name, by_pattern=by_pattern)
     for db in range(databases):
         keyspace, keyevent = KEYSPACE_PREFIX % db, KEYEVENT_PREFIX % db
         if by_pattern and keyspace.startswith(prefix):
@@ -46,7 +47,7 @@ def watches_for(name: bytes, databases: int, *, by_pattern: bool) -> Iterator[Wa
             if key := prefix.removeprefix(keyspace):
                 yield Watch(key, prefix_end(key) if by_pattern else None, db=db, notifications=ALL_EVENTS)
         elif keyevent.startswith(prefix[: len(keyevent)]) and (
-            events := sum(1 << event for event, word in EVENT_NAMES.items() if matches(keyevent + word))
+            events := sum(1 << event for event, word in EVENT_NAMES.items() if covers(keyevent + word))
         ):
             yield Watch(b"", b"", db=db, notifications=events)
 
@@ -82,7 +83,10 @@ class KeyspaceSubscription:
             elif isinstance(result, Failure):
                 session.drop_subscriber(f"its keyspace notifications ended with {Status(result.status).name}")
             elif self._active:
-                self._notify(result)
+                try:
+                    self._notify(result)
+                except CommandError as error:
+                    session.drop_subscriber(str(error))
 
         # Report nothing as unread: `push_message` applies the limit for subscribers, which is higher than a watch's.
         self._cancels.append(session.service.kv.watch(session.caller, request, notify, lambda: 0))

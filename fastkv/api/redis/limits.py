@@ -1,31 +1,27 @@
-"""Fixed bounds on what one Redis command or connection can make a node allocate. docs/redis.md lists them."""
+"""Fixed bounds on what one Redis command or connection can make a node allocate. docs/limits.md lists them."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from fastkv._core.codes import MAX_KEY_BYTES
+from fastkv._core.limits import Limit, RequestLimits, maximum_of, refusal
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
-MAX_REPLY_BYTES = 64 << 20
 ELEMENT_BYTES = 16
 """The overhead counted for each element of a reply, in addition to its text."""
-MAX_QUEUED_COMMANDS = 250_000
-MAX_QUEUED_ARGUMENTS = 1 << 20
+QUEUED_COMMAND_BYTES, QUEUED_ARGUMENT_BYTES = 192, 64
+"""The memory for a command after MULTI, and for each of its arguments, besides their text."""
 MAX_WATCHED_KEYS = 100_000
 MAX_WATCHED_BYTES = 64 << 20
 MAX_CHANNELS_BYTES = 8 << 20
 MAX_PATTERNS_BYTES = 256 << 10
-"""Lower than for channels, because each pattern is compiled, and is tried on every message."""
+"""Lower than for channels, because each pattern is tried on every message."""
 MAX_PEER_CHANNELS_BYTES = 64 << 20
 MAX_PEER_PATTERNS_BYTES = 1 << 20
 """The channels and the patterns of one other node whose subscribers this node counts."""
 SUBSCRIPTION_BYTES = 64
 """The overhead counted for each subscription, in addition to its name."""
-MAX_PATTERN_BYTES = 2048
-MAX_LITERAL_PREFIX_BYTES = MAX_KEY_BYTES + len("__keyspace@254__:")
-"""This much of a literal prefix does not count towards a pattern's length, so that a pattern can name any key."""
 MAX_NAME_BYTES = 1024
 """The maximum length of a client name or library name."""
 MAX_LOOKUPS = 256
@@ -39,14 +35,14 @@ class LimitExceeded(CommandError):
 class ReplyBudget:
     """Counts the size of a reply while it is built, before its values are copied."""
 
-    def __init__(self, limit_bytes: int = MAX_REPLY_BYTES) -> None:
-        self._left_bytes = self._limit_bytes = limit_bytes
+    def __init__(self, limits: RequestLimits) -> None:
+        self._limit_bytes, self._nbytes = maximum_of(limits, Limit.REPLY_SIZE), 0
 
     def spend(self, nbytes: int, elements: int = 1) -> None:
         """Count elements with a total of `nbytes` of text. Raise LimitExceeded if that exceeds the limit."""
-        self._left_bytes -= nbytes + elements * ELEMENT_BYTES
-        if self._left_bytes < 0:
-            raise LimitExceeded(f"ERR the reply would exceed {self._limit_bytes >> 20} MiB; request less at a time")
+        self._nbytes += nbytes + elements * ELEMENT_BYTES
+        if self._nbytes > self._limit_bytes:
+            raise LimitExceeded(f"ERR {refusal(Limit.REPLY_SIZE, self._nbytes, self._limit_bytes).decode()}")
 
     def add(self, reply: Reply) -> None:
         """Count a reply with all its elements. Raise LimitExceeded if that exceeds the limit."""

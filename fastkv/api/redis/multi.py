@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, MAX_KEY_BYTES, Status
+from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.arguments import parse_db
@@ -55,15 +56,7 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     selects = command.name == "select"
     if command.in_engine and not selects:
         session.require_db()
-    session.queued_bytes += sum(map(len, arguments))
-    session.queued_arguments += len(arguments)
-    if session.queued_bytes > session.service.config.limits.client_frame_bytes:
-        raise CommandError("ERR the transaction exceeds limits.client_frame_bytes")
-    if len(session.queue) >= limits.MAX_QUEUED_COMMANDS or session.queued_arguments > limits.MAX_QUEUED_ARGUMENTS:
-        raise CommandError(
-            f"ERR the transaction exceeds {limits.MAX_QUEUED_COMMANDS} commands or {limits.MAX_QUEUED_ARGUMENTS} "
-            "arguments; split it"
-        )
+    _count_queued(session, arguments)
     if not session.transaction_failed:
         on_session = None
         if command.on_session is not None and (selects or not command.in_engine):
@@ -74,6 +67,19 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
         with suppress(CommandError):        # EXEC reports the error
             session.queued_db = parse_db(arguments[1], session.service.config.limits.databases)
     return QUEUED
+
+
+def _count_queued(session: Session, arguments: Sequence[bytes]) -> None:
+    """Count a queued command. Raise CommandError if the transaction becomes too large."""
+    session.queued_bytes += sum(map(len, arguments))
+    session.queued_overhead_bytes += limits.QUEUED_COMMAND_BYTES + limits.QUEUED_ARGUMENT_BYTES * len(arguments)
+    settings = session.service.config.limits
+    for limit, measured, maximum in (
+        (Limit.FRAME_SIZE, session.queued_bytes, settings.client_frame_bytes),
+        (Limit.REQUEST_MEMORY, session.queued_bytes + session.queued_overhead_bytes, settings.request_memory_bytes),
+    ):
+        if measured > maximum:
+            raise CommandError(f"ERR {refusal(limit, measured, maximum).decode()}")
 
 
 def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: CommandError) -> CommandError:
@@ -184,7 +190,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
         return EncodedReply(b"".join([b"*%d\r\n" % len(encoded), *encoded]))
     each = iter(encoded)
     replies: list[Reply] = [None if queued.arguments is None else EncodedReply(next(each, b"")) for queued in queue]
-    budget = ReplyBudget()
+    budget = ReplyBudget(session.service.request_limits)
     with suppress(LimitExceeded):       # the engine has its own limit
         budget.spend(sum(map(len, encoded)))
     session.in_exec = True

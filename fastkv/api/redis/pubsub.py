@@ -8,7 +8,7 @@ See `keyspace_notifications` for the channels that report changes to keys.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import chain, islice
 
@@ -18,9 +18,10 @@ from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.globs import glob, literal_prefix
+from fastkv.api.redis.globs import literal_prefix, matching
 from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
-from fastkv.api.redis.replies import NO_REPLY, CommandError, Push, Reply, ReplySequence, encode
+from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.session import Session
 from fastkv.service.chunked import CHUNK_ITEMS, CHUNK_STEPS
@@ -170,20 +171,18 @@ async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB CHANNELS [pattern]: list the channels that have a subscriber."""
     if len(arguments) > 1:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
-    matches = glob(arguments[0] if arguments else b"*").fullmatch
     remote = [peer.channels for peer in await session.clients.counts.fetch()]
-    return await _visible(session, [session.clients.channels.names, *remote], matches, by_pattern=False)
+    names = await _visible(session, [session.clients.channels.names, *remote], by_pattern=False)
+    return await matching(arguments[0], names) if arguments else names
 
 
-async def _visible(
-    session: Session, nodes: Iterable[Iterable[bytes]], matches: Callable[[bytes], object], *, by_pattern: bool
-) -> list[bytes]:
-    """Return the distinct names of these nodes that match, and that the user may subscribe to."""
+async def _visible(session: Session, nodes: Iterable[Iterable[bytes]], *, by_pattern: bool) -> list[bytes]:
+    """Return the distinct names of these nodes that the user may subscribe to."""
     found: dict[bytes, None] = {}
     for count, name in enumerate(list(chain.from_iterable(nodes)), start=1):
         if count % CHUNK_ITEMS == 0:
             await asyncio.sleep(0)
-        if matches(name) and _may_subscribe(session, name, by_pattern=by_pattern):
+        if _may_subscribe(session, name, by_pattern=by_pattern):
             found[name] = None
     return list(found)
 
@@ -193,17 +192,25 @@ async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
     peers = await session.clients.counts.fetch()
 
     def subscriber_count(name: bytes) -> int:
+        if not _may_subscribe(session, name, by_pattern=False):
+            return 0
         local = session.clients.channels.count(name, by_pattern=False)
         return local + sum(peer.channels.get(name, 0) for peer in peers)
 
-    counts = (subscriber_count(name) if _may_subscribe(session, name, by_pattern=False) else 0 for name in arguments)
-    return [part for pair in zip(arguments, counts, strict=True) for part in pair]
+    budget, parts = ReplyBudget(session.service.request_limits), [b"*%d\r\n" % (2 * len(arguments))]
+    for start in range(0, len(arguments), CHUNK_STEPS):
+        if start:
+            await asyncio.sleep(0)
+        names = arguments[start : start + CHUNK_STEPS]
+        parts.append(b"".join(b"$%d\r\n%b\r\n:%d\r\n" % (len(name), name, subscriber_count(name)) for name in names))
+        budget.spend(len(parts[-1]))
+    return EncodedReply(b"".join(parts))
 
 
 async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB NUMPAT: count the patterns that have a subscriber."""
     remote = [peer.patterns for peer in await session.clients.counts.fetch()]
-    return len(await _visible(session, [session.clients.channels.patterns, *remote], lambda _: True, by_pattern=True))
+    return len(await _visible(session, [session.clients.channels.patterns, *remote], by_pattern=True))
 
 
 COMMANDS = (

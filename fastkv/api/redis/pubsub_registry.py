@@ -7,13 +7,13 @@ stored: a client that is not subscribed at the time, or whose node is unreachabl
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Protocol
 
 from fastkv._core.operations import KeyAccess
-from fastkv.api.redis.globs import glob
+from fastkv._core.redis.glob import match_within
+from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.chunked import CHUNK_STEPS
 from fastkv.service.principal import Caller
@@ -31,6 +31,9 @@ class Subscriber(Protocol):
     def push_message(self, message: bytes) -> None:
         """Send a message that is already encoded in the subscriber's protocol."""
 
+    def drop_subscriber(self, reason: str) -> None:
+        """Close the connection, because it will miss messages."""
+
 
 Subscribers = dict[Subscriber, None]
 
@@ -42,35 +45,37 @@ class PubSubRegistry:
         self.on_change: Callable[[bytes, bool], None] = lambda name, by_pattern: None
         """Called when the number of subscribers of a channel or a pattern has changed."""
         self._by_channel: dict[bytes, Subscribers] = {}
-        self._by_pattern: dict[bytes, tuple[re.Pattern[bytes], Subscribers]] = {}
+        self._by_pattern: dict[bytes, Subscribers] = {}
         self._waiting: OrderedDict[Subscriber, list[bytes]] = OrderedDict()
         """Messages to channels with so many subscribers that sending takes several event-loop iterations."""
         self._scheduled = False
 
     def subscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Add a subscription to a channel or a pattern."""
-        if by_pattern:
-            self._by_pattern.setdefault(name, (glob(name), {}))[1][subscriber] = None
-        else:
-            self._by_channel.setdefault(name, {})[subscriber] = None
+        (self._by_pattern if by_pattern else self._by_channel).setdefault(name, {})[subscriber] = None
         self.on_change(name, by_pattern)
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Remove a subscription, after sending the messages that were published before."""
         if subscriber in self._waiting:
             self._send_waiting(subscriber)
-        subscribers = self._by_pattern[name][1] if by_pattern else self._by_channel[name]
-        del subscribers[subscriber]
-        if not subscribers:
-            del (self._by_pattern if by_pattern else self._by_channel)[name]
+        by_name = self._by_pattern if by_pattern else self._by_channel
+        del by_name[name][subscriber]
+        if not by_name[name]:
+            del by_name[name]
         self.on_change(name, by_pattern)
 
     def deliver_local(self, channel: bytes, message: bytes) -> int:
         """Send a message to the subscribers on this node, and return their number."""
         count = self._deliver(self._by_channel.get(channel, {}), channel, Push((b"message", channel, message)))
-        for pattern, (expression, subscribers) in list(self._by_pattern.items()):
-            if expression.fullmatch(channel):
+        steps = steps_for_each(len(self._by_pattern))
+        for pattern, subscribers in list(self._by_pattern.items()):
+            if is_match := match_within(pattern, channel, steps):
                 count += self._deliver(subscribers, channel, Push((b"pmessage", pattern, channel, message)))
+            elif is_match is None:
+                reason = f"its pattern needs more than {steps:,} steps for a channel name of {len(channel):,} bytes"
+                for subscriber in list(subscribers):
+                    subscriber.drop_subscriber(reason)
         return count
 
     def _deliver(self, subscribers: Subscribers, channel: bytes, message: Push) -> int:
@@ -106,7 +111,8 @@ class PubSubRegistry:
 
     def receiver_count(self, channel: bytes) -> int:
         """Return the number of subscriptions on this node that would receive a message."""
-        matching = (each for expression, each in self._by_pattern.values() if expression.fullmatch(channel))
+        steps = steps_for_each(len(self._by_pattern))
+        matching = (each for pattern, each in self._by_pattern.items() if match_within(pattern, channel, steps))
         groups = (self._by_channel.get(channel, {}), *matching)
         return sum(_may_receive(subscriber, channel) for group in groups for subscriber in group)
 
@@ -116,9 +122,7 @@ class PubSubRegistry:
 
     def count(self, name: bytes, *, by_pattern: bool) -> int:
         """Return the number of subscribers of exactly this channel or pattern."""
-        if by_pattern:
-            return len(self._by_pattern[name][1]) if name in self._by_pattern else 0
-        return len(self._by_channel.get(name, {}))
+        return len((self._by_pattern if by_pattern else self._by_channel).get(name, {}))
 
     @property
     def names(self) -> list[bytes]:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import re
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 
@@ -24,7 +23,7 @@ from fastkv._core.redis.commands.databases import cursor_for
 from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.globs import glob, literal_prefix
+from fastkv.api.redis.globs import literal_prefix, matching
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, EncodedReply, Reply, encode
 from fastkv.api.redis.service_call import call_service
@@ -34,8 +33,6 @@ from fastkv.wire.requests import Range
 
 FIRST_KEY = b"\0"
 """The smallest possible key."""
-MATCH_STEPS = 4 << 20
-"""Matching yields to other clients after this many steps. A key takes at most its length times that of the pattern."""
 DEFAULT_COUNT = 10
 """The number of keys that SCAN examines without COUNT."""
 RANDOMKEY_SAMPLE = 100
@@ -68,19 +65,6 @@ async def read_page(session: Session, request: Range) -> tuple[list[bytes], byte
 async def _read_records(session: Session, request: Range) -> Page:
     async with session.timeout(Status.TIMEOUT):
         return await call_service(lambda done: session.service.kv.range(session.caller, request, done))
-
-
-async def _matching(keys: Sequence[bytes], pattern: bytes, expression: re.Pattern[bytes]) -> list[bytes]:
-    """Return the keys that match `expression`, which is the compiled `pattern`."""
-    found, steps = [], 0
-    for key in keys:
-        if expression.fullmatch(key):
-            found.append(key)
-        steps += len(key) * len(pattern)
-        if steps > MATCH_STEPS:
-            steps = 0
-            await asyncio.sleep(0)
-    return found
 
 
 def _range_of(session: Session, pattern: bytes) -> Range:
@@ -126,7 +110,7 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise error_for_status(Status.PERMISSION_DENIED, text) from None
     types = {key: record.type for key, record in page}
     of_type = [key for key in types if type_name is None or types[key] == TYPES.get(type_name)]
-    found = await _matching(of_type, pattern, glob(pattern))
+    found = await matching(pattern, of_type)
     if not page.cursor:
         return [b"0", found]
     last = next(reversed(types))
@@ -166,14 +150,13 @@ async def _find(session: Session, request: Range, cursor: int) -> bytes:
 
 async def keys(session: Session, arguments: Sequence[bytes]) -> Reply:
     """KEYS pattern: return all matching keys at one revision."""
-    pattern, expression = arguments[0], glob(arguments[0])
-    found, count = [b""], 0
-    budget = ReplyBudget()
+    pattern, found, count = arguments[0], [b""], 0
+    budget = ReplyBudget(session.service.request_limits)
     async for page in _pages(session, _range_of(session, pattern)):
-        matching = await _matching(page, pattern, expression)
-        budget.add(matching)
-        found.append(b"".join(encode(key, 2) for key in matching))
-        count += len(matching)
+        names = await matching(pattern, page)
+        budget.add(names)
+        found.append(b"".join(encode(key, 2) for key in names))
+        count += len(names)
     found[0] = b"*%d\r\n" % count
     return EncodedReply(b"".join(found))
 

@@ -192,8 +192,9 @@ class RedisServer:
 
         Return its reply if that is ready. Otherwise the next command waits for `finish_command`.
         """
-        error = None if status == Status.OK else over_limit(status)
-        session = self.connections[connection]
+        session, error = self.connections[connection], None
+        if status != Status.OK:
+            error = over_limit(status, connection.oversized_bytes, session.service.config.limits.client_frame_bytes)
         was_queueing = session.queue is not None
         if error is None and (result := dispatch_immediately(session, arguments)) is not None:
             code = result.code if isinstance(result, CommandError) else "OK"

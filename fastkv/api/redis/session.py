@@ -15,7 +15,6 @@ from typing import Any, NamedTuple, Protocol
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
-from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
@@ -365,7 +364,7 @@ class Session:
         """Clear the MULTI and WATCH state."""
         self.queue: list[QueuedCommand] | None = None
         """The commands queued since MULTI, or None outside MULTI."""
-        self.queued_bytes = self.queued_arguments = 0
+        self.queued_bytes = self.queued_overhead_bytes = 0
         self.queued_db: int | None = None
         """The database of the last valid SELECT in the queue. It is selected only if EXEC succeeds."""
         self.transaction_failed = False
@@ -423,9 +422,6 @@ class Session:
             raise CommandError(
                 f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first"
             )
-        if by_pattern:
-            for name in names:
-                check_pattern(name)
 
     def subscribe(self, name: bytes, *, by_pattern: bool, end: Cleanup = None) -> None:
         """Subscribe to a channel or a pattern. `end` is called on unsubscribe."""

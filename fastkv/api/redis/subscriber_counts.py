@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.globs import glob, literal_prefix
+from fastkv._core.redis.glob import match_within
+from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.service.chunked import CHUNK_STEPS
@@ -36,9 +36,6 @@ class PeerCounts:
         self._peer = peer
         self.channels: dict[bytes, int] = {}
         self.patterns: dict[bytes, int] = {}
-        self._prefixes: dict[bytes, bytes] = {}
-        self._compiled: dict[bytes, re.Pattern[bytes]] = {}
-        """The patterns whose prefix has matched a channel. Compiling all would block a node that gets many at once."""
         self._free_bytes = {False: MAX_PEER_CHANNELS_BYTES, True: MAX_PEER_PATTERNS_BYTES}
         self._warned = False
 
@@ -47,30 +44,19 @@ class PeerCounts:
         counts, nbytes = self.patterns if by_pattern else self.channels, len(name) + SUBSCRIPTION_BYTES
         if counts.pop(name, 0):
             self._free_bytes[by_pattern] += nbytes
-            if by_pattern:
-                del self._prefixes[name]
-                self._compiled.pop(name, None)
         if not subscribers:
             return
         if nbytes <= self._free_bytes[by_pattern]:
             counts[name] = subscribers
             self._free_bytes[by_pattern] -= nbytes
-            if by_pattern:
-                self._prefixes[name] = literal_prefix(name)
         elif not self._warned:
             self._warned = True
             log.warning("not counting all subscribers of %s: it has too many channels or patterns", self._peer)
 
     def receiver_count(self, channel: bytes) -> int:
         """Return the number of subscriptions that match a channel."""
-        count = self.channels.get(channel, 0)
-        for pattern, prefix in self._prefixes.items():
-            if channel.startswith(prefix):
-                if pattern not in self._compiled:
-                    self._compiled[pattern] = glob(pattern)
-                if self._compiled[pattern].fullmatch(channel):
-                    count += self.patterns[pattern]
-        return count
+        count, steps = self.channels.get(channel, 0), steps_for_each(len(self.patterns))
+        return count + sum(each for pattern, each in self.patterns.items() if match_within(pattern, channel, steps))
 
 
 class CountSender:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from fastkv._core.limits import RequestLimits
 from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.replies import NULL_ARRAY, CommandError, EncodedReply, SimpleString, encode
 from fastkv.api.redis.session import ClientRegistry
@@ -17,6 +18,9 @@ from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import NodeService
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.node_harness import DrivenNode
+
+LIMITS = Limits(request_memory_bytes=256 << 20, value_bytes=4 << 20, client_frame_bytes=16 << 20)
+"""Lower than the defaults, so that tests reach them quickly."""
 
 
 class FakeConnection:
@@ -114,9 +118,12 @@ class Client:
 def connected(protocol_version: int = PROTOCOL_VERSION) -> Iterator[Client]:
     """Start a node, and connect a client to it."""
     with closing(asyncio.new_event_loop()) as loop:
-        bench = DrivenNode(loop, protocol_version=protocol_version, value_limit_bytes=Limits().value_bytes)
+        bench = DrivenNode(
+            loop, protocol_version=protocol_version, value_limit_bytes=LIMITS.value_bytes,
+            own_limits=RequestLimits(LIMITS.request_memory_bytes, LIMITS.request_duration_ms, 32 << 20),
+        )  # fmt: skip
         bench.begin()
-        service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
+        service = NodeService(NodeConfig(limits=LIMITS), bench.node, lambda: b"", dict, dict)
         yield Client(loop, bench, ClientRegistry(service))
 
 

@@ -157,6 +157,7 @@ def test_exec_has_one_deadline_for_permissions_and_commit(anonymous: Client, mon
     for command in ("auth t1.s3cret", "multi", "set web:a 1", "publish web:news 1"):
         anonymous(command)
     monkeypatch.setattr(anonymous._loop, "time", lambda: now_s[0])
+    monkeypatch.setattr(anonymous.service, "request_time", lambda: now_s[0])
     for owner, name in ((anonymous.service, "confirm_permissions"), (anonymous.service.commands, "write")):
         monkeypatch.setattr(owner, name, slow(getattr(owner, name)))
     assert str(anonymous("exec")).startswith("UNCERTAIN")

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv.api.redis import limits, scans
 from fastkv.api.redis.replies import OK, CommandError
-from tests.api.redis.conftest import Client
+from tests.api.redis.conftest import LIMITS, Client
 
 MIB = 1 << 20
 MANY = "local s, t = redis.call('get', 'big'), {} for i = 1, 2500 do t[i] = %s end "
@@ -21,15 +21,15 @@ def is_error(answer: object, text: str) -> bool:
 @pytest.mark.parametrize(
     ("commands", "error"),
     [
-        ([("MGET", *["big"] * 2500)], "reply would exceed"),
+        ([("MGET", *["big"] * 2500)], "reply too large"),
         ([("MULTI",), ("INCR", "n"), *[("GET", "big")] * 2500, ("EXEC",)], "EXECABORT"),
         ([("MULTI",), ("INCR", "n"), *[("GETRANGE", "big", 1, -1)] * 2500, ("EXEC",)], "EXECABORT"),
         ([("MULTI",), ("INCR", "n"), *[("SETRANGE", i, MIB - 1, "x") for i in range(2500)], ("EXEC",)], "EXECABORT"),
         ([("MULTI",), ("INCR", "n"), *[("COPY", "big", i) for i in range(2500)], ("EXEC",)], "EXECABORT"),
         ([("EVAL", MANY % "s" + "redis.call('incr', 'n') return t", 1, "n")], "not enough memory"),
         ([("EVAL", MANY % "{ok = s}" + "return t", 0)], "not enough memory"),
-        ([("EVAL", MANY % "'big'" + "return redis.call('mget', unpack(t))", 0)], "reply would exceed"),
-        ([("EVAL", MANY % "s" + "return redis.call('mset', unpack(t))", 0)], "arguments of a command exceed"),
+        ([("EVAL", MANY % "'big'" + "return redis.call('mget', unpack(t))", 0)], "request too large"),
+        ([("EVAL", MANY % "s" + "return redis.call('mset', unpack(t))", 0)], "intermediate results need"),
         ([("EVAL", MANY % "s" + "return cjson.encode(t)", 0)], "not enough memory"),
     ],
     ids=["mget", "get", "getrange", "setrange", "copy", "lua", "lua status", "lua mget", "lua mset", "cjson"],
@@ -43,7 +43,7 @@ def test_a_short_request_cannot_allocate_gigabytes(conn: Client, commands: list[
     finally:
         tracemalloc.stop()
     assert is_error(answer, error), str(answer)[:200]
-    assert peak_bytes < 100 * MIB
+    assert peak_bytes < LIMITS.request_memory_bytes * 3 // 4
     assert conn("DBSIZE") == 1, "nothing was written"
 
 
@@ -59,12 +59,12 @@ def test_a_write_that_cannot_be_stored_aborts_its_transaction(conn: Client, writ
     assert conn("GET n") is None
 
 
-@pytest.mark.parametrize(("name", "limit"), [("MAX_QUEUED_COMMANDS", 10), ("MAX_QUEUED_ARGUMENTS", 20)])
-def test_a_transaction_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch, name: str, limit: int) -> None:
-    monkeypatch.setattr(limits, name, limit)
+@pytest.mark.parametrize("name", ["QUEUED_COMMAND_BYTES", "QUEUED_ARGUMENT_BYTES"])
+def test_a_transaction_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    monkeypatch.setattr(limits, name, LIMITS.request_memory_bytes // 10)
     conn("MULTI")
-    for _ in range(11):
-        conn("INCR n")
+    replies = [conn("INCR n") for _ in range(11)]
+    assert (replies[0], is_error(replies[-1], "(limits.request_memory_bytes)")) == ("QUEUED", True)
     assert is_error(conn("EXEC"), "EXECABORT")
     assert conn("GET n") is None
 
@@ -87,26 +87,37 @@ def test_subscriptions_are_bounded(conn: Client, command: str, length: int, fitt
 
 
 def test_keys_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scans, "ReplyBudget", lambda: limits.ReplyBudget(100))
+    monkeypatch.setattr(scans, "ReplyBudget", lambda agreed: limits.ReplyBudget(agreed._replace(memory_bytes=400)))
     conn("MSET", "a" * 50, 1, "b" * 50, 2)
-    assert is_error(conn("KEYS *"), "reply would exceed")
+    assert is_error(conn("KEYS *"), "reply too large")
 
 
 @pytest.mark.parametrize(
     ("command", "error"),
     [
-        (("KEYS", "?" * 2049), "the maximum is 2048"),
-        (("PSUBSCRIBE", "a", "?" * 2049), "the maximum is 2048"),
         (("CLIENT", "SETNAME", "n" * 1025), "longer than 1024 bytes"),
         (("COMMAND", "INFO", *["client"] * 257), "too many names"),
         (("COMMAND", "DOCS", *["client"] * 257), "too many names"),
         (("CONFIG", "GET", *["*"] * 257), "too many names"),
     ],
-    ids=["keys", "psubscribe", "setname", "info", "docs", "config"],
+    ids=["setname", "info", "docs", "config"],
 )
 def test_expensive_arguments_are_bounded(conn: Client, command: tuple[str, ...], error: str) -> None:
     assert is_error(conn(*command), error)
     assert not conn.session.subscription_count
+
+
+def test_a_pattern_that_takes_too_many_steps_is_refused(conn: Client) -> None:
+    conn("SET", "a" * 4096, 1)
+    assert is_error(conn("KEYS", "*[" + "b" * 10_000 + "]*"), "pattern too costly")
+
+
+def test_a_subscriber_whose_pattern_takes_too_many_steps_is_disconnected(conn: Client, caplog) -> None:
+    conn("HELLO 3"), conn("PSUBSCRIBE", "*" + "a" * 2000 + "b*")
+    assert conn("PUBLISH", "a" * 2000 + "b", "message") == 1
+    assert conn("PUBLISH", "a" * MIB, "message") == 0
+    assert conn.session.connection.closed
+    assert "steps for a channel name of 1,048,576 bytes" in caplog.text
 
 
 def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(conn: Client) -> None:

@@ -7,9 +7,10 @@ import random
 
 import pytest
 
+from fastkv._core.redis.glob import match_within
 from fastkv.api.redis import session as sessions
 from fastkv.api.redis.dispatch import dispatch
-from fastkv.api.redis.globs import glob
+from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import encode
 from fastkv.api.redis.scans import cursor_for
 from tests.api.redis.conftest import Client
@@ -64,14 +65,26 @@ def test_patterns_match_as_in_redis(redis: RealRedis, seed: int) -> None:
     redis(b"mset", *(part for key in keys for part in (key, b"")))
     for _ in range(100):
         pattern = word(b"abc--^[[]]\\**?", 8)
-        is_like = glob(pattern).fullmatch
-        ours = {key for key in keys if is_like(key)}
+        ours = {key for key in keys if matches(pattern, key)}
         assert encode(len(ours), 2) == redis(b"keys", pattern).replace(b"*", b":").split(b"\n")[0] + b"\n", pattern
 
 
 def test_a_pattern_takes_no_longer_than_its_length_and_the_keys() -> None:
     # Were each star tried with each place of the others, this would never end.
-    assert not glob(b"a*" * 200 + b"b").fullmatch(b"a" * 511)
+    assert not matches(b"a*" * 200 + b"b*", b"a" * 511)
+
+
+def test_the_end_of_a_pattern_is_compared_only_with_the_end_of_a_name() -> None:
+    pattern, name = b"*" + b"a" * 2000 + b"b", b"a" * (2 << 20)
+    assert match_within(pattern, name, 5000) is False
+    assert match_within(pattern, name + b"b", 5000) is True
+    assert match_within(pattern + b"*", name, 1 << 20) is None
+
+
+def test_a_long_pattern_works_alike_in_a_script(conn: Client) -> None:
+    conn("mset", b"k" * 3000, 1, b"j" * 3000, 2)
+    pattern = b"?" * 2999 + b"k*"
+    assert conn("keys", pattern) == conn("eval", "return redis.call('keys', ARGV[1])", 0, pattern) == [b"k" * 3000]
 
 
 def test_a_scan_shows_every_key_once(conn: Client) -> None:

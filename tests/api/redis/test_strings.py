@@ -24,7 +24,7 @@ def test_an_oversized_key_is_reported(conn, command):
 
 def test_a_command_that_is_refused_does_nothing(conn):
     reply = conn("MSET", "a", "1", "b", "x" * (1 << 20), "c", "x" * ((4 << 20) + 1))
-    assert str(reply).startswith("ERR string exceeds")
+    assert str(reply).startswith("ERR value too large")
     assert conn("EXISTS a b c") == 0
 
 
@@ -33,8 +33,9 @@ def test_a_value_grows_to_its_limit_and_no_further(conn):
     assert conn("SETRANGE", "k", limit - 1, "x") == limit
     conn.pass_time(0.01)
     conn.bench.store.complete()     # the leader executes nothing while its memtable is over the limit
-    for command in ("APPEND k x", f"SETRANGE k {limit} x", "SETRANGE k 536870911 x", f"SETRANGE k {2**63 - 1} x"):
-        assert str(conn(command)) == "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+    for command in ("APPEND k x", f"SETRANGE k {limit} x", "SETRANGE k 536870911 x"):
+        assert f"the limit is {limit:,} (limits.value_bytes)" in str(conn(command))
+    assert str(conn(f"SETRANGE k {2**63 - 1} x")).startswith("ERR string exceeds maximum allowed size")
     assert conn("STRLEN k") == limit
 
 

@@ -11,7 +11,7 @@ from fastkv._core.redis.commands.databases import cursor_for
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, kind_only, parse, unordered
-from tests.core.redis.local import LocalEngine, words
+from tests.core.redis.local import LIMITS, LocalEngine, words
 from tests.core.redis.test_strings import KEYS, TIMES, expiry_command, other_type
 from tests.core.test_apply import batch_of
 from tests.core.test_transactions import lease
@@ -278,11 +278,12 @@ def test_time_and_watch_report_the_cluster_time_and_revision():
 # -- limits ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_command_changes_up_to_25000_keys_and_is_otherwise_refused_as_a_whole():
+def test_during_an_upgrade_a_command_changes_up_to_25000_keys_and_is_otherwise_refused_as_a_whole():
     redis = LocalEngine()
+    redis.table.set_limits(LIMITS, is_agreed=False)
     keys = [b"%d" % number for number in range(MAX_KEYS_PER_ENTRY + 1)]
     pairs = [word for key in keys for word in (key, b"v")]
-    refusal = b"-ERR the request would change more than 25000 keys"
+    refusal = b"-ERR a request cannot change more than 25000 keys until all nodes of the cluster are upgraded"
     assert redis("mset", *pairs).startswith(refusal)
     assert redis.table.user_key_count == 0
     assert redis("mset", *pairs[2:]) == OK

@@ -436,7 +436,7 @@ OVER_A_LIMIT = {
     "arguments": ("redis.call('mset', unpack(repeated(ARGV[1], 40)))", "half of limits.request_memory_bytes"),
     "written key": ("redis.call('set', ('k'):rep(4097), 1)", "key length must be"),
     "read key": ("redis.pcall('get', ('k'):rep(4097))", "key length must be"),
-    "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "4,194,305 bytes, and the limit is 4,194,304 (limits.value_bytes)"),
+    "value": ("redis.call('setrange', 'k', 4 * 2^20, 'x')", "4,194,305 bytes, and the limit is 4,194,304"),
 }
 CALLERS = {
     "alone": "f()",

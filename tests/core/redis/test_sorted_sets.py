@@ -272,7 +272,7 @@ def test_removing_most_members_keeps_the_rest_and_the_expiry():
 def test_a_member_may_be_as_long_as_a_value():
     local = LocalEngine(value_limit_bytes=100_000)
     member = b"m" * 100_000
-    assert local("zadd", "z", 1, "short", 2, member + b"m").startswith(b"-ERR string exceeds maximum allowed size")
+    assert local("zadd", "z", 1, "short", 2, member + b"m").startswith(b"-ERR value too large")
     assert local("zadd", "z", 2, member) == b":1\r\n"
     assert texts(local("zpopmin z")) == [member, b"2"]
 

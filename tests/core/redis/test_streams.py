@@ -256,7 +256,7 @@ def test_a_read_that_exceeds_the_reply_limit_delivers_nothing():
     local("xgroup create s g $ mkstream")
     for _ in range(3):
         local("xadd", "s", "*", "f", bytes(400_000))
-    assert local("xreadgroup group g c streams s >").startswith(b"-ERR the reply would exceed")
+    assert local("xreadgroup group g c streams s >").startswith(b"-ERR request too large: its writes and results")
     assert plain(local("xinfo consumers s g")) == []
     assert len(plain(local("xreadgroup group g c count 2 streams s >"))[0][1]) == 2
 
@@ -265,7 +265,7 @@ def test_fields_and_names_are_limited_like_values():
     local = LocalEngine(value_limit_bytes=100)
     local("xgroup create s g $ mkstream")
     for command in ("xadd s * f {}", "xadd s * {} v", "xgroup create s {} 0", "xgroup createconsumer s g {}"):
-        assert local(command.format("x" * 101)).startswith(b"-ERR string exceeds")
+        assert local(command.format("x" * 101)).startswith(b"-ERR value too large")
 
 
 @pytest.mark.parametrize(

@@ -181,7 +181,7 @@ def test_a_small_edit_of_a_long_string_takes_little_space_in_the_log(command):
 def test_a_string_cannot_grow_beyond_the_limit(command):
     redis = LocalEngine(value_limit_bytes=100)
     assert redis("setrange key 99 x") == b":100\r\n"
-    assert redis.multi("set other 1", command).startswith(b"-ERR string exceeds maximum allowed size")
+    assert redis.multi("set other 1", command).startswith(b"-ERR value too large")
     assert redis.multi("strlen key", "exists other") == [b":100\r\n", b":0\r\n"]
 
 

@@ -12,7 +12,8 @@ from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
 from fastkv._core.limits cimport Limit, change_memory
 from fastkv._core.record cimport record_type
-from fastkv._core.redis.arguments cimport is_option, matches, to_cursor, to_integer
+from fastkv._core.redis.arguments cimport is_option, to_cursor, to_integer
+from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.commands.keys cimport type_name
 from fastkv._core.redis.context cimport Context, NESTED, WRITES, WRITE_ONLY

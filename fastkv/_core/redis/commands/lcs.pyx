@@ -2,6 +2,7 @@
 
 from libc.stdint cimport int64_t, uint16_t, uint8_t
 
+from fastkv._core.limits cimport Limit
 from fastkv._core.redis.arguments cimport is_option, to_integer
 from fastkv._core.redis.command_table cimport register
 from fastkv._core.redis.commands.strings cimport text_of
@@ -9,11 +10,11 @@ from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.workspace cimport Value
 
 from fastkv._core.redis.command_table import TWO_KEYS
-from fastkv._core.redis.errors import SYNTAX, Abort, ReplyError
+from fastkv._core.redis.errors import SYNTAX, ReplyError
 
 cdef enum:
-    MAX_CELLS = 250_000             # of the table, which has one for each pair of bytes; so a length fits 16 bits
     CELLS_PER_WORK = 32
+    STEP_CELLS = 1 << 16
 
 
 cdef bytes read_string(Context c, bytes key):
@@ -31,13 +32,14 @@ cdef list common_runs(Context c, bytes first, bytes second):
     cdef list runs = []
     if not first or not second:
         return runs
-    if len(first) * len(second) > MAX_CELLS:
-        raise Abort(b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
-    c.workspace.spend(len(first) * width // CELLS_PER_WORK)
-    cdef bytearray table = bytearray((len(first) + 1) * width * sizeof(uint16_t))
-    cdef uint16_t* longest = <uint16_t*><char*>table        # at i * width + j: for first[:i] and second[:j]
+    cdef Py_ssize_t nbytes = (len(first) + 1) * width * sizeof(uint16_t)
+    c.workspace.check(Limit.INTERMEDIATE_MEMORY, nbytes)        # at most 2 GiB, so the shorter length fits 16 bits
+    cdef bytes table = bytes(nbytes)                            # its pages are only mapped as they are filled
+    cdef uint16_t* longest = <uint16_t*><char*>table            # at i * width + j: for first[:i] and second[:j]
     for i in range(1, len(first) + 1):
         for j in range(1, width):
+            if j % STEP_CELLS == 1:
+                c.workspace.spend(1 + min(width - j, <Py_ssize_t>STEP_CELLS) // CELLS_PER_WORK)
             at = i * width + j
             if a[i - 1] == b[j - 1]:
                 longest[at] = longest[at - width - 1] + 1
