@@ -176,7 +176,7 @@ BAD_FILES = {
     "limits:\n  http_body_bytes: 1024": (2, "limits.http_body_bytes", "limits.value_bytes"),
     "limits:\n  peer_frame_bytes: 1048576": (2, "limits.peer_frame_bytes", "16 x raft.max_append_bytes"),
     "raft:\n  max_uncommitted_bytes: 1048576": (2, "raft.max_uncommitted_bytes", "16 x raft.max_append_bytes"),
-    "raft:\n  max_append_bytes: 8388608": (2, "limits.peer_frame_bytes", "16 x raft.max_append_bytes"),
+    "raft:\n  max_append_bytes: 8388608\n  max_uncommitted_bytes: 64MiB": (3, "uncommitted", "16 x raft.max_append"),
 }
 
 
@@ -316,15 +316,16 @@ def test_the_page_has_no_setting_that_the_code_lacks() -> None:
 @pytest.mark.parametrize(
     ("text", "expected_kib"),
     [
-        ("limits: {connections: 100}", (4096, 16_384, 16_384)),
-        ("limits: {client_frame_bytes: 2MiB}", (1984, 2048, 16_384)),
-        ("limits: {http_body_bytes: 1MiB}", (1024, 16_384, 1024)),
+        ("limits: {connections: 100}", (65_536, 131_072, 131_072)),
+        ("limits: {client_frame_bytes: 2MiB}", (1984, 2048, 131_072)),
+        ("limits: {http_body_bytes: 1MiB}", (1024, 131_072, 1024)),
         ("limits: {peer_frame_bytes: 18MiB}", (1984, 4096, 8192)),
-        ("raft: {max_uncommitted_bytes: 26MiB}", (4096, 10_240, 10_240)),
+        ("raft: {max_uncommitted_bytes: 26MiB}", (10_176, 10_240, 10_240)),
         ("limits: {value_bytes: 2MiB, peer_frame_bytes: 20MiB}", (2048, 4096, 8192)),
     ],
 )
-def test_default_size_limits_fit_the_other_settings(tmp_path: Path, text: str, expected_kib: tuple[int, ...]) -> None:
+def test_default_size_limits_fit_the_other_settings(tmp_path, monkeypatch, text, expected_kib):
+    monkeypatch.setattr("fastkv.config.memory_budget.usable_bytes", lambda: 8 * GIB)
     (path := tmp_path / "limits.yaml").write_text(text)
     limits = load_config(path, {}, {}).limits
     assert (limits.value_bytes >> 10, limits.client_frame_bytes >> 10, limits.http_body_bytes >> 10) == expected_kib

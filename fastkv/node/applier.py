@@ -27,6 +27,7 @@ class Applier:
         time: ClusterTime,
         on_membership: Callable[[], None],
         on_auth_change: Callable[[], None],
+        is_log_restarting: Callable[[], bool],
     ) -> None:
         self._raft = raft
         self._machine = machine
@@ -34,6 +35,7 @@ class Applier:
         self._time = time
         self._on_membership = on_membership
         self._on_auth_change = on_auth_change
+        self._is_log_restarting = is_log_restarting
         self._auth_version = machine.table.auth.version
         self.committed: deque[Segment] = deque()
         """Segments that are not yet fully applied."""
@@ -65,4 +67,8 @@ class Applier:
             self._raft.applied(machine.applied_index)
             if was_applying:
                 machine.disk_reader.serve_deferred()
-        self._raft.apply_paused = bool(committed)       # a backlog stays in the log, which can keep it on disk
+        self.update_pause()
+
+    def update_pause(self) -> None:
+        """Leave a backlog in the log, which can keep it on disk. A log that is being replaced has lost its entries."""
+        self._raft.apply_paused = bool(self.committed) or self._is_log_restarting()

@@ -19,7 +19,7 @@ from fastkv.raft_log_types import Segment
 
 _MS: Final = 1_000_000
 LONG_MS: Final = 50
-"""Shorter work changes no timeout."""
+"""Shorter work changes no timeout and no lease."""
 PATIENCE_MS: Final = 2000
 """Work that makes no progress for this long is stuck, as on a hung disk, so requests time out as usual."""
 LARGE_ENTRY_BYTES: Final = 16 << 20
@@ -42,7 +42,7 @@ class LongWork:
         self._raft, self._machine, self._ingress = raft, machine, ingress
         self._gossip, self._time, self._clock = gossip, time, clock
         self._is_working = False
-        self._began_ns = self._stuck_at_ns = self._pauses = self._large_index = 0
+        self._ticked_ns = self._began_ns = self._stuck_at_ns = self._pauses = self._large_index = 0
         self.is_own = False
         """Whether this node is making progress with a long request."""
         self.delays_requests = False
@@ -57,6 +57,18 @@ class LongWork:
                 self._large_index = segment.last_index
                 self._stuck_at_ns = self._clock() + (PATIENCE_MS + segment.nbytes // SLOWEST_BYTES_PER_MS) * _MS
 
+    def check_stall(self, counted_ms: float = 0) -> None:
+        """Give leases grace if this node has not ticked in time, because keep-alives may be waiting in its sockets.
+
+        Call it before anything can expire. A tick passes the time that it stands for, which excludes a stall.
+        """
+        now_ns = self._clock()
+        stalled_ms = (now_ns - self._ticked_ns) // _MS - int(counted_ms)
+        if stalled_ms >= LONG_MS and self._ticked_ns:
+            self._time.extend_grace(stalled_ms)
+        if stalled_ms >= LONG_MS or counted_ms:
+            self._ticked_ns = now_ns
+
     def update(self) -> None:
         """Follow this node's own work. Call it after any that may have paused, and before proposing the time."""
         machine = self._machine
@@ -69,9 +81,10 @@ class LongWork:
         if machine.table.pauses != self._pauses:
             self._pauses, self._stuck_at_ns = machine.table.pauses, max(self._stuck_at_ns, now_ns + PATIENCE_MS * _MS)
         lasted_ms, self._is_working = (now_ns - self._began_ns) // _MS, is_working
-        if now_ns < self._stuck_at_ns:
+        is_long = lasted_ms >= LONG_MS and now_ns < self._stuck_at_ns
+        if is_long:
             self._time.extend_grace(lasted_ms)
-        if self.is_own != (is_working and lasted_ms >= LONG_MS and now_ns < self._stuck_at_ns):
+        if self.is_own != (is_working and is_long):
             self.is_own = not self.is_own
             self._gossip.broadcast_soon()
         self._ingress.separates_keep_alives = self.delays_requests or machine.is_pinned

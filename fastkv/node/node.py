@@ -20,6 +20,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.command_ingress import CommandIngress
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
+from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.engine import Engine
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
@@ -134,7 +135,10 @@ class Node:
         self.guard = guard = AuthGuard(raft, machine)
         self.batcher = WriteBatcher(raft, self.ingress, guard)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
-        self._applier = Applier(raft, machine, self._writes, self.time, self._membership_committed, self._auth_changed)
+        self._applier = Applier(
+            raft, machine, self._writes, self.time, self._membership_committed, self._auth_changed,
+            lambda: self._installer.restarting,
+        )  # fmt: skip
         engine = Engine(
             machine.table, value_limit_bytes=value_limit_bytes, client_limit_bytes=parameters.client_reply_bytes,
             databases=parameters.databases, seed=(parameters.disk ^ clock()) % (1 << 64),
@@ -203,6 +207,7 @@ class Node:
     def tick(self, passed: int = 1) -> None:
         """Advance the logical clock by `passed` ticks. Maintenance runs less often when idle or under load."""
         self.now += passed
+        self._long_work.check_stall(passed * self.parameters.tick_ms)
         self._long_work.follow_leader(self.now)
         if not self._long_work.delays_requests:
             self._request_now += passed
@@ -226,7 +231,7 @@ class Node:
         self._persistence.release()
         self.machine.tick(passed)
         self._checkpoint_due = self.machine.checkpoint_due
-        raft.apply_paused = bool(self._applier.committed)
+        self._applier.update_pause()
         self.time.tick(self.now)
         self.watches.tick(passed, has_leader=bool(self.leadership.leader))
         self._writes.expire(self._request_now)
@@ -396,6 +401,7 @@ class Node:
         self.idle.pumps += 1
         raft = self.raft
         self._staleness.read_clock()
+        self._long_work.check_stall()
         self._persistence.release()
         self._admission.check_alarm(self.now)
         if not self.batcher.should_delay(self.now):
@@ -424,6 +430,7 @@ class Node:
         more_work = len(self.machine.long_reads) > 0 and self.machine.long_reads.advance()
         if installing := self._installer.busy:
             self._installer.advance()
+            self._applier.update_pause()
         self._staleness.publish()
         self.transport.flush()      # send what others are waiting for before the background work
         more_work = self.outbox.flush() or more_work
@@ -520,6 +527,11 @@ class Node:
     def alarm(self) -> str:
         """Why this node serves nothing, such as diverged or corrupt state; empty if it is healthy."""
         return self._hash_checker.alarm
+
+    @property
+    def request_limits(self) -> RequestLimits:
+        """The limits on one request: the cluster's, or this node's until it has agreed on any."""
+        return self.machine.limits
 
     @property
     def delayed_s(self) -> float:

@@ -71,7 +71,7 @@ class EncodedService(Protocol):
         many bytes are still buffered for the client.
         """
 
-    def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0) -> None:
+    def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0, *, with_keys: bool = True) -> None:
         """Read all leases (`lease_id` 0), or one lease with its keys. The payload of OK is a LEASES response body."""
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver, db: int = 0) -> None:

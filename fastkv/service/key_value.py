@@ -157,9 +157,10 @@ class KeyValueService:
         self._node.write(UNRESTRICTED, Opcode.ADVANCE_REVISION, b"", argument, _revision_deliver(done))
 
     def lease(
-        self, caller: Caller, lease_id: int, done: Callable[[LeaseWithKeys | Failure], None], db: int = 0
-    ) -> None:
-        """Read a lease, and its keys in database `db`."""
+        self, caller: Caller, lease_id: int, done: Callable[[LeaseWithKeys | Failure], None], db: int = 0, *,
+        with_keys: bool = True,
+    ) -> None:  # fmt: skip
+        """Read a lease, and optionally its keys in database `db`."""
 
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status == _OK:
@@ -169,7 +170,7 @@ class KeyValueService:
                 done(Failure(status, payload, revision))
 
         if lease_id:
-            self._node.leases(caller, lease_id, deliver, db)
+            self._node.leases(caller, lease_id, deliver, db, with_keys=with_keys)
         else:       # the node would list all leases
             done(Failure(Status.LEASE_NOT_FOUND))
 

@@ -44,7 +44,7 @@ from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
 from fastkv.wire.members import ClusterStatus, NodeInfo
 from fastkv.wire.peer import encode_publish
-from fastkv.wire.watches import Lease, encode_lease_list, encode_leases, encode_leases_header
+from fastkv.wire.watches import Lease, encode_lease_keys, encode_lease_list, encode_leases_header
 
 log = logging.getLogger(__name__)
 
@@ -242,7 +242,7 @@ class NodeService:
             ingress.add_read_task(begin, lambda status: None if ended else notify(status, 0, b""))
         return end
 
-    def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0) -> None:
+    def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0, *, with_keys: bool = True) -> None:
         """Read all leases, or one with its keys; see `EncodedService.leases`."""
 
         def serve() -> None:
@@ -259,14 +259,13 @@ class NodeService:
 
                 head = encode_leases_header(now_ms, len(listed), 0)
                 map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
-            elif (shown := leases.describe_lease(lease_id)) is None:
+            elif (shown := leases.summarize_lease(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
             elif _may_read_everything(caller) or caller.owns(leases.owner_of(lease_id)):
-                ttl_ms, deadline, keys = shown
-                lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), len(keys))
-                in_db = (key for its_db, key in map(split_key, keys) if its_db == db)
-                readable = [key for key in in_db if _may_read(caller, key, key + b"\0", db)]
-                deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
+                ttl_ms, deadline, count = shown
+                described = leases.describe_lease(lease_id) if with_keys else None
+                lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), count)
+                _deliver_lease(caller, db, now_ms, lease, described[2] if described else [], deliver)
             else:
                 text = action_denied(caller, f"inspect lease {lease_id}", f"owning it, or {READ_EVERYTHING}")
                 deliver(Status.PERMISSION_DENIED, 0, 0, text)
@@ -482,7 +481,7 @@ class NodeService:
     @property
     def request_limits(self) -> RequestLimits:
         """The limits on one request."""
-        return self._node.machine.limits
+        return self._node.request_limits
 
     def request_time(self) -> float:
         """Return the seconds on the clock for timeouts; see `Service.request_time`."""
@@ -641,6 +640,23 @@ class NodeService:
 
 def _may_read(caller: Caller, start: bytes, end: bytes, db: int) -> bool:
     return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end, db)
+
+
+def _deliver_lease(caller: Caller, db: int, now_ms: int, lease: Lease, keys: list[bytes], deliver: Deliver) -> None:
+    """Deliver a lease with those of its internal `keys` that are in a database and that the caller may read."""
+    counts = []
+
+    def encoded(some: Sequence[bytes]) -> bytes:
+        in_db = (key for its_db, key in map(split_key, some) if its_db == db)
+        readable = [key for key in in_db if _may_read(caller, key, key + b"\0", db)]
+        counts.append(len(readable))
+        return encode_lease_keys(readable)
+
+    def finish(chunks: list[bytes]) -> None:
+        head = encode_leases_header(now_ms, 1, sum(counts)) + encode_lease_list([lease])
+        deliver(Status.OK, 0, 0, b"".join([head, *chunks]))
+
+    map_in_chunks(keys, encoded, finish)
 
 
 def _may_read_everything(caller: Caller) -> bool:

@@ -242,7 +242,7 @@ def test_a_frame_too_large_before_hello(nbytes: int) -> None:
 
 @pytest.mark.parametrize("nbytes", [FRAME_LIMIT + 1, 2**32 - 1])
 def test_a_frame_too_large_after_hello(nbytes: int) -> None:
-    text = f"frame of {nbytes} bytes is over the limit of {FRAME_LIMIT}"
+    text = f"{nbytes:,} bytes, and the limit is {FRAME_LIMIT:,} (limits.client_frame_bytes)"
     broken_by(header(nbytes) + bytes(1000), after_hello=True, status=Status.FRAME_TOO_LARGE, text=text)
 
 

@@ -10,6 +10,7 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode, Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import CallbackSink, Outbox, status_message
+from fastkv._core.limits import Limit, refusal
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, Entry
 from fastkv._core.state.apply import Table
@@ -169,7 +170,8 @@ WRONG_WRITES = [
 def test_an_invalid_write_is_rejected_immediately(
     harness: IngressHarness, opcode: int, body: bytes, status: Status
 ) -> None:
-    assert harness.ask_now(opcode, body) == (status, 0, 0, status_message(status))
+    text = refusal(Limit.VALUE_SIZE, 1001, 1000) if status == Status.VALUE_TOO_LARGE else status_message(status)
+    assert harness.ask_now(opcode, body) == (status, 0, 0, text)
     assert harness.nothing_taken()
 
 

@@ -6,12 +6,18 @@ from fastkv._core.codes import Opcode, Status
 from tests.core.test_transactions import do, transaction
 from tests.core.test_txn_codec import checked
 
+KEYS = [do(Opcode.PUT, b"%d" % number) for number in range(70_000)]
+RANGES = [do(Opcode.DELETE_RANGE, b"x%02d" % number, b"x%02d" % (number + 1)) for number in range(60)]
 
-def test_a_transaction_writes_thousands_of_keys_but_not_beside_ranges() -> None:
-    keys = [do(Opcode.PUT, b"%d" % number) for number in range(25_000)]
-    assert checked(transaction([], keys)) == Status.OK
-    assert checked(transaction([], [*keys[:-1], keys[0]])) == Status.WRITTEN_TWICE
-    ranges = [do(Opcode.DELETE_RANGE, b"x", b"y")]
-    assert checked(transaction([], [*keys[:1023], *ranges])) == Status.OK
-    for some in ([*keys[:1024], *ranges], [*ranges, *keys[:1024]]):
-        assert checked(transaction([], some)) == Status.TRANSACTION_TOO_LARGE
+
+def test_a_transaction_writes_each_of_many_keys_once() -> None:
+    assert checked(transaction([], KEYS)) == checked(transaction([], KEYS, KEYS)) == Status.OK
+    assert checked(transaction([], [*KEYS, KEYS[0]])) == Status.WRITTEN_TWICE
+    assert checked(transaction([], KEYS[:2])) == Status.OK, "nothing remains of the earlier transactions"
+
+
+def test_the_product_of_ranges_and_writes_is_limited() -> None:
+    assert checked(transaction([], [*RANGES[:4], *KEYS, *RANGES[4:8]])) == Status.OK
+    assert checked(transaction([], [RANGES[0], *KEYS, do(Opcode.PUT, b"x00")])) == Status.WRITTEN_TWICE
+    for steps in ([*KEYS, *RANGES], [*RANGES, *KEYS]):
+        assert checked(transaction([], steps)) == Status.TRANSACTION_TOO_LARGE

@@ -22,7 +22,7 @@ from tests.core.test_transactions import (
     within,
 )
 from tests.reference.state_machine import TTL_FLAG
-from tests.reference.txn_codec import Compare, Step, get
+from tests.reference.txn_codec import OUTLINE, WIDE, Compare, Step, get
 
 
 def checked(entry: tuple[int, bytes], value_limit: int = 100) -> int:
@@ -32,6 +32,10 @@ def checked(entry: tuple[int, bytes], value_limit: int = 100) -> int:
     except InvalidCommand as refused:
         return int(refused.status)
     return int(Status.OK)
+
+
+def wide(*high_counts: int) -> tuple[int, bytes]:
+    return Kind.ENTRY_TXN, encode_command(Kind.ENTRY_TXN, b"", OUTLINE.pack(0, 0, 0, WIDE) + OUTLINE.pack(*high_counts))
 
 
 A, B = do(Opcode.PUT, b"a"), do(Opcode.PUT, b"b")
@@ -71,8 +75,10 @@ def test_transactions_that_can_never_succeed_are_rejected_before_the_log() -> No
         deep = [within([], deep)]
     refused = {
         "too deep": (transaction([], [within([], deep)]), Status.TRANSACTION_TOO_LARGE),
-        "too many": (transaction([], [get(b"a")] * 25_001), Status.TRANSACTION_TOO_LARGE),
-        "too many within": (transaction([], [within([], [get(b"a")] * 13_000)] * 2), Status.TRANSACTION_TOO_LARGE),
+        "too many": (wide(0, 31, 0, 0), Status.TRANSACTION_TOO_LARGE),
+        "too many nested": (transaction([], [within([], [])] * 25_001), Status.TRANSACTION_TOO_LARGE),
+        "a count that overflows": (wide(0, 0x8000, 0, 0), Status.INVALID_REQUEST),
+        "a reserved field": (wide(0, 0, 0, 1), Status.INVALID_REQUEST),
         "a long value": (transaction([], [do(Opcode.PUT, b"a", bytes(101))]), Status.VALUE_TOO_LARGE),
         "a lease": (transaction([], [Step(Opcode.LEASE, lease(LeaseOp.GRANT, 0, 5)[1])]), Status.INVALID_REQUEST),
         "no such opcode": (transaction([], [Step(Opcode.STATUS, b"")]), Status.INVALID_REQUEST),
@@ -108,7 +114,7 @@ def test_transactions_that_can_never_succeed_are_rejected_before_the_log() -> No
         name: status for name, (_, status) in refused.items()
     }
     assert checked(transaction([], deep)) == Status.OK
-    assert checked(transaction([], [get(b"a")] * 25_000)) == Status.OK
+    assert checked(transaction([], [get(b"a")] * 70_000)) == checked(wide(0, 0, 0, 0)) == Status.OK
 
 
 def test_corrupt_transactions_are_rejected_or_valid() -> None:

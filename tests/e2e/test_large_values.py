@@ -32,15 +32,18 @@ def test_the_largest_value_passes_through_a_follower_and_a_restart(tmp_path: Pat
             kv.watch(prefix="large/", prev=True) as watch,
         ):
             kv.put(keys[0], value[::-1])
+            assert next(watch).item.value == value[::-1]
             assert kv.get_and_set(keys[0], value).value == value[::-1]
+            assert next(watch).item.value == value
             assert node.request("PUT", f"/kv/{keys[1]}", value, {"Content-Type": RAW})[0] in (200, 201)
+            assert next(watch).item.value == value
             assert resp.set(keys[2], value)
+            assert next(watch).item.value == value
             with kv.txn() as transaction:
                 transaction.require(keys[2], value=value)
                 transaction.put("other", "")
                 reads = [transaction.get(key) for key in keys]
             assert [read.result.value == value for read in reads] == [True] * 3
-            assert [next(watch).item.value == value for _ in range(4)] == [False] + [True] * 3
             assert [each == value for each in resp.mget(keys)] == [True] * 3
             pipeline = resp.pipeline(transaction=False)
             assert [each == value for each in pipeline.get(keys[0]).get(keys[1]).get(keys[2]).execute()] == [True] * 3

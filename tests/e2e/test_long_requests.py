@@ -43,7 +43,7 @@ def connect(node):
 
 
 def terms(cluster):
-    return {Scrape(node)["fastkv_raft_term"] for node in cluster}
+    return {Scrape(node)["raft_term"] for node in cluster}
 
 
 @contextmanager

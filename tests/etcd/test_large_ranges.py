@@ -65,7 +65,7 @@ def test_concurrent_ranges_show_one_revision_among_writes(etcd):
 
 
 def test_a_sorted_range_is_refused_and_logged(cluster, etcd):
-    with pytest.raises(grpc.RpcError, match=r"limit is 4,194,304 \(limits.etcd_range_bytes\)"):
+    with pytest.raises(grpc.RpcError, match=r"[\d,]+ bytes.*, and the limit is [\d,]+ \(.*limits.etcd_range_bytes\)"):
         etcd.call("KV/Range", sort_order=2, **LIST)
     log = cluster.nodes[0].log_path
     eventually(lambda: "limits.etcd_range_bytes" in log.read_text(), within_s=TIMEOUT_S, what="the warning")

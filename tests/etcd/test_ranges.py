@@ -72,13 +72,13 @@ def test_an_invalid_sort_option_is_refused(etcd):
     assert outcome(etcd, key=b"a", range_end=b"b", sort_target=9) == expected
 
 
-def test_a_response_over_the_limit_is_refused_and_its_memory_is_released(small):
+def test_a_sorted_response_over_the_limit_is_refused_and_its_memory_is_released(small):
     whole = {"key": b"large/", "range_end": b"large0"}
     with EtcdClient(small.nodes[0].etcd_url) as client:
         put_all(client, [b"large/%d" % number for number in range(8)], bytes(LIMIT_BYTES // 5))
         for _ in range(5):
-            code, text = outcome(client, **whole)
+            code, text = outcome(client, **whole, sort_order=2)
             assert code == grpc.StatusCode.RESOURCE_EXHAUSTED
-            assert "larger than limits.etcd_range_bytes" in text
-            assert len(client.call("KV/Range", **whole, limit=4).kvs) == 4
+            assert "limits.etcd_range_bytes)" in text
+            assert len(client.call("KV/Range", **whole).kvs) == 8
         assert len(client.call("KV/Range", **whole, keys_only=True).kvs) == 8

@@ -118,6 +118,17 @@ def test_other_writes_wait_for_a_long_write_and_do_not_time_out():
     assert (cluster.finish(native)[0], cluster.finish(other)[1]) == (Status.OK, b":2001\r\n")
 
 
+def test_a_request_that_arrives_during_a_pause_does_not_run_at_an_earlier_time():
+    cluster = Cluster()
+    first = cluster.redis(b"eval", b"for i = 1, 200 do redis.call('incr', 'n') end", b"0")
+    cluster.step(3)
+    assert cluster.machine.is_pinned
+    sent_ms = cluster.node.time.now_ms
+    cluster.finish(cluster.redis(b"set", b"lock", b"owner", b"px", b"10000"))
+    assert cluster.finish(first)[0] == Status.OK
+    assert int(cluster.finish(cluster.redis(b"pexpiretime", b"lock"))[1][1:]) >= sent_ms + 10_000
+
+
 def test_keep_alives_are_answered_during_a_long_write_and_nothing_expires():
     cluster = Cluster()
     cluster.hold_lock()
@@ -144,6 +155,18 @@ def test_a_lease_outlives_a_long_request_and_then_expires(kind):
     cluster.step(10)
     assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
     cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10)
+    assert cluster.finish(cluster.get(b"lock"))[0] == Status.KEY_NOT_FOUND
+
+
+@pytest.mark.parametrize("first", ["pump", "tick"])
+def test_a_lease_outlives_a_stall_and_then_expires(first):
+    cluster = Cluster()
+    cluster.hold_lock()
+    cluster.clock_ns += 2 * TTL_MS * 1_000_000
+    getattr(cluster.node, first)()
+    cluster.step(5)
+    assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
+    cluster.step(200)
     assert cluster.finish(cluster.get(b"lock"))[0] == Status.KEY_NOT_FOUND
 
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from fastkv._core.codes import CompareTarget, Opcode, Relation, ScanFlag
 
 OUTLINE = struct.Struct("<HHHH")
+WIDE = 2
 COMPARE = struct.Struct("<BBHHHIHH")
 STEP = struct.Struct("<IBBH")
 SCAN = struct.Struct("<BBHHHII")
@@ -80,7 +81,8 @@ class Transaction(NamedTuple):
     etcd_rules: bool = False
 
     def encode(self) -> bytes:
-        parts = [OUTLINE.pack(len(self.compares), len(self.then), len(self.otherwise), self.etcd_rules)]
+        high, low = zip(*(divmod(len(each), 1 << 16) for each in self[:3]), strict=True)
+        parts = [OUTLINE.pack(*low, self.etcd_rules | WIDE * any(high)), OUTLINE.pack(*high, 0) * any(high)]
         return b"".join([*parts, *(part.encode() for part in (*self.compares, *self.then, *self.otherwise))])
 
 
@@ -96,6 +98,9 @@ def scan(start: bytes, end: bytes = b"", limit: int = 0, limit_bytes: int = 0, f
 def decode(data: bytes) -> Transaction:
     """Decode a transaction that has already been validated."""
     counts, at = OUTLINE.unpack_from(data), OUTLINE.size
+    if counts[3] & WIDE:
+        high, at = OUTLINE.unpack_from(data, at), 2 * at
+        counts = (*(counts[i] + (high[i] << 16) for i in range(3)), counts[3] - WIDE)
     compares, steps = [], []
     for _ in range(counts[0]):
         what, relation, key_len, end_len, is_range, operand_len, _, db = COMPARE.unpack_from(data, at)

@@ -35,7 +35,7 @@ class ObservedLog(MemoryLogStore):
         for segment in segments:
             if segment.first_index != index + 1:
                 term = held.term_at(segment.first_index - 1)
-            self._oracle.on_propose(segment)
+            self._oracle.on_propose(self._node, segment)
             self._oracle.on_append(self._node, segment, term)
             index, term = segment.last_index, segment.term
         return super().append(hard_state, segments)

@@ -47,6 +47,8 @@ class Oracle:
         """The time at which each entry was first applied."""
         self.proposed_at: dict[tuple[int, int], int] = {}
         """The time at which a leader proposed each segment, by its first index and term."""
+        self.executing_since: dict[str, int] = {}
+        """The last time at which each node acted without paused Redis commands."""
         self.wall_clock_inits: list[int] = []
         """The times at which a leader initialized the cluster's time from wall clocks, because no node knew it."""
         self.without_deadlines: set[int] = set()
@@ -96,9 +98,12 @@ class Oracle:
                 )
             before = term
 
-    def on_propose(self, segment: Segment) -> None:
-        """Record when a segment was proposed. The first node to report it is its leader."""
-        self.proposed_at.setdefault((segment.first_index, segment.term), self._now())
+    def on_propose(self, node: str, segment: Segment) -> None:
+        """Record when a segment was proposed, or its commands began. The first node to report it is its leader."""
+        key = segment.first_index, segment.term
+        if key not in self.proposed_at:
+            has_effects = segment.batch.count == 1 and next(iter(segment.batch.entries())).kind == Kind.ENTRY_EFFECTS
+            self.proposed_at[key] = self.executing_since.get(node, self._now()) if has_effects else self._now()
 
     def on_commit(self, index: int, term: int) -> None:
         """Record that a node in `term` has commit index `index`."""

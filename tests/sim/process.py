@@ -211,6 +211,8 @@ class Process:
         if self.paused:
             self._missed.append((action, arguments))
             return
+        if not self.state.is_pinned:
+            self.world.oracle.executing_since[self.node_id] = self.world.events.now
         try:
             action(*arguments)
         except DiskFailed:
@@ -298,7 +300,7 @@ class Process:
     def _note_proposals(self) -> None:
         """Report the proposals that wait for the next iteration; the log store reports the others."""
         for segment in self.raft.next_ready.segments:
-            self.world.oracle.on_propose(segment)
+            self.world.oracle.on_propose(self.node_id, segment)
 
     def _note_wall_clock_init(self) -> None:
         if not self._knows_time and self.node.time.known:

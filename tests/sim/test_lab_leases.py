@@ -56,7 +56,7 @@ class Round:
     def repeat(self, opcode: int, argument: bytes) -> None:
         while True:
             statuses = self.send(opcode, argument)
-            self.lab.wait(statuses.__len__, "a response")
+            self.lab.wait(statuses.__len__, "a response", elections=1000)       # each key may wait for the disk
             if statuses[0] not in {*NOT_DONE, Status.OUTCOME_UNKNOWN}:
                 return
 

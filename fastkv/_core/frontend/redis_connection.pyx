@@ -56,6 +56,7 @@ cdef enum:
     MAX_IN_FLIGHT = 1 << 12         # commands without a reply
     FIRST_BATCH_COMMANDS = 8        # at least, while the size of the replies is unknown
     SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
+    SLICE_COMMANDS = 1000           # the same for the owner's commands; one iteration can read many slices of bytes
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
     CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
     SEGMENT_BYTES = 512             # TCP splits a write only after this many bytes
@@ -89,6 +90,7 @@ cdef class RedisConnection(BaseConnection):
     cdef bint closing                   # no more commands are dispatched
     cdef bint draining                  # the connection is closed once the backlog is rejected
     cdef bint awaiting_quiet            # draining, and the client may still be sending its pipeline
+    cdef int owner_commands             # that the owner has executed since the last yield
     cdef bint yielded                   # a slice was used up, and `_resume` is scheduled
     cdef bint holding                   # a LOADING reply is held back, and `_release` is scheduled
     cdef bint eof                       # the client has shut down its sending side
@@ -241,7 +243,7 @@ cdef class RedisConnection(BaseConnection):
         """Dispatch commands until one has to wait, or the slice is used up."""
         cdef Py_ssize_t left = SLICE_BYTES
         while not self.closing and self.has_next() and not (self.busy or self.output_full or self.yielded):
-            if left <= 0:
+            if left <= 0 or self.owner_commands >= SLICE_COMMANDS:
                 return self.yield_loop()
             left -= self.reader.parsed_bytes
             if not self.dispatch():
@@ -288,7 +290,7 @@ cdef class RedisConnection(BaseConnection):
         return 0
 
     def _resume(self):
-        self.yielded = False
+        self.yielded, self.owner_commands = False, 0
         self.process_commands()
 
     cdef bint has_next(self) except -1:
@@ -337,6 +339,7 @@ cdef class RedisConnection(BaseConnection):
         arguments = self.reader.argument_list()
         self.reader.advance()
         self.dispatched += 1
+        self.owner_commands += 1
         self.busy = True
         if status == Status.OK:
             reply = self.owner.command(self, arguments)

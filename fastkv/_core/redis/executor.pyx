@@ -74,6 +74,7 @@ cdef class Executor:
     cdef object queue
     cdef object woken               # blocked jobs to retry, in order
     cdef Py_ssize_t slice_bytes
+    cdef uint64_t pauses            # of the table, when the entry began
     cdef readonly Py_ssize_t queued_bytes
     cdef readonly Py_ssize_t blocked_count
     cdef readonly Job running       # the job whose request has paused, or None; it must not be ended
@@ -133,6 +134,7 @@ cdef class Executor:
         cdef WriteBuffer effects, outcomes = self.engine.reply
         cdef Job job
         cdef bint is_behind = self.collector.is_behind()
+        self.pauses = self.workspace.table.pauses
         self.workspace.reset(now_ms, DELETE_EXPIRED)
         self.workspace.begin_request()
         self.engine.limiter.begin_entry()
@@ -163,8 +165,11 @@ cdef class Executor:
         return builder.take()
 
     cdef inline bint is_full(self) noexcept:
+        """Return whether the entry must end. After a pause, its time is too old for a request that has just arrived."""
         cdef Py_ssize_t nbytes = self.workspace.held_bytes + self.workspace.effects.length + self.engine.reply.length
-        return self.workspace.work >= ENTRY_WORK or nbytes >= self.slice_bytes
+        return (
+            self.workspace.work >= ENTRY_WORK or nbytes >= self.slice_bytes
+            or self.workspace.table.pauses != self.pauses)
 
     cdef int advance(self, Job job) except -1:
         """Execute a job's requests until one wakes a blocked command or the entry is full, and write their outcome."""

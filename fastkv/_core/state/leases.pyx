@@ -432,6 +432,11 @@ cdef class Leases:
         cdef Lease* lease = self.find(lease_id)
         return None if lease == NULL else (lease.ttl_ms, lease.expiry.deadline, sorted(self.keys_of(lease)))
 
+    def summarize_lease(self, uint64_t lease_id):
+        """Return (TTL in ms, deadline, number of keys) for a lease, or None if it does not exist."""
+        cdef Lease* lease = self.find(lease_id)
+        return None if lease == NULL else (lease.ttl_ms, lease.expiry.deadline, lease.count)
+
     def owner_of(self, uint64_t lease_id):
         """Return the ID of the user who granted a lease, or 0 if the lease has no owner or does not exist."""
         cdef Lease* lease = self.find(lease_id)

@@ -290,8 +290,8 @@ class BinaryServer:
         limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
         self._cancel_hello_timer(connection)
         # The log may hold entries from before this node's limit was lowered, until the cluster has agreed on it.
-        peer_bytes = max(limits.peer_frame_bytes, self._node.machine.limits.entry_bytes + limits.peer_frame_bytes // 2)
-        frame_bytes = peer_bytes if is_peer else limits.client_frame_bytes
+        agreed_bytes = self._node.request_limits.entry_bytes + limits.peer_frame_bytes // 2
+        frame_bytes = max(limits.peer_frame_bytes, agreed_bytes) if is_peer else limits.client_frame_bytes
         if is_peer:
             connection.configure(Role.PEER, hello.id, frame_bytes, caller)
         else:

@@ -69,13 +69,13 @@ async def _revoke(requests: Requests, message: Any) -> None:
 
 
 async def _time_to_live(requests: Requests, message: Any) -> None:
-    result = await requests.repeat(partial(requests.kv.lease, requests.caller, max(message.ID, 0)))
+    read = partial(requests.kv.lease, requests.caller, max(message.ID, 0), with_keys=message.keys)
+    result = await requests.repeat(read)
     response = pb.LeaseTimeToLiveResponse(header=requests.context.header(), ID=message.ID, TTL=-1)
     if not has_status(result, Status.LEASE_NOT_FOUND):
         found: LeaseWithKeys = checked(result)
         response.TTL, response.grantedTTL = found.lease.left_ms // 1000, _seconds(found.lease.ttl_ms)
-        if message.keys:
-            response.keys.extend(found.keys)
+        response.keys.extend(found.keys)
     requests.call.respond(response.SerializeToString())
 
 

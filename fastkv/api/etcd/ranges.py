@@ -185,16 +185,13 @@ class _RangeJob:
         scan_limit, needs_sorting = _scan_limit(request), _needs_sorting(request)
         count = 0
         while not (request.count_only or reader.at_end or 0 < scan_limit <= count):
-            if not self._rest and self._out.tell() > self._buffer_bytes and self.call.sends_parts:
-                self._rest = _Rest(reader.position, encoder.matched)
+            rest = _Rest(reader.position, encoder.matched)
             chunk, keys = yield from self._read_chunk(reader, scan_limit - count if scan_limit else CHUNK_KEYS)
             count += keys
             if needs_sorting:
                 self._add_sorted(encoder.encode_for_sorting(chunk))
-            elif self._rest:
-                self._rest.nbytes += len(encoder.encode(chunk, request.limit))
             else:
-                self._out.write(encoder.encode(chunk, request.limit))
+                self._add(encoder.encode(chunk, request.limit), rest)
             del chunk       # it is not counted in `nbytes`
             yield None
         count += yield from reader.count_rest()
@@ -212,6 +209,15 @@ class _RangeJob:
         else:
             self._out.write(tail)
         return more
+
+    def _add(self, fields: bytes, rest: _Rest) -> None:
+        """Buffer the fields of a chunk, or only measure them. `rest` starts at that chunk."""
+        if not self._rest and self._out.tell() + len(fields) > self._buffer_bytes and self.call.sends_parts:
+            self._rest = rest
+        if self._rest:
+            self._rest.nbytes += len(fields)
+        else:
+            self._out.write(fields)
 
     def _read_chunk(self, reader: RangeReader, limit: int = CHUNK_KEYS) -> Steps[tuple[bytes, int]]:
         needs_values = not self._request.keys_only or self._request.sort_target == _VALUE

@@ -34,6 +34,8 @@ NODES = {
 APPLIED_INDEX, AGE_MS = 41, 7
 NAMES = {operation.opcode: operation.name for operation in OPERATIONS}
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
+LIMITS = Limits(value_bytes=4 << 20, client_frame_bytes=16 << 20, http_body_bytes=16 << 20)
+"""Lower than the defaults, so that tests reach them quickly."""
 
 
 @dataclass
@@ -231,7 +233,7 @@ class HttpApi:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, limits: Limits | None = None, *, service: Any = None, **options: Any
     ) -> None:
-        self.limits = limits or Limits()
+        self.limits = limits or LIMITS
         self.service = service or FakeService()
         self.loop = loop
         self._thread = threading.Thread(target=loop.run_forever, daemon=True)

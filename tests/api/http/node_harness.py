@@ -7,9 +7,9 @@ from typing import Any
 
 import uvloop
 
-from fastkv.config import Limits, NodeConfig
+from fastkv.config import NodeConfig
 from fastkv.service.node_service import NodeService
-from tests.api.http.harness import HttpApi
+from tests.api.http.harness import LIMITS, HttpApi
 from tests.node.conftest import Bench
 
 
@@ -50,10 +50,10 @@ class NodeApi(HttpApi):
 
     def __init__(self, protocol_version: int = 3, **options: Any) -> None:
         loop = uvloop.new_event_loop()
-        options = {"value_limit_bytes": Limits().value_bytes, "open_limit_bytes": 1 << 25, **options}
+        options = {"value_limit_bytes": LIMITS.value_bytes, "open_limit_bytes": 1 << 25, **options}
         self.bench = DrivenNode(loop, protocol_version=protocol_version, **options)
         self.bench.begin()
-        config = NodeConfig()
+        config = NodeConfig(limits=LIMITS)
         service = NodeService(config, self.bench.node, lambda: b"", dict, dict)
         super().__init__(loop, config.limits, service=service)
 

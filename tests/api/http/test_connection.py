@@ -304,13 +304,13 @@ def test_an_answer_is_read_even_while_the_client_still_sends(make_api: MakeApi) 
             connection.shutdown(socket.SHUT_WR)
             ((status, body),) = split_responses(receive_all(connection))
         assert status == 413
-        assert b"1024" in body
+        assert b"1,024 (limits.http_body_bytes)" in body
     assert api.service.requests == []
 
 
 def test_total_size_of_incoming_bodies_is_bounded(make_api: MakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "BODIES_LIMIT_BYTES", 3000)
-    api = make_api()
+    api = make_api(limits=Limits(http_body_bytes=2000))
     unfinished = b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n" + b"v" * 1999
     with api.connect() as first, api.connect() as second:
         first.sendall(unfinished)

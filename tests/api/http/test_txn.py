@@ -99,7 +99,7 @@ def test_conditions(node: NodeApi, required: dict[str, Any], holds: bool) -> Non
         ({"then": [{"incr": {"key": "a", "by": 1 << 63}}]}, "INVALID_PARAMETER", "then[0].incr: by must be an integer"),
         ({"then": [{"delete": {"prefix": ""}}]}, "INVALID_PARAMETER", "prefix must not be empty"),
         ({"then": [{"txn": {"then": [{"get": 1}]}}]}, "INVALID_PARAMETER", "then[0].txn.then[0].get: expected an"),
-        ({"then": [{"get": "a"}] * 25_001}, "TRANSACTION_TOO_LARGE", "then: a transaction may have at most 25000"),
+        ({"then": [0] * 2_000_001}, "TRANSACTION_TOO_LARGE", "then: a transaction may have at most 2000000"),
         (
             {"then": [{"delete": "a/1"}, {"txn": {"else": [{"delete": {"prefix": "a/"}}]}}]},
             "WRITTEN_TWICE",

@@ -111,7 +111,7 @@ def test_another_client_writes_first(conn):
 def test_transaction_size_is_bounded(conn):
     conn("MULTI")
     answers = [conn("SET", "k", "x" * (4 << 20)) for _ in range(4)]
-    assert str(answers[-1]) == "ERR the transaction exceeds limits.client_frame_bytes"
+    assert "the limit is 16,777,216 (limits.client_frame_bytes)" in str(answers[-1])
     assert str(conn("EXEC")).startswith("EXECABORT")
     assert conn("EXISTS k") == 0
 

@@ -190,4 +190,5 @@ def test_lcs_refuses_a_table_that_is_too_large():
     redis("mset", "a", b"x" * 500, "b", b"x" * 501, "long", bytes(1 << 20))
     assert redis("lcs a a len") == b":500\r\n"
     assert redis("lcs long missing len") == b":0\r\n"
-    assert redis("lcs a b len").startswith(b"-ERR Insufficient memory")
+    assert redis("lcs a b len") == b":500\r\n"
+    assert redis("lcs a long len").startswith(b"-ERR request too large: its intermediate results need at least 1,050,")
