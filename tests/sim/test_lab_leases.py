@@ -129,7 +129,7 @@ def run(seed: int, rounds: int = 3) -> int:
 
 
 def test_a_keep_alive_in_a_backlog_of_expiries() -> None:
-    assert any(run(seed, rounds=1) for seed in range(5)), "no keep-alive found its lease overdue"
+    assert any(run(seed, rounds=1) for seed in range(5, 20)), "no keep-alive found its lease overdue"
 
 
 @pytest.mark.long

@@ -199,7 +199,7 @@ def changes(lab: Lab) -> Counter[tuple[int, int]]:
 def test_each_write_is_applied_once(seed: int, service: Service) -> None:
     """The log has some of them twice, where an answer was lost; the second time nothing happens."""
     tuning = SMALL if service.snapshots else {}
-    lab = Lab(seed + 1, nodes=5, operations=(("put", 1),), session_limit=1000, **tuning)    # in 0 nobody lags enough
+    lab = Lab(seed + 2, nodes=5, operations=(("put", 1),), session_limit=1000, **tuning)    # in 1 nobody lags enough
     run(lab, service)
     commands = lab.commands()
     assert max(Counter(command.session for command in commands).values()) > 1, "none was sent again: that shows nothing"

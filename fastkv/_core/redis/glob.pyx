@@ -1,4 +1,4 @@
-r"""Redis glob patterns over bytes: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape a character.
+"""Redis glob patterns over bytes: `*`, `?`, `[a-c]`, `[^a]`, and a backslash to escape a character.
 
 Matching goes from left to right, and after a mismatch only the last `*` absorbs one more letter. The part after the
 final `*` is compared only with the end of the text. Any other part can take its length times that of the text, so the

@@ -330,6 +330,7 @@ class Session:
     async def timeout(self, status: int) -> AsyncIterator[None]:
         """Raise the error for `status` if the block takes so long that the client would soon resend; see `errors`."""
         loop, deadline = asyncio.get_running_loop(), self._deadline or self._new_deadline()
+        timer: asyncio.TimerHandle
 
         def check() -> None:
             nonlocal timer
