@@ -28,7 +28,6 @@ from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
-from fastkv.service.chunked import map_in_chunks
 from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
@@ -39,6 +38,7 @@ from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
+from fastkv.service.slices import map_in_chunks
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page

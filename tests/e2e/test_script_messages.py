@@ -45,7 +45,7 @@ def test_every_node_delivers_committed_messages_once_and_in_order(cluster: Clust
         events = [stack.enter_context(subscribed(client(node), "__keyspace@0__:a/count")) for node in cluster]
         for number, node in enumerate([*cluster, *cluster]):
             with client(node) as publisher:
-                with pytest.raises(redis.ResponseError, match="exceeds maximum allowed size"):
+                with pytest.raises(redis.ResponseError, match="value too large"):
                     publisher.eval(PUBLISH + " redis.call('setrange', 'large', 500000000, 'x')", 0, "aborted")
                 publisher.eval(PUBLISH, 0, number)
         with client(cluster.leader()) as publisher:

@@ -12,7 +12,7 @@ from fastkv.chaos.ports import HOST, free_ports
 from fastkv.testing import TemporaryCluster
 from tests.etcd.client import TIMEOUT_S, EtcdClient
 
-SETTINGS = {"raft": {"election_timeout_ms": 2000}}
+SETTINGS = {"raft": {"election_timeout_ms": 2000}, "limits": {"value_bytes": 4 << 20, "client_frame_bytes": 16 << 20}}
 
 
 @pytest.fixture(scope="module")

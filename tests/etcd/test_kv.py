@@ -61,7 +61,7 @@ def test_limits_are_refused_without_writing(etcd):
     assert outcome(etcd, "KV/Txn", pb.TxnRequest(success=puts)) == errors.TOO_MANY_OPERATIONS
     nested = pb.RequestOp(request_txn=pb.TxnRequest(success=puts[:128]))
     assert outcome(etcd, "KV/Txn", pb.TxnRequest(success=[nested])) == errors.TOO_MANY_OPERATIONS
-    assert outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/", value=bytes(65 << 20))) == errors.REQUEST_TOO_LARGE
+    assert outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/", value=bytes(5 << 20))) == errors.REQUEST_TOO_LARGE
     assert outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/", lease=1000 - (1 << 63))) == errors.LEASE_NOT_FOUND
     assert "key too large" in outcome(etcd, "KV/Put", pb.PutRequest(key=b"limit/" + bytes(1 << 16)))[1]
     assert etcd.call("KV/Range", key=b"limit/", range_end=b"limit0").count == 0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
@@ -15,9 +14,8 @@ from fastkv.api.etcd.json_codec import encode_message, fill_message, split_docum
 from fastkv.api.etcd.schema import Method
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import JSON, json_body
+from fastkv.service.slices import is_over
 
-SLICE_S = 0.002
-"""How long a call converts messages before it yields to the event loop."""
 SLICE_BYTES = 256 << 10
 """How much a call sends before it waits for the connection. With more unsent, it dispatches no further request."""
 THROTTLE_S = 0.25
@@ -145,13 +143,12 @@ class JsonCall(Call):
         self._schedule()
 
     def _continue_input(self) -> None:
-        deadline = time.perf_counter() + SLICE_S
         try:
             while self._input is not None and not self.is_finished and self._message_bytes < SLICE_BYTES:
                 if self._is_throttled:
                     break
                 next(self._input)
-                if time.perf_counter() > deadline:
+                if is_over():
                     self._schedule()
                     break
         except StopIteration:
@@ -187,14 +184,14 @@ class JsonCall(Call):
         if request.finished:
             request.long_lived = self._input = None
 
-    def _convert(self, deadline: float, limit_bytes: float) -> bool:
+    def _convert(self, limit_bytes: float) -> bool:
         """Append more of the first message to `_text`. Return whether the message is complete."""
         if self._pieces is None:
             self._pieces = encode_message(self._method.response.FromString(self._messages[0]))
         text = self._text
         for piece in self._pieces:
             text += piece
-            if len(text) > limit_bytes or time.perf_counter() > deadline:
+            if len(text) > limit_bytes or is_over():
                 return False
         self._pieces = None
         self._message_bytes -= len(self._messages.popleft())
@@ -216,7 +213,7 @@ class JsonCall(Call):
         request = self._request
         if status.code != Code.GRPC_OK:
             request.respond(HTTP_STATUSES.get(status.code, 500), error_body(*status))
-        elif not self._convert(time.perf_counter() + SLICE_S, SLICE_BYTES):
+        elif not self._convert(SLICE_BYTES):
             self._send(self._take_text())
         elif request.streaming:
             request.end_stream(self._take_text())
@@ -225,9 +222,9 @@ class JsonCall(Call):
 
     def _write_stream(self) -> None:
         """Send each message as exactly one chunk, on which clients rely."""
-        deadline, sent_bytes = time.perf_counter() + SLICE_S, 0
+        sent_bytes = 0
         while self._messages and sent_bytes < SLICE_BYTES:
-            if not self._convert(deadline, float("inf")):
+            if not self._convert(float("inf")):
                 self._schedule()
                 return
             sent_bytes += len(self._text)

@@ -15,8 +15,8 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked, has_status
 from fastkv.api.etcd.schema import pb
-from fastkv.service.chunked import map_in_chunks
 from fastkv.service.results import Leases, LeaseWithKeys
+from fastkv.service.slices import map_in_chunks
 from fastkv.wire.requests import LONGEST_TTL_MS, GrantLease, KeepLeaseAlive, RevokeLease
 
 MIN_TTL_S = 2

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections import deque
 from functools import partial
 from typing import Protocol
@@ -14,12 +13,11 @@ from fastkv._core.grpc.call import Call, Code
 from fastkv._core.limits import Limit, refusal
 from fastkv.kv.range_reads import Steps
 from fastkv.service.interface import Service
+from fastkv.service.slices import is_over
 
 log = logging.getLogger(__name__)
 
 MAX_CALLS = 4096
-TIME_SLICE_S = 0.002
-"""How long range reads run in one event-loop iteration."""
 TOTAL_RESPONSES = 2
 """All calls together may use this multiple of `limits.etcd_range_bytes`."""
 SMALL_BYTES = 64 << 10
@@ -75,8 +73,7 @@ class RangeQueue:
             asyncio.get_running_loop().call_soon(self._run)
 
     def _run(self) -> None:
-        deadline = time.monotonic() + TIME_SLICE_S
-        while self._ready and time.monotonic() < deadline:
+        while self._ready:
             job = self._ready.popleft()
             try:
                 self._step(job)
@@ -85,6 +82,8 @@ class RangeQueue:
                 job.call.finish(Code.INTERNAL, "fastkv: internal error; the node's log has the details")
             if job.call.is_finished:
                 self._remove(job)
+            if is_over():
+                break
         self._is_scheduled = False
         self._schedule()
 

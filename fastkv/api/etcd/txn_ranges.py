@@ -20,6 +20,7 @@ from fastkv.api.etcd.context import Context
 from fastkv.api.etcd.errors import Error
 from fastkv.api.etcd.ranges import check_range, select, serve_range
 from fastkv.api.etcd.schema import pb
+from fastkv.service.slices import pause
 
 log = logging.getLogger(__name__)
 
@@ -120,7 +121,7 @@ class _Transaction:
             branch = (*parent, succeeded)
             writers = {index for index, operation in enumerate(operations) if _writes(operation)}
             for index, operation in enumerate(operations):
-                await asyncio.sleep(0)
+                await pause()
                 is_nested = operation.HasField("request_txn")
                 if is_nested:
                     error = await self._simplify(operation.request_txn, (*branch, index))
@@ -169,7 +170,7 @@ class _Transaction:
         if branch in self._errors:
             raise _FailedError(*self._errors[branch])
         for index, operation in enumerate(txn.responses):
-            await asyncio.sleep(0)
+            await pause()
             path = (*branch, index)
             if operation.HasField("response_txn"):
                 await self._complete(operation.response_txn, path)

@@ -10,8 +10,8 @@ from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid, ttl_to_ms
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import json_body, read_error, set_bytes
-from fastkv.service.chunked import map_in_chunks
 from fastkv.service.results import Failure, Lease, Leases, LeaseWithKeys, WriteResult
+from fastkv.service.slices import map_in_chunks
 from fastkv.wire.requests import GrantLease, KeepLeaseAlive, LeaseWrite, RevokeLease
 
 PREFIX = b"/lease/"

@@ -23,8 +23,8 @@ from fastkv.api.http.responses import CONTINUE
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
-from fastkv.service.chunked import ChunkedCalls
 from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.slices import QueuedCalls
 
 MAX_DISPATCHED: Final = 32
 """The maximum number of pipelined requests of one connection that the node processes concurrently."""
@@ -52,7 +52,7 @@ class Server(ServerContext, Protocol):
 
     limits: Limits
     body_budget: BodyBudget
-    disconnects: ChunkedCalls
+    disconnects: QueuedCalls
     """Ends the streams of clients that have disconnected, which thousands may do together."""
     now: float
     """The event-loop time of the last tick, in seconds."""

@@ -15,9 +15,9 @@ from fastkv.config import Limits, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen
 from fastkv.net.tls import NodeTls
-from fastkv.service.chunked import ChunkedCalls
 from fastkv.service.interface import Service
 from fastkv.service.request_metrics import RequestMetrics
+from fastkv.service.slices import QueuedCalls
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +54,7 @@ class HttpServer:
         self.connections: set[HttpProtocol] = set()
         share_bytes = min(MemoryBudget.of(limits.memory_bytes).client_bytes, BODIES_LIMIT_BYTES)
         self.body_budget = BodyBudget(max(share_bytes, limits.http_body_bytes))
-        self.disconnects = ChunkedCalls()
+        self.disconnects = QueuedCalls()
         self.now = 0.0
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""
         self.date_line = _date_line()

@@ -9,8 +9,8 @@ from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import LARGE_TXN_BYTES, Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.txn_json import parse_body, results, written_twice
-from fastkv.service.chunked import run_in_chunks
 from fastkv.service.results import Failure, TxnResult
+from fastkv.service.slices import run_in_slices
 from fastkv.wire.requests import Incremental, complete
 from fastkv.wire.transaction_json import Document
 
@@ -23,7 +23,7 @@ def transact(context: Context, request: Request) -> None:
             invalid(f"{name.decode()} is not supported for transactions; put conditions in 'if'")
     work = _guarded(request, _submit(context, request, db))
     if len(request.body) > LARGE_TXN_BYTES:
-        run_in_chunks(work)
+        run_in_slices(work)
     else:
         complete(work)      # later requests of the connection do not wait for a small transaction
 
@@ -41,7 +41,7 @@ def _submit(context: Context, request: Request, db: int) -> Incremental[None]:
     document = yield from parse_body(parse_json(request.body), context.limits.value_bytes)
 
     def finish(request: Request, result: TxnResult | Failure) -> None:
-        run_in_chunks(_guarded(request, _respond(request, document, result)))
+        run_in_slices(_guarded(request, _respond(request, document, result)))
 
     done, once = request.callback(finish), idempotency_key(request.headers)
     yield from context.service.kv.transact_incrementally(request.caller, document.request(db), done, once)

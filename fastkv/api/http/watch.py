@@ -30,8 +30,8 @@ from fastkv.api.http.responses import (
     set_bytes,
 )
 from fastkv.node.watches import NOTIFICATION_BYTES
-from fastkv.service.chunked import run_in_chunks
 from fastkv.service.results import Event, Events, Failure
+from fastkv.service.slices import run_in_slices
 from fastkv.wire.requests import Incremental, Watch
 from fastkv.wire.transaction_json import range_within
 
@@ -202,7 +202,7 @@ class EventFormat:
             self._encoding[events.identity].append(done)
         else:
             self._encoding[events.identity] = [done]
-            run_in_chunks(self._encode_and_report(events, with_prev, server))
+            run_in_slices(self._encode_and_report(events, with_prev, server))
 
     def _encode_and_report(self, events: Events, with_prev: bool, server: ServerContext) -> Incremental[None]:
         parts, text = [], None

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Iterable
 
 from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.replies import CommandError
+from fastkv.service.slices import pause
 
 MAX_STEPS = 32 << 20
 """For one name, or for all patterns and one message: about a tenth of a second. The longest key needs 4 Mi steps."""
 MIN_STEPS = 4096
 """A pattern gets at least this many for a message, however many patterns there are."""
-SLICE_STEPS = 1 << 20
-NAME_STEPS = 500
-"""What handling a name costs besides matching it."""
 
 
 def matches(pattern: bytes, name: bytes) -> bool:
@@ -28,14 +25,11 @@ def matches(pattern: bytes, name: bytes) -> bool:
 
 async def matching(pattern: bytes, names: Iterable[bytes]) -> list[bytes]:
     """Return the names that match, and let other clients run meanwhile."""
-    found, steps = [], 0
+    found = []
     for name in names:
         if matches(pattern, name):
             found.append(name)
-        steps += NAME_STEPS + len(name) * len(pattern)
-        if steps > SLICE_STEPS:
-            steps = 0
-            await asyncio.sleep(0)
+        await pause()
     return found
 
 

@@ -10,8 +10,6 @@ fail.
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
@@ -28,11 +26,11 @@ from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply,
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import DbKey, QueuedCommand, Session
 from fastkv.service.command_request import CommandRequest
+from fastkv.service.slices import pause
 
 QUEUED = SimpleString("QUEUED")
 UNKNOWN_KEY = (0, b"")
 """A placeholder in `Session.failed_watches` for keys that are not recorded. A WATCH of it can never succeed."""
-YIELD_AFTER_S = 0.01
 
 
 async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -228,7 +226,6 @@ def _aborted(error: CommandError) -> CommandError:
 
 async def _run_on_session(queue: Sequence[QueuedCommand], replies: list[Reply], budget: ReplyBudget) -> None:
     """Run the session commands after the transaction has committed, and store their results in `replies`."""
-    yield_at_s = time.monotonic() + YIELD_AFTER_S
     dropped = CommandError("ERR the command was executed, but its reply exceeds the size limit of the EXEC reply")
     for index, queued in enumerate(queue):
         if queued.on_session is None:
@@ -241,9 +238,7 @@ async def _run_on_session(queue: Sequence[QueuedCommand], replies: list[Reply], 
             budget.add(replies[index])
         except LimitExceeded:
             replies[index] = dropped
-        if time.monotonic() > yield_at_s:
-            await asyncio.sleep(0)
-            yield_at_s = time.monotonic() + YIELD_AFTER_S
+        await pause()
 
 
 COMMANDS = (

@@ -24,7 +24,7 @@ from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.session import Session
-from fastkv.service.chunked import CHUNK_ITEMS, CHUNK_STEPS
+from fastkv.service.slices import SMALL_STEPS, pause
 
 REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
 """Redis's own text, which clients may match."""
@@ -91,9 +91,8 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
     """Check permissions and start the watches that these names need. If one fails, cancel the others."""
     prepared: dict[bytes, KeyspaceSubscription] = {}
     with ExitStack() as undo:
-        for count, name in enumerate(names, start=1):
-            if count % CHUNK_ITEMS == 0:
-                await asyncio.sleep(0)
+        for name in names:
+            await pause()
             prefix = literal_prefix(name) if by_pattern else name
             if prefix.startswith(NOTIFICATION_PREFIX):
                 prepared[name] = KeyspaceSubscription(session, name, by_pattern=by_pattern)
@@ -137,11 +136,11 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
 
     No message may precede the confirmation of its subscription. `dispatch` shares the changes whose reply it sends.
     """
-    if count <= CHUNK_STEPS or session.in_exec or session.replies_off:
+    if count <= SMALL_STEPS or session.in_exec or session.replies_off:
         return ReplySequence(changes)
-    while session.id in session.clients.sessions and (chunk := ReplySequence(islice(changes, CHUNK_STEPS))):
+    while session.id in session.clients.sessions and (chunk := ReplySequence(islice(changes, SMALL_STEPS))):
         session.connection.push(encode(await session.share_subscriptions(chunk, ends_command=False), session.protocol))
-        await asyncio.sleep(0)
+        await pause()
     return NO_REPLY
 
 
@@ -179,9 +178,8 @@ async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def _visible(session: Session, nodes: Iterable[Iterable[bytes]], *, by_pattern: bool) -> list[bytes]:
     """Return the distinct names of these nodes that the user may subscribe to."""
     found: dict[bytes, None] = {}
-    for count, name in enumerate(list(chain.from_iterable(nodes)), start=1):
-        if count % CHUNK_ITEMS == 0:
-            await asyncio.sleep(0)
+    for name in list(chain.from_iterable(nodes)):
+        await pause()
         if _may_subscribe(session, name, by_pattern=by_pattern):
             found[name] = None
     return list(found)
@@ -198,10 +196,9 @@ async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
         return local + sum(peer.channels.get(name, 0) for peer in peers)
 
     budget, parts = ReplyBudget(session.service.request_limits), [b"*%d\r\n" % (2 * len(arguments))]
-    for start in range(0, len(arguments), CHUNK_STEPS):
-        if start:
-            await asyncio.sleep(0)
-        names = arguments[start : start + CHUNK_STEPS]
+    for start in range(0, len(arguments), SMALL_STEPS):
+        await pause()
+        names = arguments[start : start + SMALL_STEPS]
         parts.append(b"".join(b"$%d\r\n%b\r\n:%d\r\n" % (len(name), name, subscriber_count(name)) for name in names))
         budget.spend(len(parts[-1]))
     return EncodedReply(b"".join(parts))

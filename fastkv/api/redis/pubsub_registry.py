@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Protocol
 
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.replies import Push, encode
-from fastkv.service.chunked import CHUNK_STEPS
 from fastkv.service.principal import Caller
+from fastkv.service.slices import SMALL_STEPS, run_in_slices
 
 JOINED_BYTES = 64 << 10
 """A subscriber's waiting messages are sent in one write if they are no larger than this."""
@@ -85,7 +85,7 @@ class PubSubRegistry:
             protocol = subscriber.protocol
             if protocol not in encoded:
                 encoded[protocol] = encode(message, protocol)
-            if len(allowed) > CHUNK_STEPS or subscriber in self._waiting:
+            if len(allowed) > SMALL_STEPS or subscriber in self._waiting:
                 self._waiting.setdefault(subscriber, []).append(encoded[protocol])
             else:
                 subscriber.push_message(encoded[protocol])
@@ -95,14 +95,15 @@ class PubSubRegistry:
     def _schedule(self) -> None:
         if self._waiting and not self._scheduled:
             self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._send_chunk)
+            asyncio.get_running_loop().call_soon(run_in_slices, self._send_all_waiting())
 
-    def _send_chunk(self) -> None:
-        self._scheduled = False
-        for _ in range(CHUNK_STEPS):
-            if self._waiting:
+    def _send_all_waiting(self) -> Iterator[None]:
+        try:
+            while self._waiting:
                 self._send_waiting(next(iter(self._waiting)))
-        self._schedule()
+                yield
+        finally:
+            self._scheduled = False
 
     def _send_waiting(self, subscriber: Subscriber) -> None:
         messages = self._waiting.pop(subscriber)

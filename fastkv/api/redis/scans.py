@@ -10,7 +10,6 @@ A cursor is only a position in the order of keys, so it does not name a database
 
 from __future__ import annotations
 
-import asyncio
 import random
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
@@ -29,6 +28,7 @@ from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, EncodedReply, R
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.service.results import Page
+from fastkv.service.slices import pause
 from fastkv.wire.requests import Range
 
 FIRST_KEY = b"\0"
@@ -81,7 +81,7 @@ async def _pages(session: Session, request: Range) -> AsyncIterator[Sequence[byt
         if not cursor:
             return
         request = replace(request, cursor=cursor)
-        await asyncio.sleep(0)      # there may be millions of keys, so let other clients run
+        await pause()
 
 
 async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:

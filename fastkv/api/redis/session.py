@@ -24,11 +24,11 @@ from fastkv.api.redis.subscriber_counts import SubscriberCounts
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
-from fastkv.service.chunked import run_in_chunks
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.redis_commands import BlockingRequest
+from fastkv.service.slices import run_in_slices
 from fastkv.wire.peer_clients import DeliverMessages, PeerReply
 
 log = logging.getLogger(__name__)
@@ -199,7 +199,7 @@ class ClientRegistry:
         """Remove the session of a closed connection."""
         del self.sessions[session.id]
         session.stop_blocking(gone=True)
-        run_in_chunks(session.unsubscribe_incrementally())
+        run_in_slices(session.unsubscribe_incrementally())
 
 
 class Session:

@@ -16,8 +16,8 @@ from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
-from fastkv.service.chunked import CHUNK_STEPS
 from fastkv.service.peer_requests import PeerRequests
+from fastkv.service.slices import SMALL_STEPS
 from fastkv.wire.peer_clients import PeerReply, SubscriberCount, SyncCounts, UpdateCounts
 
 log = logging.getLogger(__name__)
@@ -151,7 +151,7 @@ def _split(subscriptions: Iterable[Subscription]) -> Iterator[list[Subscription]
     chunk: list[Subscription] = []
     nbytes = 0
     for subscription in subscriptions:
-        if len(chunk) == CHUNK_STEPS or (chunk and nbytes + len(subscription[0]) > UPDATE_BYTES):
+        if len(chunk) == SMALL_STEPS or (chunk and nbytes + len(subscription[0]) > UPDATE_BYTES):
             yield chunk
             chunk, nbytes = [], 0
         chunk.append(subscription)

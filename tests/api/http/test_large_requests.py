@@ -14,7 +14,8 @@ import pytest
 
 from fastkv.api.http.watch import NdjsonFormat
 from fastkv.codec import MAX_STEPS
-from fastkv.service.chunked import ChunkedCalls
+from fastkv.service import slices
+from fastkv.service.slices import QueuedCalls
 from fastkv.wire import transaction_json, transactions
 from tests.api.http.harness import get, put, split_responses
 from tests.api.http.node_harness import NodeApi
@@ -32,7 +33,9 @@ def puts(count: int, value: str = "v") -> str:
 
 
 def calls_per_iteration(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> Counter[int]:
-    """Count the calls of a function in each event-loop iteration."""
+    """Count the calls of a function in each event-loop iteration, while the slices are as short as possible."""
+    monkeypatch.setattr(slices, "ITERATION_S", 0)
+    monkeypatch.setattr(slices, "MIN_SLICE_S", 0)
     function, counts, iteration = getattr(owner, name), Counter[int](), 0
 
     def advance() -> None:
@@ -99,12 +102,45 @@ def test_queued_calls_run_in_order_and_in_chunks(monkeypatch: pytest.MonkeyPatch
     counts = calls_per_iteration(monkeypatch, recorder, "record")
 
     async def run() -> None:
-        calls = ChunkedCalls()
+        calls = QueuedCalls()
         for number in range(5000):
             calls.add(partial(recorder.record, number))
-        for _ in range(20):
+        for _ in range(5001):
             await asyncio.sleep(0)
 
     asyncio.run(run())
     assert done == list(range(5000))
     assert max(counts.values()) <= 1000
+
+
+def test_a_queued_call_that_fails_affects_no_other(caplog: pytest.LogCaptureFixture) -> None:
+    async def run() -> None:
+        calls, done = QueuedCalls(), asyncio.Event()
+        calls.add([].pop)
+        calls.add(done.set)
+        await done.wait()
+
+    asyncio.run(run())
+    assert "pop from empty list" in caplog.text
+
+
+def test_all_long_work_shares_one_slice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each step takes 0.4 ms on a simulated clock. An iteration's 5 ms hold 13 steps, and one more for each task."""
+    now_s = [0.0]
+    monkeypatch.setattr(slices, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr(slices, "_slice", slices._Slice())
+
+    def work() -> Iterator[None]:
+        while True:
+            now_s[0] += 0.0004
+            yield
+
+    async def run() -> None:
+        for _ in range(4):
+            slices.run_in_slices(work(), 1)
+        for _ in range(10):
+            before_s = now_s[0]
+            await asyncio.sleep(0)
+            assert 4 <= round((now_s[0] - before_s) / 0.0004) <= 13 + 4
+
+    asyncio.run(run())

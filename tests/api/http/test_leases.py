@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.service import chunked
+from fastkv.service import slices
 from tests.api.http.node_harness import NodeApi
 
 
@@ -33,7 +33,7 @@ def test_keys_expire_with_their_lease(node: NodeApi) -> None:
 def test_long_lists_are_sent_in_chunks(node: NodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     granted = [node.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
     at_once = node.request("GET", "/lease").json
-    monkeypatch.setattr(chunked, "CHUNK_ITEMS", 2)
+    monkeypatch.setattr(slices, "CHUNK_ITEMS", 2)
     assert node.request("GET", "/lease").json == at_once
     assert {one["lease"] for one in at_once["leases"]} >= set(granted)
 

@@ -154,7 +154,7 @@ def test_an_invalid_or_incomplete_collection_writes_nothing(node: Node, call: An
         line("z", "zset", [["a", "0e5"], ["b", "1e-400"]]): "element 2 is invalid for a zset",
         line("h", "hash", ["a"]): "element 1 is invalid for a hash",
         line("s", "stream", [["entry", "2-0", "f", "v"], ["entry", "1-0", "f", "v"]]): "equal or smaller",
-        line("big", "list", ["a"] * 600 + ["x" * (Limits().value_bytes + 1)]): "exceeds",
+        line("big", "list", ["a"] * 600 + ["x" * (Limits().value_bytes + 1)]): "limits.value_bytes",
     }
     for text, cause in causes.items():
         result = run(node, "import", "-", stdin=text)

@@ -1,0 +1,103 @@
+"""Splits the long work of the APIs over event-loop iterations, so that other requests are not blocked.
+
+All such work shares one slice of time in each iteration. Each task does at least one step, and goes on until `is_over`.
+The slice shrinks by the time that the rest of the iteration takes, including the node's fibers (docs/adr/0074).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import TypeVar
+
+T = TypeVar("T")
+
+ITERATION_S = 0.005
+"""The budget of an iteration."""
+MIN_SLICE_S = 0.001
+"""The slice on a node that is busy with other work."""
+SMALL_STEPS = 500
+"""Work with no more steps, such as parsing a step of a transaction or writing to a socket, is not split."""
+CHUNK_ITEMS = 2000
+"""The number of cheap items in one step."""
+
+
+class _Slice(threading.local):
+    """The current slice of the thread's event loop."""
+
+    loop: asyncio.AbstractEventLoop | None = None
+    """None once the iteration has ended."""
+    ends_s = 0.0
+
+    def close(self) -> None:
+        self.loop = None
+
+
+_slice = _Slice()
+
+
+def is_over() -> bool:
+    """Return whether long work must wait for the next iteration. The first call in an iteration starts its slice."""
+    now_s, loop = time.monotonic(), asyncio.get_running_loop()
+    if _slice.loop is not loop:
+        used_s = max(0.0, now_s - _slice.ends_s)
+        _slice.loop, _slice.ends_s = loop, now_s + max(ITERATION_S - used_s, MIN_SLICE_S)
+        loop.call_soon(_slice.close)
+    return now_s >= _slice.ends_s
+
+
+async def pause() -> None:
+    """Wait for the next iteration if the slice is over."""
+    if is_over():
+        await asyncio.sleep(0)
+
+
+def run_in_slices(work: Iterator[None], first_steps: int = SMALL_STEPS) -> None:
+    """Run a generator that yields after each step, and handles its own errors. The first steps run immediately."""
+    for count, _ in enumerate(work, start=1):
+        if count >= first_steps and is_over():
+            asyncio.get_running_loop().call_soon(run_in_slices, work, 1)
+            return
+
+
+def map_in_chunks(
+    items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]
+) -> None:
+    """Call `encode` on each chunk of `items`, then `done` with the results. A single chunk is handled immediately."""
+
+    def work() -> Iterator[None]:
+        chunks = [encode(items[:CHUNK_ITEMS])]
+        for start in range(CHUNK_ITEMS, len(items), CHUNK_ITEMS):
+            yield
+            chunks.append(encode(items[start : start + CHUNK_ITEMS]))
+        done(chunks)
+
+    run_in_slices(work(), 1)
+
+
+class QueuedCalls:
+    """Calls functions in order, starting in the next event-loop iteration."""
+
+    def __init__(self) -> None:
+        self._calls: deque[Callable[[], None]] = deque()
+
+    def add(self, call: Callable[[], None]) -> None:
+        """Queue a call."""
+        if not self._calls:
+            asyncio.get_running_loop().call_soon(run_in_slices, self._run(), 1)
+        self._calls.append(call)
+
+    def _run(self) -> Iterator[None]:
+        while True:
+            try:
+                self._calls[0]()
+            except Exception as error:      # it must affect no other call
+                context = {"message": f"{self._calls[0]!r} failed", "exception": error}
+                asyncio.get_running_loop().call_exception_handler(context)
+            self._calls.popleft()
+            if not self._calls:
+                return
+            yield
