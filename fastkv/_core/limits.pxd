@@ -21,6 +21,7 @@ cpdef enum Limit:                   # results in the log carry these numbers
     MATCH_STEPS = 13
     RANGES_MEMORY = 14
     MESSAGE_SIZE = 15
+    DISK_SPACE = 16
 
 
 cdef enum:
@@ -46,9 +47,14 @@ cdef inline int64_t change_memory(int64_t keys, int64_t nbytes) noexcept nogil:
     return KEY_MEMORY * keys + COPIES * nbytes
 
 
+# Return the most that a checkpoint of this many keys rewrites.
+cdef inline int64_t rewritten_bytes(int64_t keys, int64_t store_bytes) noexcept nogil:
+    return min(keys * STORE_PAGE_BYTES, store_bytes)
+
+
 # Return the memory for a checkpoint of keys that may each be on another page, beyond the share that checkpoints have.
 cdef inline int64_t dirty_memory(const Limits* limits, int64_t keys, int64_t store_bytes) noexcept nogil:
-    cdef int64_t dirty_bytes = min(keys * STORE_PAGE_BYTES, store_bytes, <int64_t>MAX_DIRTY_BYTES)
+    cdef int64_t dirty_bytes = min(rewritten_bytes(keys, store_bytes), <int64_t>MAX_DIRTY_BYTES)
     return max(0, dirty_bytes - max(limits.memory_bytes // 2, <int64_t>MIN_FREE_DIRTY_BYTES))
 
 

@@ -21,6 +21,7 @@ class Limit(IntEnum):
     MATCH_STEPS = 13
     RANGES_MEMORY = 14
     MESSAGE_SIZE = 15
+    DISK_SPACE = 16
 
 class RequestLimits(NamedTuple):
     memory_bytes: int = ...

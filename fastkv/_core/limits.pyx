@@ -49,6 +49,9 @@ cdef dict TEXTS = {
     Limit.RANGES_MEMORY: (
         "too many concurrent range reads: they need {:,} bytes of memory", "twice limits.etcd_range_bytes",
         "retry later, read smaller pages, or raise the setting"),
+    Limit.DISK_SPACE: (
+        "too many keys for the disk: changing them may rewrite {:,} bytes of the store",
+        "the free space, which storage.reserve_bytes keeps", "split it, or delete by prefix"),
     Limit.MESSAGE_SIZE: ("response too large: it has {:,} bytes", "set by Protocol Buffers", "read it in pages"),
     Limit.MATCH_STEPS: (
         "pattern too costly: matching one name needs at least {:,} steps", "not a setting", "simplify the pattern"),

@@ -22,6 +22,8 @@ SHORT_FACTOR: Final = 4
 STANDING_SHARE, MIN_STANDING_BYTES, MAX_STANDING_BYTES = 8, 16 * MIB, 64 * MIB
 """This fraction of the store's size, within these bounds, stays allocated for deletions."""
 MAX_ALLOCATED_BYTES: Final = 1024 * MIB
+MIN_ROOM_BYTES: Final = 8 * MIB
+"""One request may always rewrite this much of the store, which the standing allocation covers."""
 LOG_SEGMENT_BYTES: Final = 8 * MIB
 """The least that the log needs. The allocation gives this up while the log has no next segment."""
 NEXT_SEGMENT: Final = 1 << 62
@@ -94,6 +96,7 @@ class DiskBudget:
         # without them.
         self.limit_bytes = max(min(usage.available_bytes // 4, max((left - reserve) // 2, reserve // 4)), MIB)
         self.is_log_long = self.state == DiskState.DISK_SHORT and log_bytes > self.limit_bytes
+        machine.table.disk_room_bytes = max(usage.available_bytes * 3 // 4 + usage.reusable_bytes // 2, MIN_ROOM_BYTES)
         machine.limit_disk(self.limit_bytes, usage.store_bytes, is_short=self.state != DiskState.DISK_FREE)
         if self.state >= DiskState.DISK_FULL or self.is_log_long:
             self._log.shrink()

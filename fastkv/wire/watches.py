@@ -125,19 +125,13 @@ class Leases(NamedTuple):
     keys: list[bytes]
 
 
-def encode_leases(time_ms: int, leases: list[Lease], keys: list[bytes]) -> bytes:
-    """Encode a LEASES response: `u64 time | u32 leases | u32 keys | leases | keys`. Each key has a u16 length prefix.
-    """
-    return encode_leases_header(time_ms, len(leases), len(keys)) + encode_lease_list(leases) + encode_lease_keys(keys)
-
-
 def encode_lease_keys(keys: list[bytes]) -> bytes:
-    """Encode keys for a LEASES response."""
+    """Encode keys for a LEASES response, each with a u16 length prefix."""
     return b"".join([len(key).to_bytes(2, "little") + key for key in keys])
 
 
 def encode_leases_header(time_ms: int, lease_count: int, key_count: int) -> bytes:
-    """Encode the header of a LEASES response."""
+    """Encode the header of a LEASES response: `u64 time | u32 leases | u32 keys`. The leases and the keys follow."""
     return _LEASES.pack(time_ms, lease_count, key_count)
 
 

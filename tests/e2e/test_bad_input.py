@@ -14,6 +14,7 @@ import pytest
 
 import fastkv
 from fastkv.chaos.ports import free_ports
+from fastkv.config import Limits
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -243,7 +244,7 @@ def test_too_large_and_malformed_requests(single: Node) -> None:
         with pytest.raises(fastkv.TooLarge):
             kv.put("k" * 4097, "v")
         with pytest.raises(fastkv.TooLarge):
-            kv.put("k", b"v" * ((4 << 20) + 1))
+            kv.put("k", b"v" * (Limits().value_bytes + 1))
         with pytest.raises(fastkv.InvalidKey):
             kv.put("", "v")
         kv.put("k" * 4096, b"v" * (4 << 20))
@@ -257,7 +258,7 @@ def test_too_large_and_malformed_requests(single: Node) -> None:
         ("PUT", "/kv/a", b"", {"Content-Type": "application/json"}, (400, "EMPTY_BODY")),
         ("PUT", "/kv/a", b"{}", {"Content-Type": "application/json"}, (400, "VALUE_REQUIRED")),
         ("PUT", "/kv/" + "k" * 4097, b"v", {}, (413, "KEY_TOO_LARGE")),
-        ("PUT", "/kv/a", b"v" * ((4 << 20) + 1), {}, (413, "VALUE_TOO_LARGE")),
+        ("PUT", "/kv/a", b"v" * (Limits().value_bytes + 1), {}, (413, "VALUE_TOO_LARGE")),
         ("GET", "/nowhere", None, {}, (404, "NOT_FOUND")),
         ("GET", "/kv/a?consistency=maybe", None, {}, (400, "INVALID_PARAMETER")),
     ]:

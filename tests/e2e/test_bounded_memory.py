@@ -110,7 +110,7 @@ def test_appending_to_the_keys_of_a_lease_and_revoking_it(limited):
 
     async def append_to_all():
         async with fastkv.AsyncClient(limited.cluster.endpoints, timeout=120) as kv:
-            with pytest.raises(TransactionTooLarge, match="appended"):
+            with pytest.raises(TransactionTooLarge, match="request_memory_bytes"):
                 await append_in_one_transaction(kv)
             return await asyncio.gather(*(kv.append(key, b"x") for key in KEYS))
 

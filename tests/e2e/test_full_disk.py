@@ -271,3 +271,30 @@ def test_workers_that_start_late_drain_their_queue(tmp_path: Path, library: Libr
         assert problems(node)
         assert "OOM" not in application.output()
         assert "MISCONF" not in application.output()
+
+
+@pytest.mark.long
+def test_deleting_keys_on_every_page_of_a_full_disk(tmp_path: Path) -> None:
+    """The checkpoint of one such request would need a second copy of the store, for which there is no room."""
+    keys = (b"key/%07d" % number for number in itertools.count())
+
+    def fill() -> None:
+        with pytest.raises(redis.ResponseError, match="MISCONF"):  # noqa: PT012
+            while True:
+                connection.mset(dict.fromkeys(itertools.islice(keys, 2000), JOB[:300]))
+
+    with on_small_disks(tmp_path, [2 * DISK_BYTES]) as cluster, client(cluster.leader()) as connection:
+        stays_full(cluster, fill)
+        count = connection.dbsize()
+        scattered = [b"key/%07d" % number for number in range(0, count, 4)]
+        with pytest.raises(redis.ResponseError, match="too many keys for the disk"):
+            connection.delete(*scattered)
+        transaction = fastkv.Transaction()
+        for key in scattered:
+            transaction.delete(key)
+        with fastkv.connect(cluster.endpoints, timeout=60) as kv, pytest.raises(fastkv.TooLarge, match="for the disk"):
+            kv.commit(transaction)
+        for start in range(0, 20_000, 5000):
+            assert connection.delete(*scattered[start : start + 5000]) == 5000
+        assert connection.flushall()
+        resumes(cluster)

@@ -17,8 +17,9 @@ from tests.e2e.test_stalls import metric
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 
-KEYS = 25_000
-TOO_LONG = r"ran for more than|aborted|exceed|memory"
+TOO_LONG = "and the limit is"
+SETTINGS = FAST_ELECTIONS + "limits: {request_duration_ms: 1000, request_memory_bytes: 256MiB}"
+"""Lower than the defaults, which `test_long_requests.py` uses."""
 ENDLESS = "while true do end"
 WORST_SCRIPTS = {
     "loop": ENDLESS,
@@ -31,7 +32,7 @@ WORST_SCRIPTS = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=FAST_ELECTIONS) as started:
+    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=SETTINGS) as started:
         yield started
 
 
@@ -67,20 +68,6 @@ def test_the_worst_scripts_change_nothing(cluster: Cluster, name: str) -> None:
         assert not connection.exists("k")
 
 
-def test_the_most_keys(cluster: Cluster) -> None:
-    keys = [f"key:{number}" for number in range(KEYS)]
-    with same_term(cluster) as connection:
-        transaction = connection.pipeline()
-        for key in keys:
-            transaction.set(key, "v")
-        assert transaction.execute() == [True] * KEYS
-        assert connection.mget(keys) == [b"v"] * KEYS
-        connection.set("extra", "v")
-        with pytest.raises(redis.ResponseError, match=str(KEYS)):
-            connection.delete("extra", *keys)
-        assert connection.delete(*keys) == KEYS
-
-
 @pytest.mark.timeout(600)
 def test_commands_on_a_million_elements(cluster: Cluster) -> None:
     count = 1_000_000
@@ -91,7 +78,7 @@ def test_commands_on_a_million_elements(cluster: Cluster) -> None:
             try:
                 reply = connection.execute_command(*command.split())
             except redis.ResponseError as error:
-                assert "exceed" in str(error) or "split it" in str(error)  # noqa: PT017
+                assert TOO_LONG in str(error)  # noqa: PT017
                 assert not connection.exists("copy")
             else:
                 assert (reply if isinstance(reply, int) else len(reply)) == count
@@ -109,7 +96,7 @@ def test_the_largest_entry(cluster: Cluster) -> None:
                 connection.eval(script, 0, nbytes)
                 break
             except redis.ResponseError as error:
-                assert "split it" in str(error) or "aborted" in str(error)  # noqa: PT017
+                assert TOO_LONG in str(error)  # noqa: PT017
                 assert connection.dbsize() == 0
         assert connection.dbsize() == 24_000
 
@@ -133,7 +120,6 @@ def test_pipelines_of_the_longest_requests(cluster: Cluster, mode: str, command:
 @pytest.mark.parametrize("command", ["eval", "eval_ro"])
 @pytest.mark.parametrize("at", ["leader", "followers"])
 def test_others_progress_among_the_longest_requests(cluster: Cluster, command: str, at: str) -> None:
-    """Requests wait in arrival order, so many more of these clients would make the others time out."""
     stop, errors = threading.Event(), []
     nodes = [cluster.leader()] * 2 if at == "leader" else cluster.followers()
 

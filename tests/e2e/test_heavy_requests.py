@@ -1,4 +1,4 @@
-"""The heaviest permitted requests cause no election at the default election timeout. It needs a quiet machine."""
+"""Heavy requests cause no election at the default election timeout. It needs a quiet machine."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def many_clients(port: int, request: bytes, confirmation: bytes) -> Iterator[lis
         yield connections
 
 
-def test_the_largest_transaction(leader: Node) -> None:
+def test_a_large_transaction_over_http(leader: Node) -> None:
     body = json.dumps({"then": [{"put": {"key": f"k{number}", "value": "v"}} for number in range(MAX_STEPS)]}).encode()
     with same_term(leader):
         for _ in range(3):

@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+import redis
 
 import fastkv
 from fastkv.chaos.ports import free_ports
@@ -119,6 +120,56 @@ def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mi
         with client(first, timeout_s=900) as connection:
             assert connection.flushall()
         assert run("defrag", "--endpoints", cluster.endpoints).exit_code == 0
+        assert all(node.running for node in cluster)
+
+
+def largest_permitted(request, size: int) -> int:
+    """Shrink a request until it is not refused, and return its size."""
+    while True:
+        try:
+            request(size)
+        except (redis.ResponseError, fastkv.TooLarge) as error:
+            if "limit" not in str(error):
+                raise
+            size = size * 4 // 5
+        else:
+            return size
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("limit_mib", "min_keys"), [(256, 80_000), (512, 150_000)])
+def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int, min_keys: int) -> None:
+    def commit(count: int) -> None:
+        transaction = fastkv.Transaction()
+        for number in range(count):
+            transaction.put(b"native/%07d" % number, b"")
+        kv.commit(transaction)
+
+    def run_script(body: str):
+        return lambda count: connection.eval(f"local t = {{}} for i = 1, ARGV[1] do {body} end", 0, count)
+
+    def queue(count: int) -> None:
+        transaction = connection.pipeline()
+        for number in range(count):
+            transaction.set(b"queued/%07d" % number, b"")
+        transaction.execute()
+
+    with limited_cluster(tmp_path, 3, limit_mib * MIB) as (cluster, _, options):
+        node = cluster.followers()[0]
+        with client(node, timeout_s=300) as connection, fastkv.connect(node.endpoint, timeout=300) as kv:
+            for request in (commit, queue, run_script("redis.call('set', 'script/' .. i, '')")):
+                assert largest_permitted(request, 3 * min_keys) >= min_keys
+            assert largest_permitted(run_script("redis.call('set', 'large/' .. i, ('v'):rep(2^20))"), 60) >= 12
+            assert largest_permitted(run_script("t[i] = ('v'):rep(2^16) .. i"), 600) >= 100
+            assert largest_permitted(lambda nbytes: connection.set("value", bytes(nbytes)), 20 * MIB) > 6 * MIB
+            assert largest_permitted(lambda count: connection.mget(["value"] * count), 10) >= 2
+            count = connection.dbsize()
+        node.kill()
+        node.start(**options[node])
+        cluster.leader(within_s=300)
+        with client(node, timeout_s=300) as connection:
+            assert connection.dbsize() == count
+            assert connection.flushall()
         assert all(node.running for node in cluster)
 
 

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.e2e
 
 VALUE = b"v" * (4 << 20)
 KEYS = [f"large/{number:02}" for number in range(17)]
-"""Their values exceed both the history and the client's frame limit."""
+"""Their values exceed the history."""
 
 
 @contextmanager

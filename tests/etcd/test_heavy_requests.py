@@ -1,4 +1,4 @@
-"""The heaviest permitted etcd requests cause no election at the default timeouts. It needs a quiet machine."""
+"""Heavy etcd requests cause no election at the default timeouts. It needs a quiet machine."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from google.protobuf.json_format import MessageToJson
 
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.client.transaction import Transaction
-from fastkv.config.settings import Limits, RaftSettings, StorageSettings
+from fastkv.config.settings import RaftSettings, StorageSettings
 from fastkv.testing import TemporaryCluster
 from tests.etcd.client import TIMEOUT_S, EtcdClient
 from tests.etcd.watch_stream import WatchStream
@@ -20,8 +20,8 @@ from tests.etcd.watch_stream import WatchStream
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 
 MAX_OPERATIONS = 128
-MAX_KEYS = 25_000
-"""The limit of a DeleteRange, and of a range in a Txn."""
+RANGE_KEYS = 25_000
+TXN_BYTES = 16 << 20
 LISTED_KEYS = 100_000
 WATCHES = 10_000
 VALUE = b"v" * 100
@@ -84,9 +84,8 @@ def count_in_response(transport, url, name, field, **fields):
         return len(getattr(etcd.call(name, **fields), field))
 
 
-def test_the_txn_with_the_most_bytes(cluster, transport):
-    limits = Limits()
-    total_bytes = limits.client_frame_bytes if transport == "grpc" else limits.http_body_bytes * 3 // 4
+def test_a_txn_with_many_bytes(cluster, transport):
+    total_bytes = TXN_BYTES if transport == "grpc" else TXN_BYTES * 3 // 4
     value = b"v" * (total_bytes // MAX_OPERATIONS - 1024)
     puts = [{"request_put": {"key": b"big/%d" % n, "value": value, "prev_kv": True}} for n in range(MAX_OPERATIONS)]
     with same_term(cluster) as url:
@@ -95,20 +94,20 @@ def test_the_txn_with_the_most_bytes(cluster, transport):
 
 
 @pytest.mark.usefixtures("listed")
-def test_the_txn_with_the_most_keys(cluster, transport):
+def test_a_txn_with_many_keys(cluster, transport):
     steps = [{"request_put": {"key": b"written"}}] + [
-        {"request_range": {"key": b"list/%06d" % start, "range_end": b"list/%06d" % (start + MAX_KEYS)}}
-        for start in range(0, LISTED_KEYS, MAX_KEYS)
+        {"request_range": {"key": b"list/%06d" % start, "range_end": b"list/%06d" % (start + RANGE_KEYS)}}
+        for start in range(0, LISTED_KEYS, RANGE_KEYS)
     ]
     with same_term(cluster) as url:
         assert count_in_response(transport, url, "KV/Txn", "responses", success=steps) == len(steps)
 
 
-def test_the_largest_delete_with_previous_values(cluster, transport):
-    fill(cluster, "delete", MAX_KEYS)
+def test_a_large_delete_with_previous_values(cluster, transport):
+    fill(cluster, "delete", RANGE_KEYS)
     fields = {"key": b"delete/", "range_end": b"delete0", "prev_kv": True}
     with same_term(cluster) as url:
-        assert count_in_response(transport, url, "KV/DeleteRange", "prev_kvs", **fields) == MAX_KEYS
+        assert count_in_response(transport, url, "KV/DeleteRange", "prev_kvs", **fields) == RANGE_KEYS
 
 
 @pytest.mark.usefixtures("listed")

@@ -405,7 +405,10 @@ DECODERS: dict[str, Decoder] = {
         [client.encode_scan_page(9, 2, b"cursor", PAGE + PAGE.replace(b"blue", "\t€".encode()))],
     ),
     "events": Decoder(lambda data: list(watches.decode_events(data)), [EVENTS]),
-    "leases": Decoder(watches.decode_leases, [watches.encode_leases(9, [watches.Lease(1, 2, 3, 1)], [b"a"])]),
+    "leases": Decoder(watches.decode_leases, [
+        watches.encode_leases_header(9, 1, 1) + watches.encode_lease_list([watches.Lease(1, 2, 3, 1)])
+        + watches.encode_lease_keys([b"a"]),
+    ]),
     "outcome": Decoder(transactions.decode_outcome, [b"\1" + bytes(7) + bytes(16)]),
     "step results": Decoder(lambda data: list(transactions.decode_results(data)), [b"\1" + bytes(7) + bytes(16)]),
     "backup offer": Decoder(

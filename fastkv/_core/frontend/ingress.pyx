@@ -21,7 +21,7 @@ from fastkv._core.codes cimport (
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key
-from fastkv._core.limits cimport Limit, refusal
+from fastkv._core.limits cimport Limit, refusal, rewritten_bytes
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport KEEP_FLAGS, command_bytes, init_command, node_flags, write_command
 from fastkv._core.log.entry cimport BatchBuilder
@@ -127,6 +127,7 @@ cdef class Ingress:
         cdef uint8_t* entry
         cdef User user
         cdef Denial denial
+        cdef int64_t disk_bytes
         if status == Status.OK and needs.last_db >= self.databases:
             status = Status.INVALID_DATABASE
         if status == Status.OK and needs.version > self.newest_version:
@@ -137,6 +138,10 @@ cdef class Ingress:
             return self.reject(sink, request_id, operation.opcode, status)
         if needs.log and nbytes > entry_limit_bytes(self):
             return refuse_entry(self, sink, request_id, operation.opcode, nbytes)
+        disk_bytes = rewritten_bytes(needs.writes, self.table.store_bytes()) if needs.writes else 0
+        if 0 < self.table.disk_room_bytes < disk_bytes:
+            text = refusal(Limit.DISK_SPACE, disk_bytes, self.table.disk_room_bytes)
+            return self.reject_with(sink, request_id, operation.opcode, Status.TRANSACTION_TOO_LARGE, text)
         if sink.grants is not None and not sink.grants.allow(operation, &command, &denial):
             text = command_denied(sink.caller, operation, &command, &denial)
             return self.reject_with(sink, request_id, operation.opcode, Status.PERMISSION_DENIED, text)

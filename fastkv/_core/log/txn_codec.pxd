@@ -52,6 +52,7 @@ cdef struct Requirements:
     bint log                        # false for a read-only transaction
     bint space                      # it may add data
     bint lease                      # it grants or names a lease
+    uint32_t writes                 # of a transaction, in both branches; otherwise 0
     uint8_t version                 # the protocol version that introduced its newest feature
     uint8_t last_db                 # the highest database that it names
 

@@ -10,8 +10,8 @@ SCAN, TXN or an operation on keys. `database` is 0 for that of the enclosing tra
 A transaction that can never succeed is rejected here, before it reaches the log: one with too many steps, an invalid
 step, or two writes to one key that could both execute. Writes in opposite branches are mutually exclusive.
 
-With TXN_WIDE, the flags are followed by the high halves of the three counts, and a u16 0. Only the outermost transaction
-may have TXN_ETCD_RULES, with which deletes may overlap each other.
+With TXN_WIDE, the flags are followed by the high halves of the three counts, and a u16 0. Only the outermost
+transaction may have TXN_ETCD_RULES, with which deletes may overlap each other.
 """
 
 from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
@@ -82,7 +82,8 @@ cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil:
     cdef const uint8_t* at = NULL
     if read_span(cursor, 8, &at) < 0:
         return -1
-    out.compares, out.then, out.otherwise, out.flags = load_u16(at), load_u16(at + 2), load_u16(at + 4), load_u16(at + 6)
+    out.compares, out.then, out.otherwise = load_u16(at), load_u16(at + 2), load_u16(at + 4)
+    out.flags = load_u16(at + 6)
     if out.flags & TXN_WIDE:
         if read_span(cursor, 8, &at) < 0 or load_u64(at) & 0xFFFF_FF00_FF00_FF00ULL:      # no sum may overflow
             return -1
@@ -422,7 +423,7 @@ cdef int check_command(
 ) noexcept:
     cdef Write outermost
     cdef int status
-    needs.log, needs.time = True, bool(command.lease & TTL_FLAG)
+    needs.log, needs.time, needs.writes = True, bool(command.lease & TTL_FLAG), 0
     needs.version, needs.last_db = required_version(operation, command), command.db
     needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(command)
     if operation.argument == Argument.LEASE_REQUEST:
@@ -447,7 +448,7 @@ cdef int check_command(
     status = check_steps(command.value, command.value_len, &outermost)
     release_writes()
     needs.time, needs.lease, needs.space = STATE.needs_time, STATE.names_lease, STATE.adds_data
-    needs.version, needs.last_db = STATE.version, STATE.last_db
+    needs.version, needs.last_db, needs.writes = STATE.version, STATE.last_db, STATE.count
     needs.log = STATE.writes_any or STATE.compares_deletions        # the first such comparison starts deletion tracking
     return Status.INVALID_DATABASE if status == Status.OK and needs.last_db == PRIVATE_DB else status
 

@@ -14,9 +14,11 @@ from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u32, store_u64
-from fastkv._core.fiber cimport cpu_time
+from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
 from fastkv._core.internal_key cimport Key
-from fastkv._core.limits cimport KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory
+from fastkv._core.limits cimport (
+    KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory, rewritten_bytes,
+)
 from fastkv._core.record cimport record_type
 from fastkv._core.redis.events cimport EVENT_EXPIRED
 from fastkv._core.state.effects cimport (
@@ -120,7 +122,7 @@ cdef class Pages:
         return 0
 
     cdef double cpu_time(self) noexcept:
-        return cpu_time(None)
+        return fiber_cpu_time(None)
 
     cdef int check(self, Limit limit, int64_t measured) except -1:
         if measured > allowed(&self.limits, limit):
@@ -218,6 +220,9 @@ cdef class Workspace(Pages):
     cdef int check_size(self, Py_ssize_t reply_bytes) except -1:
         cdef int64_t nbytes = self.held_bytes - self.request_bytes + reply_bytes
         cdef int64_t keys = len(self.changes) - self.request_keys
+        cdef int64_t disk_bytes = rewritten_bytes(keys, self.table.store_bytes())
+        if 0 < self.table.disk_room_bytes < disk_bytes:
+            raise over_limit(Limit.DISK_SPACE, disk_bytes, self.table.disk_room_bytes)
         self.check(Limit.ENTRY_SIZE, nbytes)
         return self.check(
             Limit.REQUEST_MEMORY,
@@ -282,7 +287,7 @@ cdef class Workspace(Pages):
         return 0
 
     cdef double cpu_time(self) noexcept:
-        return cpu_time(None if self.table is None else self.table.fiber)
+        return fiber_cpu_time(None if self.table is None else self.table.fiber)
 
     cdef void charge(self) noexcept:
         self.table.work += (self.work - self.charged_work) * TABLE_WORK

@@ -69,6 +69,7 @@ cdef class Keyspace:
     cdef Fiber fiber                 # the one that is running, or None
     cdef bint may_restart            # the current read has no fiber, and raises TooLong instead of pausing
     cdef public bint is_applying     # an entry has paused, so lookups raise WouldBlock until it is complete
+    cdef public int64_t disk_room_bytes     # for the pages that one new request rewrites; 0 if unknown
     cdef readonly uint64_t pauses    # how often a fiber has paused
     # What the current entry has used (docs/adr/0068).
     cdef Limits limits

@@ -32,6 +32,7 @@ class Keyspace:
     fetch_queue: list[bytes | Span]
     defer: Callable[[bytes | Span | None, Callable[[], object], Callable[[int], object]], None]
     read_later: Callable[[Callable[[Keyspace], Any], Callable[[Any], object], Callable[[int], object]], None]
+    disk_room_bytes: int
     def set_limits(self, limits: RequestLimits, *, is_agreed: bool = True) -> None: ...
     def run(self, fiber: Fiber) -> bool: ...
     @property
