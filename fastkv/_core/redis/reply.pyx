@@ -30,7 +30,7 @@ cdef bytes one_line(bytes text):
 cdef class Reply(WriteBuffer):
     """The replies of consecutive requests."""
 
-    def __init__(self):
+    def __cinit__(self):
         self.protocol = 2
 
     cdef int check_limit(self, Py_ssize_t more_bytes) except -1:
