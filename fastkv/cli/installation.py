@@ -11,6 +11,7 @@ from fastkv.cli.output import Exit, fail
 
 SERVER_PACKAGES = {
     "argon2": "argon2-cffi",
+    "greenlet": "greenlet",
     "httptools": "httptools",
     "lmdb": "lmdb",
     "lupa": "lupa",

@@ -285,7 +285,7 @@ def wait_for_caches(api, item):
     )
 
 
-@pytest.mark.parametrize("stop", ["kill", "stop"], ids=["crash", "graceful"])
+@pytest.mark.parametrize("stop", ["kill", pytest.param("stop", marks=pytest.mark.long)], ids=["crash", "graceful"])
 def test_the_loss_of_the_leader_causes_no_relist(store, kubernetes, api, stop):
     def relists():
         # Other resources are also listed by the API server's periodic repairs.
@@ -314,6 +314,7 @@ def test_the_loss_of_the_leader_causes_no_relist(store, kubernetes, api, stop):
     assert kubernetes.processes["controller-manager"].poll() is None        # it exits if it loses its lease
 
 
+@pytest.mark.long
 def test_a_standby_controller_manager_takes_over(kubernetes, api):
     wait_for(lambda: status_of(api.get, LEADER_LEASE) == 200, "the first election")
     first = api.get(LEADER_LEASE)["spec"]

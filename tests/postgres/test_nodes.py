@@ -105,6 +105,7 @@ def refusal_of(node: Node) -> str:
     return node.log_text().splitlines()[-1]
 
 
+@pytest.mark.long
 def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
@@ -127,6 +128,7 @@ def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, t
         until_shown(server, [node], {"saved": "1"})
 
 
+@pytest.mark.long
 def test_a_node_restores_its_store_from_the_tables(server: Server, tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1, extra=storage(server, segment_bytes=65536, checkpoint_wal_bytes=1 << 20))
     node = cluster.nodes["node-1"]
@@ -201,6 +203,7 @@ def test_a_node_switches_engines_and_back(server: Server, tmp_path: Path) -> Non
         assert moved.get("key-0", "?consistency=stale")[0] == 200
 
 
+@pytest.mark.long
 def test_a_node_catches_up_from_one_with_the_other_engine(server: Server, tmp_path: Path) -> None:
     """By a snapshot, as the others keep little log; then its tables lack everything, and are written anew."""
     extra = "raft: {snapshot_log_bytes: 65536}\n"
@@ -301,6 +304,7 @@ def test_writes_are_refused_before_memory_runs_out(server: Server, tmp_path: Pat
         assert len(list(kv.scan("key-", keys_only=True))) >= done
 
 
+@pytest.mark.long
 def test_a_local_cluster_takes_a_connection_string(server: Server, tmp_path: Path) -> None:
     base = free_range(6)
     ports = ["--base-raft-port", str(base), "--base-http-port", str(base + 3)]

@@ -18,6 +18,9 @@ from tests.redis.queues.libraries import LIBRARIES, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("npm")]
 
+QUICK = ("celery", "rq", "bullmq")
+"""The integration tier tests these libraries, and the long tier all."""
+LONG = [pytest.mark.long, pytest.mark.timeout(900)]
 JOBS_PER_KILL = 60
 KILL_AFTER_JOBS = (5, 35, 0)
 """The leader dies while the producer enqueues, while it waits for results, and while the workers are idle."""
@@ -62,8 +65,13 @@ def run_jobs_and_kill(application: Application, jobs: list[str], leader: Node, a
     application.wait_for("returned", jobs)
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(12, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
-@pytest.mark.parametrize("library", LIBRARIES, ids=lambda library: library.name)
+@pytest.mark.parametrize(
+    ("library", "kills"),
+    [
+        *(pytest.param(each, 3, id=f"{each.name}-3") for each in LIBRARIES if each.name in QUICK),
+        *(pytest.param(each, 12, id=f"{each.name}-12", marks=LONG) for each in LIBRARIES),
+    ],
+)
 def test_every_job_runs_exactly_once(cluster: Cluster, tmp_path: Path, library: Library, kills: int) -> None:
     survivor = cluster.followers()[0]
     with (
