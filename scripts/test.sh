@@ -203,7 +203,8 @@ background_steps() {
     step "tests on interpreted sources" interpreted_tests tests
     step "client tests without extension modules" pure_client_tests
     if selected integration && ! selected long; then # which runs them with the other tests
-        step "crash points" run_pytest --tier=long -p no:cacheprovider tests/faults/test_crash_points.py
+        step "crash points" run_pytest --tier=long -p no:cacheprovider \
+            tests/faults/test_crash_points.py::test_a_single_node_keeps_acknowledged_writes_at_every_crash_point
     fi
     if selected long; then
         step "debug build" build_for_debugging

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import redis
-from django.conf import settings
+from django.conf import UserSettingsHolder, global_settings, settings
 from django_redis.cache import RedisCache
 
 from tests.e2e.cluster import running_cluster
@@ -53,9 +53,8 @@ def test_bullmq_trims_a_long_history_of_finished_jobs(port, client):
     assert client.dbsize() < 1100
 
 
-def test_django_redis_deletes_a_pattern(port, client):
-    if not settings.configured:
-        settings.configure()
+def test_django_redis_deletes_a_pattern(port, client, monkeypatch):
+    monkeypatch.setitem(vars(settings), "_wrapped", UserSettingsHolder(global_settings))      # only for this test
     cache = RedisCache(f"redis://127.0.0.1:{port}", {})
     client.mset({f":1:page:{number}": number for number in range(COUNT)})
     cache.set("kept", "value")
