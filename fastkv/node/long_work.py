@@ -1,7 +1,7 @@
 """Keeps a long request from costing the others more than latency (docs/adr/0074).
 
 A request is long while the leader executes it, while its large entry is replicated, and while a node applies it.
-Meanwhile, the clock that times out requests stands still, and leases get a grace period. The leader tells its followers
+Meanwhile, the clock that times out requests is paused, and leases get a grace period. The leader tells its followers
 in its status.
 """
 

@@ -92,7 +92,7 @@ class Service(Protocol):
         """The limits on one request: the cluster's, or this node's until it has agreed on any."""
 
     def request_time(self) -> float:
-        """Return the seconds on the clock for timeouts, which stands still while a long request delays the others."""
+        """Return the seconds on the clock for timeouts, which is paused while a long request delays the others."""
 
     @property
     def applied_index(self) -> int:

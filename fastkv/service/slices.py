@@ -1,6 +1,6 @@
 """Splits the long work of the APIs over event-loop iterations, so that other requests are not blocked.
 
-All such work shares one slice of time in each iteration. Each task does at least one step, and goes on until `is_over`.
+All such work shares one slice of time in each iteration. Each task does one step, and more until `is_over`.
 The slice shrinks by the time that the rest of the iteration takes, including the node's fibers (docs/adr/0074).
 """
 

@@ -334,7 +334,7 @@ class Session:
 
         def check() -> None:
             nonlocal timer
-            if (left_s := deadline - self.service.request_time()) > 0:      # the clock has stood still
+            if (left_s := deadline - self.service.request_time()) > 0:      # the clock was paused
                 timer = loop.call_later(left_s, check)
             else:
                 timeout.reschedule(loop.time())
