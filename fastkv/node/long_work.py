@@ -1,8 +1,8 @@
 """Keeps a long request from costing the others more than latency (docs/adr/0074).
 
-A request is long while the leader executes it, while its large entry is replicated, and while a node applies it.
-Meanwhile, the clock that times out requests is paused, and leases get a grace period. The leader tells its followers
-in its status.
+A request is long while the leader executes it, while its large entry is replicated, while a node applies it, and while
+other writes then wait for its checkpoint. Meanwhile, the clock that times out requests is paused, and leases get a
+grace period. The nodes tell each other in their statuses.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from typing import Final
 
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.cluster_time import MAX_GRACE_MS, ClusterTime
 from fastkv.node.gossip import Gossip
+from fastkv.node.interfaces import PeerStatus
 from fastkv.raft import Raft
 from fastkv.raft_log_types import Segment
 
@@ -24,7 +25,7 @@ PATIENCE_MS: Final = 2000
 """Work that makes no progress for this long is stuck, as on a hung disk, so requests time out as usual."""
 LARGE_ENTRY_BYTES: Final = 16 << 20
 SLOWEST_BYTES_PER_MS: Final = 10_000
-"""The replication of a large entry counts as progress for as long as it takes at this rate."""
+"""The replication of a large entry, and its checkpoint, count as progress for as long as they take at this rate."""
 
 
 class LongWork:
@@ -42,6 +43,7 @@ class LongWork:
         self._raft, self._machine, self._ingress = raft, machine, ingress
         self._gossip, self._time, self._clock = gossip, time, clock
         self._is_working = False
+        self._working_peers: set[str] = set()
         self._ticked_ns = self._began_ns = self._stuck_at_ns = self._pauses = self._large_index = 0
         self.is_own = False
         """Whether this node is making progress with a long request."""
@@ -55,7 +57,11 @@ class LongWork:
         for segment in segments:
             if segment.nbytes > LARGE_ENTRY_BYTES:
                 self._large_index = segment.last_index
-                self._stuck_at_ns = self._clock() + (PATIENCE_MS + segment.nbytes // SLOWEST_BYTES_PER_MS) * _MS
+                self._expect_progress(segment.nbytes)
+
+    def _expect_progress(self, nbytes: int) -> None:
+        patience_ms = PATIENCE_MS + nbytes // SLOWEST_BYTES_PER_MS
+        self._stuck_at_ns = max(self._stuck_at_ns, self._clock() + patience_ms * _MS)
 
     def check_stall(self, counted_ms: float = 0) -> None:
         """Give leases grace if this node has not ticked in time, because keep-alives may be waiting in its sockets.
@@ -79,7 +85,9 @@ class LongWork:
         if not self._is_working:
             self._began_ns = now_ns
         if machine.table.pauses != self._pauses:
-            self._pauses, self._stuck_at_ns = machine.table.pauses, max(self._stuck_at_ns, now_ns + PATIENCE_MS * _MS)
+            self._pauses = machine.table.pauses
+            self._expect_progress(machine.unstored_bytes if machine.is_behind else 0)
+        is_working = is_working or (machine.is_behind and now_ns < self._stuck_at_ns)
         lasted_ms, self._is_working = (now_ns - self._began_ns) // _MS, is_working
         is_long = lasted_ms >= LONG_MS and now_ns < self._stuck_at_ns
         if is_long:
@@ -89,11 +97,21 @@ class LongWork:
             self._gossip.broadcast_soon()
         self._ingress.separates_keep_alives = self.delays_requests or machine.is_pinned
 
-    def follow_leader(self, now: int) -> None:
-        """Update `delays_requests`. Call it on each tick, and when the leader's status changes."""
+    def handle_status(self, node_id: str, status: PeerStatus, now: int) -> None:
+        """Record whether a peer has long work."""
+        if status.has_long_work:
+            self._working_peers.add(node_id)
+        else:
+            self._working_peers.discard(node_id)
+        self.follow_peers(now)
+
+    def follow_peers(self, now: int) -> None:
+        """Update `delays_requests`, and give leases grace while a peer's clients wait. Call it on each tick."""
         self.update()
-        leader = self._gossip.status_of(self._raft.leader, now)
-        self.delays_requests = self.is_own or (leader is not None and leader.has_long_work)
+        if self._working_peers:
+            self._working_peers = {peer for peer in self._working_peers if self._gossip.status_of(peer, now)}
+            self._time.extend_grace(MAX_GRACE_MS)
+        self.delays_requests = self.is_own or self._raft.leader in self._working_peers
         self._ingress.separates_keep_alives = self.delays_requests or self._machine.is_pinned
         now_ns = self._clock() if self.delays_requests or len(self._machine.long_reads) else 0
         self.delayed_ns += now_ns - self._delayed_at_ns if now_ns and self._delayed_at_ns else 0

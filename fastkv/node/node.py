@@ -208,7 +208,7 @@ class Node:
         """Advance the logical clock by `passed` ticks. Maintenance runs less often when idle or under load."""
         self.now += passed
         self._long_work.check_stall(passed * self.parameters.tick_ms)
-        self._long_work.follow_leader(self.now)
+        self._long_work.follow_peers(self.now)
         if not self._long_work.delays_requests:
             self._request_now += passed
         raft = self.raft
@@ -308,7 +308,7 @@ class Node:
             status = self._gossip.handle_status(node_id, body, self.now)
             if status.time is not None:
                 self.time.handle_status(node_id, status.time, status.clocks)
-            self._long_work.follow_leader(self.now)
+            self._long_work.handle_status(node_id, status, self.now)
             if status.disk_state or self._writes.refuses_growth or self._writes.is_paused:
                 self._admission.update(self.now)
         elif opcode == Opcode.RECENT_READS:

@@ -84,6 +84,7 @@ class Bench:
         open_limit_bytes: int = 8192,
         member_update_ticks: int = 1,
         memtable_bytes: int = 1 << 20,
+        max_checkpoint_bytes: int = 1 << 62,
         prompt_watches: bool = False,
         loaded_ticks: int = 1,
         slice_work: int = SLICE_WORK,
@@ -97,6 +98,7 @@ class Bench:
         self.machine = StateMachine(
             self.store,
             memtable_bytes=memtable_bytes,
+            max_checkpoint_bytes=max_checkpoint_bytes,
             checkpoint_log_bytes=1 << 20,
             checkpoint_age_ticks=50,
             retry_ticks=10,

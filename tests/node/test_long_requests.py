@@ -31,18 +31,21 @@ class Cluster(Bench):
         self.step(20)
         assert self.node.versions.cluster == LIMITS_MIN_VERSION
 
-    def step(self, count=1):
-        """Let ticks pass, with one pump for each."""
+    def step(self, count=1, *, stores=True, long_work=False):
+        """Let ticks pass, with one pump for each. `stores` completes checkpoints; the followers report `long_work`."""
         raft = self.node.raft
         for _ in range(count):
             self.clock_ns += 5_000_000
             self.node.tick()
             for peer, limits in self.limits.items():
-                self.node.peer_frame(peer, Opcode.PEER_STATUS, 0, 0, status_of(limits=list(limits)))
+                status = status_of(limits=list(limits), long_work=long_work)
+                self.node.peer_frame(peer, Opcode.PEER_STATUS, 0, 0, status)
                 raft.step(Message(APPEND_REPLY, peer, "node-1", 1, index=raft.log.last_index))
                 raft.step(Message(HEARTBEAT_REPLY, peer, "node-1", 1))
             while self.store.jobs:
                 self.store.step()
+            if stores and self.store.pending:
+                self.store.complete()
             self.sync()
 
     def finish(self, answers):
@@ -156,6 +159,29 @@ def test_a_lease_outlives_a_long_request_and_then_expires(kind):
     assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
     cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10)
     assert cluster.finish(cluster.get(b"lock"))[0] == Status.KEY_NOT_FOUND
+
+
+def test_a_lease_outlives_the_checkpoint_that_a_long_request_needs():
+    cluster = Cluster(max_checkpoint_bytes=200_000)
+    cluster.fill(4000)
+    cluster.step(20)
+    cluster.hold_lock()
+    cluster.start_long_deletion()
+    while cluster.machine.is_applying:
+        cluster.step(stores=False)
+    cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10, stores=False)
+    assert cluster.machine.is_behind
+    cluster.step(10)
+    assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
+
+
+def test_a_lease_outlives_a_follower_s_long_work_but_not_for_ever():
+    cluster = Cluster(THREE)
+    cluster.hold_lock()
+    cluster.step((TTL_MS + cluster_time.MAX_GRACE_MS) // 5 + 10, long_work=True)
+    assert cluster.machine.table.leases.count == 1
+    cluster.step(cluster_time.MAX_GRACE_PERIOD_MS // 5, long_work=True)
+    assert cluster.machine.table.leases.count == 0
 
 
 @pytest.mark.parametrize("first", ["pump", "tick"])
