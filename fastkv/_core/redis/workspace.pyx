@@ -43,13 +43,14 @@ MAX_SLOWDOWN = 4
 cdef uint64_t last_epoch = 0
 
 cdef enum:
-    TABLE_WORK = WORK_PER_MS // 10_000      # one unit of work in the table's units
     SMALL_REQUEST_BYTES = 4096      # no limit is lower
     CHECK_INTERVAL = 4096           # work between two readings of the clock
     BYTES_PER_WORK = 512
     MIN_PATCHED_BYTES = 64
     OVERHEAD_BYTES = 32             # counted for each change, event and message
 
+# One unit of work in the table's units. Not in the enum, because the debug build divides with a function.
+cdef Py_ssize_t TABLE_WORK = WORK_PER_MS // 10_000
 cdef bytes LAST_ID_KEY = b"\xff\xffn"
 UNCHANGED = object()
 
