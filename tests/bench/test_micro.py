@@ -48,6 +48,12 @@ NOT_MEASURED = {
     "unbatched_reads": "delegates to the state machine, covered by bench_history and bench_apply",
     "write_batches": "splits a checkpoint into batches, covered by bench.cluster.scaling",
     "stall_timer": "acts only while the event loop is stalled",
+    "limits": "counts inside every request, covered by bench_apply and bench_executor",
+    "quotas": "a comparison in every write, covered by bench_apply",
+    "usage": "an addition in every write, covered by bench_apply",
+    "recency": "acts only for a database with an LRU policy, covered by bench.soak",
+    "range_walk": "no Python entry point, covered by bench.cluster.large_requests",
+    **dict.fromkeys(("fiber", "frozen"), "does its work only in long requests; see bench.cluster.large_requests"),
     **dict.fromkeys(
         ("call", "connection", "events", "kv", "kv_requests", "kv_responses", "nghttp2", "range_encoder", "range_view"),
         "part of the etcd API, covered by bench.etcd_api",

@@ -152,7 +152,7 @@ def test_watchers_get_the_whole_revision(tmp_path):
             closing(client.pubsub()) as subscriber,
             fastkv.connect(node.endpoint, timeout=300) as kv,
             EtcdClient(f"http://127.0.0.1:{port}") as etcd,
-            WatchStream(etcd) as stream,
+            WatchStream(etcd, timeout_s=600) as stream,     # it is read after the other two
         ):
             client.mset(dict.fromkeys(KEYS, "v"))
             subscriber.subscribe("__keyevent@0__:del")

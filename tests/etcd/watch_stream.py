@@ -11,9 +11,9 @@ from tests.etcd.client import TIMEOUT_S
 class WatchStream:
     """grpcio reads a response only when it is asked for one, so a stream that is not read is a slow client."""
 
-    def __init__(self, client, metadata=()):
+    def __init__(self, client, metadata=(), timeout_s=TIMEOUT_S):
         self._requests = queue.SimpleQueue()
-        self._call = client.stub("Watch/Watch")(iter(self._requests.get, None), timeout=TIMEOUT_S, metadata=metadata)
+        self._call = client.stub("Watch/Watch")(iter(self._requests.get, None), timeout=timeout_s, metadata=metadata)
 
     def __enter__(self):
         return self

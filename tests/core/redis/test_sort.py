@@ -76,5 +76,5 @@ def test_the_memory_for_weights_is_bounded():
     local("set", "weight", b"w" * (1 << 20))
     assert local("rpush", "list", *["weight"] * 1000) == b":1000\r\n"
     reply = local("sort list by * alpha store out")
-    assert reply.startswith((b"-ERR the command needs more than 256 MiB", b"-ERR the request ran for more than"))
+    assert reply.startswith(b"-ERR request too large: its intermediate results need")
     assert local("exists out") == b":0\r\n"
