@@ -232,6 +232,8 @@ class ClusterTime:
             self._grants_index = self._raft.log.last_index
         if self._machine.table.leases.earliest_ms is not None or self._machine.applied_index < self._grants_index:
             return
+        if self._machine.is_pinned:     # the paused commands set their deadlines from the time at which they began
+            return
         allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
         wall_ms = self._median_ms(now, wall_clocks=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
         lag_ms = 0 if wall_ms is None else wall_ms - self.now_ms

@@ -442,6 +442,16 @@ def test_the_time_does_not_catch_up_while_a_ttl_waits_to_be_applied() -> None:
     assert lag_ms(leader) >= 3_000
 
 
+def test_the_time_does_not_catch_up_while_a_request_that_may_set_a_ttl_has_paused() -> None:
+    group, leader = lagging_group(3_000)
+    leader.machine.is_pinned = True
+    run_for(group, leader, 1_000)
+    assert lag_ms(leader) >= 3_000
+    leader.machine.is_pinned = False
+    run_for(group, leader, 4_000)
+    assert lag_ms(leader) <= TOLERATED_LAG_MS
+
+
 @pytest.mark.parametrize(("wrong", "most_ms"), [(1, ROUNDED_MS), (3, 1_000 + CATCH_UP_LIMIT_MS)])
 def test_wall_clocks_that_are_ahead_for_a_second_move_the_time_little(wrong: int, most_ms: int) -> None:
     group = Group(drift=0.001)
