@@ -39,7 +39,8 @@ SECONDS = 5
 ROUNDED_S = 0.1
 RUN_LIMIT_S = 420
 
-pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(RUN_LIMIT_S + 20)]
+# With an election timeout of 100 ms, nodes that share a disk with heavy tests may never keep a leader.
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.e2e, pytest.mark.timeout(RUN_LIMIT_S + 20)]
 
 
 def chaos(mode: str, directory: Path, *options: str) -> dict[str, Any]:

@@ -92,6 +92,7 @@ def use_other_apis(node: Node, port: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.needs("etcdctl")
 @pytest.mark.parametrize(("nodes", "limit_mib"), [(3, 256), (1, 512)])
 def test_a_node_stores_ten_times_its_memory(tmp_path: Path, nodes: int, limit_mib: int) -> None:
@@ -162,7 +163,7 @@ def test_the_largest_requests_fit_into_the_memory(tmp_path: Path, limit_mib: int
             assert largest_permitted(run_script("redis.call('set', 'large/' .. i, ('v'):rep(2^20))"), 60) >= 12
             assert largest_permitted(run_script("t[i] = ('v'):rep(2^16) .. i"), 600) >= 100
             assert largest_permitted(lambda nbytes: connection.set("value", bytes(nbytes)), 20 * MIB) > 6 * MIB
-            assert largest_permitted(lambda count: connection.mget(["value"] * count), 10) >= 2
+            assert largest_permitted(lambda count: connection.mget(["large/1"] * count), 60) >= 12
             count = connection.dbsize()
         node.kill()
         node.start(**options[node])
