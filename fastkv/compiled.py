@@ -15,7 +15,7 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 _BY_DIRECTORY = {
     "": "raft_log_types",
     "api/http": "body_parser kv params parser protocol records request responses routes",
-    "kv": "state_machine",
+    "kv": "long_reads state_machine",
     "node": "admission applier auth_guard batching cluster_time command_leader command_path disk_budget "
     "eligibility gossip hash_check idle interfaces long_work node pending_writes persistence raft_io reads "
     "recent_reads snapshot_install staleness watches write_path",

@@ -30,6 +30,8 @@ NEXT_SEGMENT: Final = 1 << 62
 """More than fits any segment, so that `has_space` reports on the next one."""
 PEAK_INTERVALS: Final = 60
 """The allocation stays at its peak for this many status intervals."""
+AMPLE_BYTES: Final = 4096 * MIB
+"""With this much free beside the reserve, the disk is measured less often, because that takes the GIL many times."""
 UNLIMITED: Final = DiskUsage(1 << 60, 1 << 60, 0, 0, 0)
 
 
@@ -130,6 +132,8 @@ class DiskBudget:
     def measure(self, now: int) -> None:
         """Request a measurement if the last one is old."""
         if now >= self._measure_at and self._disk is not None:
-            self._measured_at, self._measure_at = now, now + max(1, self._interval_ticks // 4)
+            is_ample = self._disk.usage.free_bytes > self.reserve_bytes + AMPLE_BYTES
+            wait_ticks = 2 * self._interval_ticks if is_ample else max(1, self._interval_ticks // 4)
+            self._measured_at, self._measure_at = now, now + wait_ticks
             log_bytes = 0 if self.state >= DiskState.DISK_FULL else min(self.limit_bytes, self._allocated_bytes) // 2
             self._disk.reserve(self._allocated_bytes, self.reserve_bytes // 2 + log_bytes)

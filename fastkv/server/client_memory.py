@@ -19,6 +19,8 @@ from fastkv.server import malloc_tuning
 log = logging.getLogger(__name__)
 
 CHECK_S = 0.01
+FASTEST_BYTES_PER_S = 16 << 30
+"""Buffers cannot grow faster, so a node that is far from its budget checks less often."""
 SWEEP_SHARE = 20
 """Sweeps take at most this fraction of the time."""
 
@@ -53,10 +55,12 @@ class ClientMemory:
         if began < self._next_check:
             return
         _, resident, shared, *_ = map(int, os.pread(self._statm, 256, 0).split())
-        if (resident - shared) * mmap.PAGESIZE > self._budget.pressure_bytes:       # the kernel can drop shared pages
+        left_bytes = self._budget.pressure_bytes - (resident - shared) * mmap.PAGESIZE     # shared pages can be dropped
+        if left_bytes < 0:
             self._sweep()
             malloc_tuning.release_freed_memory()
-        self._next_check = began + max(CHECK_S, SWEEP_SHARE * (time.monotonic() - began))
+        took_s = time.monotonic() - began
+        self._next_check = began + max(CHECK_S, left_bytes / FASTEST_BYTES_PER_S, SWEEP_SHARE * took_s)
 
     def _sweep(self) -> None:
         held = [(nbytes, each) for each in self._connections() if (nbytes := each.buffered_bytes)]

@@ -77,6 +77,7 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
             return False
         if effect.kind < EFFECT_EVENT:
             some[count], hashes[count] = effect.key, hash_key(effect.key.at, effect.key.nbytes)
+            keys.usage.prefetch_key(effect.key.at, effect.key.nbytes)
             count += 1
         if count == PREFETCH_BATCH or not cursor_left(&cursor):
             keys.prefetch_keys(hashes, count)

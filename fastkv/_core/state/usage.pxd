@@ -38,6 +38,8 @@ cdef class Usage:
     # The same for an internal key.
     cdef int add(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes, int sign,
                  ) except -1
+    # Start to load what `add` needs for an internal key into the CPU's cache.
+    cdef void prefetch_key(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Return the size of a collection's pages; 0 for the ID 0.
     cdef int64_t page_bytes(self, uint64_t collection) noexcept nogil
 

@@ -16,7 +16,8 @@ from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key, db_of, to_user
 from fastkv._core.record cimport record_type
 from fastkv._core.state.leases cimport TTL_FLAG
-from fastkv._core.state.pages cimport PAGE_KEY_BYTES, collection_id, load_big_endian
+from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian
+from fastkv._core.state.prefetch cimport prefetch
 
 cdef enum:
     GARBAGE = <int>PRIVATE_DB * <int>LIFETIMES
@@ -84,6 +85,13 @@ cdef class Usage:
         if not self.count_record(db_of(key, key_len), user_key.at, user_key.nbytes, record, nbytes, sign):
             raise MemoryError("out of memory allocating the sizes of collections")
         return 0
+
+    cdef void prefetch_key(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        cdef PagedCollection* home
+        if key_len == PAGE_KEY_BYTES and is_private(key, key_len):
+            home = self.cells + home_of(load_big_endian(key + PRIVATE_PREFIX_BYTES), self.mask)
+            prefetch(home)
+            prefetch(home + 1)      # a cell may span two cache lines
 
     cdef int64_t page_bytes(self, uint64_t collection) noexcept nogil:
         return self.cell_for(collection).nbytes if collection else 0
