@@ -105,6 +105,8 @@ class ClusterTime:
         """No entry after this index sets a deadline. None if not determined since the last time entry."""
         self._caught_up_ns = self._unique_us = 0
         self._grace_from_ms = self._grace_until_ms = self._worked_at_ms = 0
+        self.before_expiry: Callable[[], None] = lambda: None
+        """Called before each time entry. It may still `extend_grace`."""
 
     @property
     def now_ms(self) -> int:
@@ -279,6 +281,7 @@ class ClusterTime:
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
+        self.before_expiry()
         is_pinned = self._machine.is_pinned
         if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
             limits = struct.pack("<II", 0, 1)

@@ -126,6 +126,11 @@ class CommandPath:
         batches = [*self._unsent, *self._active.values()]
         return sum(len(each.batch) - each.answered for each in batches if not each.is_blocked)
 
+    @property
+    def largest_sent_bytes(self) -> int:
+        """The size of the largest batch that the leader has not answered."""
+        return max([len(each.data) for each in self._active.values()]) if self._active else 0
+
     def ticks_until_timer(self) -> int:
         """Return the number of ticks until a blocked command needs attention."""
         return self._timers[0][0] - self._now if self._timers else _NEVER

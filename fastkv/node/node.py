@@ -234,6 +234,7 @@ class Node:
         self._applier.update_pause()
         self.time.tick(self.now)
         self.watches.tick(passed, has_leader=bool(self.leadership.leader))
+        self._long_work.follow_forwards(max(self._writes.largest_sent_bytes, self.commands.largest_sent_bytes))
         self._writes.expire(self._request_now)
         self._reads.expire(self._request_now)
         has_commands = self.commands.tick(self._request_now, self.now)
@@ -401,7 +402,6 @@ class Node:
         self.idle.pumps += 1
         raft = self.raft
         self._staleness.read_clock()
-        self._long_work.check_stall()
         self._persistence.release()
         self._admission.check_alarm(self.now)
         if not self.batcher.should_delay(self.now):

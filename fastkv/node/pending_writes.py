@@ -159,6 +159,11 @@ class ForwardTable:
         """The number of forwarded commands without a result."""
         return sum(forwarded.batch.count - forwarded.answered for forwarded in self._sent.values())
 
+    @property
+    def largest_bytes(self) -> int:
+        """The size of the largest batch."""
+        return max([forwarded.batch.nbytes for forwarded in self._sent.values()]) if self._sent else 0
+
     def next_id(self) -> int:
         self._last_id += 1
         return self._last_id

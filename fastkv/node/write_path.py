@@ -81,6 +81,11 @@ class WritePath:
         return self._proposals.entries(self._raft.applied_index) + self._forwards.entries + waiting
 
     @property
+    def largest_sent_bytes(self) -> int:
+        """The size of the largest forwarded batch that the leader has not answered."""
+        return self._forwards.largest_bytes
+
+    @property
     def is_behind(self) -> bool:
         """Whether writes wait for a store or a disk."""
         state = self._raft.leader_state

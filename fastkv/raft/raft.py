@@ -253,6 +253,13 @@ class Raft:
             leader.is_active(self, state, peer) and not leader.caught_up(state, peer) for peer in state.progress
         )
 
+    def is_replicating(self, index: int) -> bool:
+        """Return whether this node leads, and an active member has yet to acknowledge the entry at `index`."""
+        state = self.leader_state
+        return state is not None and any(
+            progress.match < index and leader.is_active(self, state, peer) for peer, progress in state.progress.items()
+        )
+
     @property
     def progress(self) -> Mapping[str, Progress]:
         """The replication state of each peer; empty unless this node is the leader."""

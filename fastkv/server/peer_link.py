@@ -4,9 +4,9 @@ A link is one-way: each node sends on the link that it dialled. So two nodes tha
 tie-break, and a link's state has one owner. A link may lose all buffered frames when it breaks, which Raft tolerates.
 The peers and their addresses change with the membership.
 
-A link has two connections. The second carries Raft's urgent messages (`raft.messages.URGENT`), so that a heartbeat
-never queues behind megabytes of entries in any buffer of either machine. The link is up once the first connection is
-up, and down once either breaks. A peer whose release does not support the second connection rejects it, and receives
+A link has two connections. The second carries Raft's urgent messages (`raft.messages.URGENT`) and the statuses, so that
+they never queue behind megabytes of entries in any buffer of either machine. The link is up once the first connection
+is up, and down once either breaks. A peer whose release does not support the second connection rejects it, and receives
 everything on the first. `busy_signal` adds a third connection, on which the link does not depend.
 
 A link starts with the newest protocol version that this node supports, and the peer selects the newest common version.
@@ -62,13 +62,15 @@ PING_OVERDUE_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
 _OPCODE_AT: Final = 4
 _RAFT: Final = int(Opcode.RAFT)
+_PEER_STATUS: Final = int(Opcode.PEER_STATUS)
 _KIND_AT: Final = len(_PING)
 """The offset of the message kind in a RAFT frame: the first byte after the header."""
 
 
 def is_urgent(frame: bytes) -> bool:
     """Return whether a frame may overtake other frames and must not queue behind them."""
-    return frame[_OPCODE_AT] == _RAFT and frame[_KIND_AT] in URGENT
+    opcode = frame[_OPCODE_AT]
+    return frame[_KIND_AT] in URGENT if opcode == _RAFT else opcode == _PEER_STATUS
 
 
 class PeerLink(asyncio.Protocol):

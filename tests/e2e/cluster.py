@@ -52,6 +52,7 @@ class Node:
         self.data_path = directory / "data" / node_id
         self.config = config
         self._directory = directory
+        self._has_proxy = False
         self.process: subprocess.Popen[bytes] | None = None
         self.tls: ssl.SSLContext | None = None
         """The TLS context for HTTP requests."""
@@ -64,7 +65,13 @@ class Node:
 
     def ports(self) -> dict[str, str]:
         """Return the environment variables that set the node's ports."""
-        return {"KV_HTTP_PORT": str(self.http_port), "KV_RAFT_PORT": str(self.raft_port)}
+        return {} if self._has_proxy else {"KV_HTTP_PORT": str(self.http_port), "KV_RAFT_PORT": str(self.raft_port)}
+
+    def listen_behind_proxy(self, port: int) -> None:
+        """Listen on `port` from the next start, and keep advertising the current port to the peers."""
+        text, self.config = self.config.read_text(), self._directory / f"{self.node_id}.yaml"
+        self.config.write_text(f"{text}server: {{raft_port: {port}}}\n")
+        self._has_proxy, self.raft_port = True, port
 
     def start(self, *, wrap: tuple[str, ...] = (), environment: Mapping[str, str] | None = None) -> None:
         """Start the process; `wrap` is a command to run it under."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 import redis
@@ -16,6 +16,7 @@ from fastkv.chaos.ports import free_ports
 from tests.e2e.backup_helpers import new_cluster, restore, save
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, running_cluster
 from tests.e2e.scrape import Scrape
+from tests.e2e.slow_link import slow_link
 from tests.etcd.client import EtcdClient
 from tests.etcd.watch_stream import WatchStream
 from tests.postgres.server import PASSWORD
@@ -28,13 +29,17 @@ LEASE_S = 2
 SPIN = "local n = 0 while true do n = n + 1 end"
 
 
+def start_with_etcd_ports(cluster):
+    for node, port in zip(cluster, free_ports(3), strict=True):
+        node.etcd_url = f"http://127.0.0.1:{port}"
+        node.start(environment={"KV_ETCD_PORT": str(port)})
+    cluster.leader()
+
+
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with closing(Cluster(tmp_path_factory.mktemp("cluster"), extra=FAST_ELECTIONS)) as nodes:
-        for node, port in zip(nodes, free_ports(3), strict=True):
-            node.etcd_url = f"http://127.0.0.1:{port}"
-            node.start(environment={"KV_ETCD_PORT": str(port)})
-        nodes.leader()
+        start_with_etcd_ports(nodes)
         yield nodes
 
 
@@ -57,11 +62,11 @@ def undisturbed(cluster):
 
     def keep_alive(node):
         with EtcdClient(node.etcd_url) as etcd:
-            lease = etcd.call("Lease/LeaseGrant", TTL=LEASE_S).ID
+            lease = etcd.call("Lease/LeaseGrant", TTL=LEASE_S)
             granted.release()
             while not stop.wait(LEASE_S / 4):
-                assert etcd.keep_alive(lease) == LEASE_S
-            assert etcd.keep_alive(lease) == LEASE_S
+                assert etcd.keep_alive(lease.ID) == lease.TTL
+            assert etcd.keep_alive(lease.ID) == lease.TTL
 
     granted = threading.Semaphore(0)
     with ThreadPoolExecutor(6) as pool:
@@ -140,6 +145,25 @@ def test_long_channel_names_and_many_of_them(cluster):
         assert client.publish(b"a" * (2 << 20), "message") == 0
         assert client.publish(b"a" * (2 << 20) + b"b", "message") == 1
         assert len(client.pubsub_numsub(*KEYS)) == COUNT
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("api", ["redis", "http"])
+def test_the_largest_value_crosses_slow_links_between_the_nodes(tmp_path, api):
+    value = bytes(64 << 20)
+    with ExitStack() as stack, closing(Cluster(tmp_path)) as cluster:
+        # The entry commits seconds before it has reached the slower follower.
+        for node, port, mbit_per_s in zip(cluster, free_ports(3), (100, 1000, 100), strict=True):
+            stack.enter_context(slow_link({node.raft_port: port}, bytes_per_s=mbit_per_s * 1_000_000 // 8))
+            node.listen_behind_proxy(port)
+        start_with_etcd_ports(cluster)
+        node = cluster.followers()[0]
+        with connect(node) as client, undisturbed(cluster):
+            if api == "redis":
+                assert client.set("large", value)
+            else:
+                assert node.request("PUT", "/kv/large", value, {"Content-Type": "application/octet-stream"})[0] == 201
+            assert client.strlen("large") == len(value)
 
 
 def test_watchers_get_the_whole_revision(tmp_path):

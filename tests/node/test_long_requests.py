@@ -10,6 +10,7 @@ from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.requests import CommandBatch
 from fastkv.node import cluster_time
+from fastkv.node.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
@@ -196,6 +197,20 @@ def test_a_lease_outlives_a_stall_and_then_expires(first):
     assert cluster.finish(cluster.get(b"lock"))[0] == Status.KEY_NOT_FOUND
 
 
+def test_a_lease_outlives_a_stall_in_the_middle_of_an_iteration():
+    cluster = Cluster()
+    cluster.hold_lock()
+
+    def stall():
+        cluster.clock_ns += 2 * TTL_MS * 1_000_000
+        del cluster.wire.flush
+
+    cluster.wire.flush = stall
+    cluster.node.pump()
+    cluster.step(5)
+    assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
+
+
 def test_long_requests_in_a_row_do_not_keep_an_abandoned_lease():
     cluster = Cluster()
     cluster.hold_lock()
@@ -270,6 +285,26 @@ def test_a_follower_waits_for_its_leader_s_long_request(three, has_long_work):
         three.follow()
         three.ticks(1)
     assert [answer[0] for answer in answers] == ([] if has_long_work else [Status.OUTCOME_UNKNOWN])
+
+
+def test_a_large_batch_is_sent_once_and_waits_for_its_transfer_but_not_for_ever():
+    nbytes, answers = LARGE_ENTRY_BYTES, []
+    follower = Bench(THREE)
+    follower.follow()
+    request_id = follower.sink.expect(lambda *answer: answers.append(answer[0]))
+    follower.node.commands.ingress.open_writes().add(follower.sink, request_id, [[b"set", b"k", bytes(nbytes)]])
+
+    def wait(duration_ms):
+        for _ in range(duration_ms // 5):
+            follower.clock_ns += 5_000_000
+            follower.receive(Message(HEARTBEAT, "node-2", "node-1", 1))
+            follower.ticks(1)
+
+    wait(nbytes // SLOWEST_BYTES_PER_MS)
+    assert (len(follower.wire.take(Opcode.EXECUTE)), answers) == (1, [])
+    assert orjson.loads(follower.wire.take(Opcode.PEER_STATUS)[-1][1][3])["long_work"]
+    wait(2 * PATIENCE_MS)
+    assert answers == [Status.OUTCOME_UNKNOWN]
 
 
 def test_the_cluster_uses_the_lowest_limits_and_raises_them_only_while_all_members_are_up():
