@@ -76,7 +76,8 @@ class DiskBudget:
     @property
     def is_mostly_store(self) -> bool:
         """Whether the store takes most of the disk, so that only deleting data can make room."""
-        return 2 * (self.usage.store_bytes + self.usage.reusable_bytes) > self.usage.total_bytes
+        usage = self.usage
+        return 2 * (usage.store_bytes + usage.reusable_bytes - usage.released_bytes) > usage.total_bytes
 
     def _is_short(self, usage: DiskUsage) -> bool:
         return usage.total_bytes > 0 and usage.available_bytes < (1 + SHORT_FACTOR) * self.reserve_bytes
@@ -113,7 +114,8 @@ class DiskBudget:
         margin = reserve // 4 if self.state >= DiskState.DISK_FULL else 0       # so that the state does not flap
         if isinstance(self._machine.checkpoint_error, DiskFull) or left < standing_bytes // 2:
             return DiskState.DISK_EXHAUSTED
-        is_crowded = usage.free_bytes + min(self._log_peak_bytes, reserve // 5) < (reserve + margin) // 4
+        free_bytes = usage.free_bytes + usage.released_bytes
+        is_crowded = free_bytes + min(self._log_peak_bytes, reserve // 5) < (reserve + margin) // 4
         if not has_segment or left < reserve + margin or is_crowded:
             return DiskState.DISK_FULL
         return DiskState.DISK_SHORT if self._is_short(usage) else DiskState.DISK_FREE

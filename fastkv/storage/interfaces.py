@@ -100,6 +100,8 @@ class DiskUsage(NamedTuple):
     """The store's free pages."""
     store_bytes: int
     """The store's other pages."""
+    released_bytes: int = 0
+    """The part of `reusable_bytes` that is a replaced file, which the file system is about to free."""
 
     @property
     def available_bytes(self) -> int:

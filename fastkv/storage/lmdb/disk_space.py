@@ -68,6 +68,7 @@ class DiskSpace:
             reserved_bytes=reserved_bytes,
             reusable_bytes=max(0, end - used_bytes) + released_bytes,
             store_bytes=used_bytes,
+            released_bytes=released_bytes,
         )
 
     def _adjust(self, usage: DiskUsage, nbytes: int, leave_bytes: int) -> bool:

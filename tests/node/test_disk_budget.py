@@ -1,0 +1,23 @@
+"""The state of a node's disk, from its measurements."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from fastkv._core.redis.growth import DiskState
+from fastkv.node.disk_budget import MIB, DiskBudget
+from fastkv.storage.interfaces import DiskUsage
+
+
+@pytest.mark.parametrize(("released_mib", "state"), [(78, DiskState.DISK_SHORT), (0, DiskState.DISK_FULL)])
+def test_the_file_that_a_defragmentation_has_replaced_does_not_fill_the_disk(single, released_mib, state):
+    usage = DiskUsage(
+        total_bytes=128 * MIB, free_bytes=0, reserved_bytes=14 * MIB, reusable_bytes=78 * MIB, store_bytes=10 * MIB,
+        released_bytes=released_mib * MIB,
+    )  # fmt: skip
+    disk = SimpleNamespace(usage=usage, reserve=lambda nbytes, leave_bytes: None)
+    budget = DiskBudget(disk, single.machine, single.log, reserve_bytes=0, interval_ticks=100)
+    budget.update(0)
+    assert (budget.state, budget.is_mostly_store) == (state, not released_mib)
