@@ -51,6 +51,14 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
             report(f"{marker.args[0]} is not installed: scripts/test.sh --integration installs or names it")
 
 
+@pytest.fixture(scope="session", autouse=True)
+def keep_cpu_priority() -> Iterator[None]:
+    """Keep a `snapshot` command in this process from lowering its priority, which would starve all its later nodes."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("fastkv.cli.snapshot.NICE", 0)
+        yield
+
+
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
     """Start PostgreSQL. Its schemas persist across tests."""
