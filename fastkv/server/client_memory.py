@@ -22,7 +22,9 @@ CHECK_S = 0.01
 FASTEST_BYTES_PER_S = 16 << 30
 """Buffers cannot grow faster, so a node that is far from its budget checks less often."""
 SWEEP_SHARE = 20
-"""Sweeps take at most this fraction of the time."""
+"""Sweeps take at most this fraction of the time, unless the memory grows."""
+GROWTH_SHARE = 4
+"""A sweep is due once the memory has grown by this fraction of the clients' share."""
 
 
 class Buffering(Protocol):
@@ -45,7 +47,8 @@ class ClientMemory:
     def __init__(self, budget: MemoryBudget, connections: Callable[[], Iterable[Buffering]]) -> None:
         self._budget, self._connections = budget, connections
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
-        self._next_check = 0.0
+        self._next_check = self._next_sweep = 0.0
+        self._sweep_at_bytes = 0
         self.evicted = 0
         """The number of connections that were closed."""
 
@@ -54,13 +57,20 @@ class ClientMemory:
         began = time.monotonic()
         if began < self._next_check:
             return
-        _, resident, shared, *_ = map(int, os.pread(self._statm, 256, 0).split())
-        left_bytes = self._budget.pressure_bytes - (resident - shared) * mmap.PAGESIZE     # shared pages can be dropped
-        if left_bytes < 0:
+        used_bytes = self._used_bytes()
+        left_bytes = self._budget.pressure_bytes - used_bytes
+        self._next_check = began + max(CHECK_S, left_bytes / FASTEST_BYTES_PER_S)
+        if left_bytes < 0 and (began >= self._next_sweep or used_bytes >= self._sweep_at_bytes):
+            evicted = self.evicted
             self._sweep()
             malloc_tuning.release_freed_memory()
-        took_s = time.monotonic() - began
-        self._next_check = began + max(CHECK_S, left_bytes / FASTEST_BYTES_PER_S, SWEEP_SHARE * took_s)
+            # A closed connection frees its buffers later, so the growth could not be measured from here.
+            self._next_sweep = began + (0 if self.evicted > evicted else SWEEP_SHARE * (time.monotonic() - began))
+            self._sweep_at_bytes = self._used_bytes() + self._budget.client_bytes // GROWTH_SHARE
+
+    def _used_bytes(self) -> int:
+        _, resident, shared, *_ = map(int, os.pread(self._statm, 256, 0).split())
+        return (resident - shared) * mmap.PAGESIZE      # the kernel can drop shared pages
 
     def _sweep(self) -> None:
         held = [(nbytes, each) for each in self._connections() if (nbytes := each.buffered_bytes)]
