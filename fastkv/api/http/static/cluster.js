@@ -73,11 +73,11 @@ function memberRow(member) {
 export function showSpace({ space, health }) {
   const quota = (one) => {
     if (!one.quota_bytes) return 'none';
-    return `${formatBytes(one.quota_bytes)} (${Math.floor(100 * one.live_bytes / one.quota_bytes)} %)`;
+    return `${formatBytes(one.quota_bytes)} (${Math.floor(100 * one.live_bytes / one.quota_bytes)}%)`;
   };
   const databases = Object.entries({ 0: { live_bytes: 0, evicted_keys: 0, policy: 'noeviction' }, ...space.databases });
   reconcile($('space'), databases, ([db]) => db, spaceRow, ({ children: cells }, [db, one]) => {
-    setText(cells[1], one.policy === 'noeviction' ? 'off' : one.policy);
+    setText(cells[1], one.policy);
     setText(cells[2], formatInt(health.databases[db] ?? 0));
     setText(cells[3], formatBytes(one.live_bytes));
     setText(cells[4], quota(one));
