@@ -158,12 +158,12 @@ def test_a_write_that_was_acknowledged_and_is_not_there_is_seen(
 ) -> None:
     """A read at the very end finds nothing where something was acknowledged and never deleted."""
     history = lines(random_failures[1])
-    may_be_gone = {line["key"] for line in history if line["f"] == "ttl" or (line["f"], line["ev"]) == ("del", "info")}
-    reads = [
-        line for line in history
-        if line["client"].startswith("last") and line["ev"] == "ok" and line["out"] and line["key"] not in may_be_gone
-    ]  # fmt: skip
-    reads[-1]["out"], reads[-1]["rev"] = None, 0
+    with Recorder(tmp_path / HISTORY) as recorder:      # in a short run, every key of the workload may have a TTL
+        recorder.ok(recorder.invoke("extra", "put", "kept", "a"), True, rev=10**9)
+        recorder.ok(recorder.invoke("extra", "get", "kept"), "a", rev=10**9)
+    history += [line | {"op_id": line["op_id"] + 10**9} for line in lines(tmp_path)]
+    assert checked(history, tmp_path / "as it was") is Verdict.LINEARIZABLE
+    history[-1]["out"], history[-1]["rev"] = None, 0
     assert checked(history, tmp_path / "spoiled") is Verdict.VIOLATION
 
 
