@@ -44,7 +44,7 @@ def memory_bytes(pid: int, field: str) -> int:
 def measure(servers: Servers, name: str, port: int, count: int) -> dict[str, Cost]:
     """Write `count` keys with one command, and delete them with another."""
     keys, pid, costs = [b"key:%012d" % number for number in range(count)], servers.pids[name], {}
-    with redis.Redis("127.0.0.1", port) as client:
+    with redis.Redis("127.0.0.1", port, socket_timeout=120) as client:
         connection = client.connection_pool.get_connection()
         for command, arguments in zip(COMMANDS, ([word for key in keys for word in (key, b"v")], keys), strict=True):
             request = connection.pack_command(command, *arguments)

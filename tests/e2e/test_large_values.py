@@ -28,7 +28,7 @@ def test_the_largest_value_passes_through_a_follower_and_a_restart(tmp_path: Pat
         node = cluster.followers()[0]
         with (
             fastkv.connect(node.endpoint, follow_leader=False, exactly_once=True, timeout=60) as kv,
-            redis.Redis("127.0.0.1", node.raft_port) as resp,
+            redis.Redis("127.0.0.1", node.raft_port, socket_timeout=120) as resp,
             kv.watch(prefix="large/", prev=True) as watch,
         ):
             kv.put(keys[0], value[::-1])
@@ -75,7 +75,7 @@ def test_many_large_values_are_written_and_read_at_once(tmp_path: Path) -> None:
             kv.put_many(values)
             assert sorted(next(watch).key.decode() for _ in values) == list(values)
             assert [item.value == VALUE for item in kv.get_many(values)] == [True] * len(values)
-        with redis.Redis("127.0.0.1", node.raft_port) as resp:
+        with redis.Redis("127.0.0.1", node.raft_port, socket_timeout=120) as resp:
             assert [value == VALUE for value in resp.mget(values)] == [True] * len(values)
             pipeline = resp.pipeline(transaction=False)
             for key in values:
