@@ -22,6 +22,8 @@ from fastkv.raft_log_types import Segment
 _MS: Final = 1_000_000
 LONG_MS: Final = 50
 """Shorter work changes no timeout and no lease."""
+PEER_STALL_MS: Final = 500
+"""A follower's shorter stalls change no lease, because a busy machine has many."""
 PATIENCE_MS: Final = 2000
 """Work that makes no progress for this long is stuck, as on a hung disk, so requests time out as usual."""
 LARGE_ENTRY_BYTES: Final = 16 << 20
@@ -116,6 +118,14 @@ class LongWork:
             return True
         is_recent = self._clock() - self._began_ns < MAX_GRACE_PERIOD_MS * _MS      # it may never catch up
         return is_recent and self._clock() < self._stuck_at_ns and self._raft.is_replicating(index)
+
+    def handle_busy(self, node_id: str, tick_ms: float) -> None:
+        """Give leases grace while a follower has stalled, because it can neither read keep-alives nor send a status."""
+        progress = self._raft.progress.get(node_id)
+        if progress is not None:
+            stalled_ms = int((self._raft.ticks - progress.last_active_tick) * tick_ms)
+            if PEER_STALL_MS <= stalled_ms < PATIENCE_MS:
+                self._time.extend_grace(stalled_ms)
 
     def handle_status(self, node_id: str, status: PeerStatus, now: int) -> None:
         """Record whether a peer has long work."""

@@ -55,6 +55,7 @@ from fastkv.node.versions import VersionTracker
 from fastkv.node.watches import WatchRegistry
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
+from fastkv.raft.messages import BUSY
 from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import Disk, LogStore
 from fastkv.wire.commands import decode_execute
@@ -292,7 +293,10 @@ class Node:
         if opcode == _APPEND:
             self._receiver.receive(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == _RAFT:
-            self._receiver.receive(decode_raft(node_id, self.raft.node_id, body, Message))
+            message = decode_raft(node_id, self.raft.node_id, body, Message)
+            if message.kind == BUSY:
+                self._long_work.handle_busy(node_id, self.parameters.tick_ms)
+            self._receiver.receive(message)
             self._sender.send_early()
             if not self._needs_pump():
                 return          # most heartbeats and their replies, and replies that the quorum did not need

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from multiprocessing import get_context
 
 import pytest
 import redis
@@ -113,15 +114,20 @@ def test_a_redis_transaction(cluster):
         assert client.flushall()
 
 
+def put_all_keys(endpoint, lease):
+    with fastkv.connect(endpoint, follow_leader=False, timeout=300) as kv, kv.txn() as transaction:
+        for key in KEYS:
+            transaction.put(key, "v", lease=lease)
+
+
 @pytest.mark.alone
 def test_a_native_transaction_and_a_lease(cluster):
     node = cluster.followers()[0]
-    with fastkv.connect(node.endpoint, follow_leader=False, timeout=300) as kv, EtcdClient(node.etcd_url) as etcd:
-        lease, transaction = etcd.call("Lease/LeaseGrant", TTL=3600).ID, fastkv.Transaction()
-        for key in KEYS:
-            transaction.put(key, "v", lease=lease)
+    # In this process, the client's work would block the threads that send the keep-alives for up to two seconds.
+    with ProcessPoolExecutor(1, get_context("spawn")) as process, EtcdClient(node.etcd_url) as etcd:
+        lease = etcd.call("Lease/LeaseGrant", TTL=3600).ID
         with undisturbed(cluster):
-            kv.commit(transaction)
+            process.submit(put_all_keys, node.endpoint, lease).result()
             assert len(etcd.call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys) == COUNT
             before = etcd.call("KV/Range", key=KEYS[0]).header.revision
             assert etcd.call("Lease/LeaseRevoke", ID=lease).header.revision == before + 1

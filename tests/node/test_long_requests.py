@@ -10,9 +10,9 @@ from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.requests import CommandBatch
 from fastkv.node import cluster_time
-from fastkv.node.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, SLOWEST_BYTES_PER_MS
+from fastkv.node.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
-from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY
+from fastkv.raft.messages import APPEND_REPLY, BUSY, HEARTBEAT, HEARTBEAT_REPLY
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
 from tests.node.conftest import Bench
 
@@ -209,6 +209,24 @@ def test_a_lease_outlives_a_stall_in_the_middle_of_an_iteration():
     cluster.node.pump()
     cluster.step(5)
     assert cluster.finish(cluster.lease(LeaseOp.KEEP_ALIVE))[0] == Status.OK
+
+
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_a_lease_outlives_a_follower_s_stall_unless_the_follower_is_stuck_or_dead(is_busy):
+    cluster = Cluster(THREE)
+    del cluster.limits["node-3"]
+
+    def leases_after(duration_ms):
+        for _ in range(duration_ms // 5):
+            cluster.step()
+            if is_busy:
+                cluster.receive(Message(BUSY, "node-3", "node-1", 0))
+        return cluster.machine.table.leases.count
+
+    leases_after(PEER_STALL_MS)
+    cluster.hold_lock()
+    assert leases_after(3 * TTL_MS) == is_busy
+    assert leases_after(PATIENCE_MS + cluster_time.MAX_GRACE_MS) == 0
 
 
 def test_long_requests_in_a_row_do_not_keep_an_abandoned_lease():
