@@ -48,8 +48,6 @@ def normalized(response):
         response.get(name, []).sort(key=str)
     return response
 
-ON_DISK = {"history": {"bytes": 0}, "storage": {"checkpoint_age_s": 1}}
-
 
 class Server:
     """An etcd or a fastkv node. Responses are dictionaries in the gateway's format, also those of gRPC."""
@@ -71,7 +69,8 @@ class Server:
         if as_json:
             with ExitStack() as cleanup:
                 response = self._post(method, request, cleanup)
-                return {**normalized(json.load(response)), "status": response.status}
+                status = 400 if response.status == 412 else response.status  # etcd 3.5 has replaced 412
+                return {**normalized(json.load(response)), "status": status}
         try:
             return normalized(as_dict(stub(request, timeout=TIMEOUT_S)))
         except grpc.RpcError as error:
@@ -218,7 +217,7 @@ class Comparison:
 
     def open_watch(self, create):
         as_json = self.requests.chance(JSON_SHARE)
-        if create.start_revision == self.compacted > 0:  # there, etcd before 3.5.17 omits deletions
+        if create.start_revision == self.compacted > 0:  # there, etcd 3.4 omits deletions and previous values
             create.start_revision += 1
         ours, theirs = Watcher(self.choose_node, create, as_json), Watcher(lambda: self.etcd, create, as_json)
         assert ours.created == theirs.created, create
@@ -255,7 +254,7 @@ class Comparison:
 def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
     with (
         running_etcd(tmp_path) as etcd_url,
-        TemporaryCluster(3, etcd=True, settings={**SETTINGS, **ON_DISK}) as cluster,
+        TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster,
         ExitStack() as cleanup,
     ):
         nodes = {node: Server(node.etcd_url, cleanup) for node in cluster.nodes}
@@ -264,13 +263,12 @@ def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
         for _ in range(2):
             if killed:
                 cluster.restart(killed)
-                for node in cluster.nodes:      # so that only their files have the changes before the checkpoint
-                    cluster.restart(node)
-                    nodes[node] = Server(node.etcd_url, cleanup)
-                    nodes[node].catch_up()
-                for start in range(max(1, comparison.compacted - 1), comparison.compacted + 3):
-                    everything = {"key": b"\0", "range_end": b"\0", "prev_kv": True}
-                    comparison.open_watch(pb.WatchCreateRequest(**everything, start_revision=start))
+                nodes[killed] = Server(killed.etcd_url, cleanup)
+                nodes[killed].catch_up()
+                # A restarted node lacks the history before its checkpoint.
+                comparison.send("KV/Put", pb.PutRequest(key=NAMES[0]))
+                comparison.send("KV/Compact", pb.CompactionRequest(revision=comparison.requests.revision))
+                comparison.open_watch(pb.WatchCreateRequest(key=NAMES[0], start_revision=comparison.compacted - 1))
             comparison.run()
             killed = cluster.kill_leader()
             del nodes[killed]

@@ -19,7 +19,7 @@ from fastkv.storage.backup_file import verify_backup
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.gateway import fetch, open_stream
+from tests.etcd.test_gateway import fetch, open_stream
 
 
 def client_urls(client):

@@ -113,8 +113,7 @@ def test_the_history_keeps_only_the_first_previous_values_of_an_entry(state, nam
     with pytest.raises(Compacted):
         state.machine.scan(ScanParameters(revision=revision), max_items=10, max_bytes=MIB)
     with pytest.raises(Compacted):
-        list(state.machine.ranges.open(b"", b"", revision).read())
-    assert state.table.get_as_of(KEYS[0], revision)[0] == Status.OK, "its value was kept"
+        state.machine.ranges.open(b"", b"", revision)
     assert state.table.get_as_of(KEYS[-1], revision + 1)[0] != Status.COMPACTED
 
 

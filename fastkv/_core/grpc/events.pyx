@@ -21,7 +21,7 @@ cdef struct Change:
     Py_ssize_t nbytes               # of the Event message
 
 
-cdef const uint8_t* read_change(const uint8_t* at, const uint8_t* end, uint64_t prev_after, Change* out) except NULL:
+cdef const uint8_t* read_change(const uint8_t* at, const uint8_t* end, Change* out) except NULL:
     """Read one event in the format of history.pxd, and return the position after it."""
     cdef Py_ssize_t key_bytes, record_bytes, prev_bytes
     cdef const uint8_t* key
@@ -34,8 +34,7 @@ cdef const uint8_t* read_change(const uint8_t* at, const uint8_t* end, uint64_t 
         or 0 < prev_bytes < RECORD_HEADER_BYTES
     ):
         raise ValueError("truncated event")
-    out.revision, out.is_delete = load_u64(at + 16), record_bytes == 0
-    out.has_prev = prev_bytes != 0 and out.revision > prev_after
+    out.revision, out.is_delete, out.has_prev = load_u64(at + 16), record_bytes == 0, prev_bytes != 0
     if out.is_delete:
         out.kv = KeyValue(key, key_bytes, key, 0, 0, out.revision, 0, 0)
     else:
@@ -49,7 +48,6 @@ cdef const uint8_t* read_change(const uint8_t* at, const uint8_t* end, uint64_t 
 
 cdef bytes encode_response(
     Endpoint endpoint, uint64_t revision, const uint8_t* at, const uint8_t* end, Py_ssize_t nbytes, bint is_fragment,
-    uint64_t prev_after,
 ):
     """Encode a response with the events in [at, end), whose fields take `nbytes` bytes."""
     cdef Change change
@@ -58,7 +56,7 @@ cdef bytes encode_response(
         header_field_bytes(endpoint, revision) + varint_field_bytes(is_fragment) + nbytes, &out)
     out = write_varint_field(write_header_field(out, endpoint, revision), 7, is_fragment)
     while at < end:
-        at = read_change(at, end, prev_after, &change)
+        at = read_change(at, end, &change)
         out = write_varint_field(begin_message_field(out, 11, change.nbytes), 1, change.is_delete)
         out = write_key_value_field(out, 2, &change.kv)
         if change.has_prev:
@@ -84,30 +82,29 @@ cdef class EventEncoder:
     def __init__(self, Endpoint endpoint not None, Py_ssize_t limit_bytes):
         self.endpoint, self.limit_bytes = endpoint, limit_bytes
 
-    def encode(self, bytes events not None, uint64_t after, uint64_t revision, bint fragment, uint64_t prev_after=0):
+    def encode(self, bytes events not None, uint64_t after, uint64_t revision, bint fragment):
         """Encode the events after revision `after`, of a notification that covers all changes up to `revision`.
 
         Return each response with the revision before its first event. That is None if the response continues a
-        fragment. Only events after revision `prev_after` keep their previous record. Raise ValueError if `events` is
-        truncated.
+        fragment. Raise ValueError if `events` is truncated.
         """
-        if len(events) < EVENT_HEADER_BYTES or load_u64(<const uint8_t*><char*>events + 16) <= max(after, prev_after):
-            return self.split(events, after, revision, fragment, prev_after)
+        if len(events) < EVENT_HEADER_BYTES or load_u64(<const uint8_t*><char*>events + 16) <= after:
+            return self.split(events, after, revision, fragment)
         if events is not self.events or revision != self.revision:
             self.events, self.revision, self.whole, self.fragmented = events, revision, None, None
         if fragment:
             if self.fragmented is None:
-                self.fragmented = self.split(events, after, revision, True, 0)
+                self.fragmented = self.split(events, after, revision, True)
             return self.fragmented
         if self.whole is None:
-            self.whole = self.split(events, after, revision, False, 0)
+            self.whole = self.split(events, after, revision, False)
         return self.whole
 
     def clear(self):
         """Release the cached result."""
         self.events = self.whole = self.fragmented = None
 
-    cdef list split(self, bytes events, uint64_t after, uint64_t revision, bint fragment, uint64_t prev_after):
+    cdef list split(self, bytes events, uint64_t after, uint64_t revision, bint fragment):
         cdef const uint8_t* at = <const uint8_t*><char*>events
         cdef const uint8_t* end = at + len(events)
         cdef const uint8_t* start = at          # of the current response
@@ -119,19 +116,18 @@ cdef class EventEncoder:
         cdef list responses = []
         before = None
         while at < end:
-            following = read_change(at, end, prev_after, &change)
+            following = read_change(at, end, &change)
             if change.revision <= after:
                 start = at = following
                 continue
             field_bytes = message_field_bytes(change.nbytes)
             if nbytes and nbytes + field_bytes > self.limit_bytes and (fragment or change.revision != last):
                 continues = change.revision == last
-                response = encode_response(self.endpoint, last, start, at, nbytes, continues, prev_after)
-                responses.append((before, response))
+                responses.append((before, encode_response(self.endpoint, last, start, at, nbytes, continues)))
                 start, nbytes = at, 0
             if not nbytes:
                 before = None if continues else change.revision - 1
             at, last, nbytes = following, change.revision, nbytes + field_bytes
         if nbytes:
-            responses.append((before, encode_response(self.endpoint, revision, start, end, nbytes, False, prev_after)))
+            responses.append((before, encode_response(self.endpoint, revision, start, end, nbytes, False)))
         return responses
