@@ -6,6 +6,7 @@ import asyncio
 import io
 from collections.abc import Awaitable, Iterator
 from contextlib import closing, contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.replies import NULL_ARRAY, CommandError, EncodedReply, SimpleString, encode
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import Limits, NodeConfig
+from fastkv.service import slices
 from fastkv.service.node_service import NodeService
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.node_harness import DrivenNode
@@ -131,3 +133,17 @@ def connected(protocol_version: int = PROTOCOL_VERSION) -> Iterator[Client]:
 def conn():
     with connected() as client:
         yield client
+
+
+@pytest.fixture
+def slice_clock(monkeypatch):
+    """Make each step of long work take 20 µs, so that the work of an iteration does not depend on the machine."""
+    clock = SimpleNamespace(now_s=0.0, step_s=20e-6)
+
+    def monotonic():
+        clock.now_s += clock.step_s
+        return clock.now_s
+
+    monkeypatch.setattr(slices, "time", SimpleNamespace(monotonic=monotonic))
+    monkeypatch.setattr(slices, "_slice", slices._Slice())
+    return clock

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from fastkv.api.redis.replies import Push, encode
 from tests.api.redis.conftest import Client
+
+pytestmark = pytest.mark.usefixtures("slice_clock")
 
 
 def test_many_channels_are_confirmed_in_chunks_and_in_order(conn: Client) -> None:

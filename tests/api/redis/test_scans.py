@@ -130,7 +130,8 @@ def test_keys_returns_one_consistent_view(conn: Client) -> None:
     assert encode(conn("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
 
 
-def test_reading_all_keys_does_not_block_other_clients(conn: Client) -> None:
+def test_reading_all_keys_does_not_block_other_clients(conn: Client, slice_clock) -> None:
+    slice_clock.step_s = 0.01
     store(conn, [b"%05d" % number for number in range(20_000)])
     turns = 0
 
