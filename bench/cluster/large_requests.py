@@ -1,6 +1,9 @@
 """Measure the leader's time and memory for one request that writes or deletes many keys.
 
     python -m bench.cluster.large_requests --valkey valkey-server
+
+The DEL follows a checkpoint, so that it finds its keys in the store at every size. Otherwise only the largest MSET
+would cause a checkpoint, and the smaller DELs would have less to do for each key.
 """
 
 from __future__ import annotations
@@ -23,6 +26,8 @@ from bench.processes import Servers
 
 COUNTS = (50_000, 100_000, 250_000, 500_000)
 COMMANDS = ("MSET", "DEL")
+SETTINGS = {"storage": {"checkpoint_age_s": 2}}
+CHECKPOINT_WAIT_S = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,8 @@ def measure(servers: Servers, name: str, port: int, count: int) -> dict[str, Cos
         connection = client.connection_pool.get_connection()
         for command, arguments in zip(COMMANDS, ([word for key in keys for word in (key, b"v")], keys), strict=True):
             request = connection.pack_command(command, *arguments)
+            if command == "DEL":
+                time.sleep(CHECKPOINT_WAIT_S)
             Path(f"/proc/{pid}/clear_refs").write_text("5")     # resets the peak
             resident_bytes, cpu_s, began_s = memory_bytes(pid, "VmRSS"), servers.cpu_seconds()[name], time.monotonic()
             connection.send_packed_command(request)
@@ -62,7 +69,7 @@ def measure(servers: Servers, name: str, port: int, count: int) -> dict[str, Cos
 def started(valkey: str | None, parent: Path) -> Iterator[tuple[Servers, str, int]]:
     """Start three nodes or one Valkey, and yield the processes, and the name and the port of the one to measure."""
     if valkey is None:
-        with running("large-requests", parent) as nodes:
+        with running("large-requests", parent, settings=SETTINGS) as nodes:
             leader = nodes.wait_for_leader()
             yield nodes.servers, leader, nodes.raft_ports[leader]
         return
