@@ -15,10 +15,10 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 _BY_DIRECTORY = {
     "": "raft_log_types",
     "api/http": "body_parser kv params parser protocol records request responses routes",
-    "kv": "long_reads state_machine",
+    "kv": "change_history long_reads state_machine",
     "node": "admission applier auth_guard batching cluster_time command_leader command_path disk_budget "
-    "eligibility gossip hash_check idle interfaces long_work node pending_writes persistence raft_io reads "
-    "recent_reads snapshot_install staleness watches write_path",
+    "eligibility gossip hash_check idle interfaces long_work node outages pending_writes persistence raft_io "
+    "reads recent_reads snapshot_install staleness watches write_path",
     "raft": "conf_change election follower leader leader_lease leader_state leader_transfer log messages progress "
     "quorum raft read_index ready thrifty unstable",
     "server": "peer_link scheduler ticker",

@@ -9,9 +9,9 @@
 #   --quick             the short tier without type checks, coverage and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
 #                       the executed documentation, and samples of crash points and boundary arguments.
-#                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs
-#                       Kubernetes with micromamba into ~/.cache/fastkv, unless FASTKV_KUBERNETES_BIN is a directory
-#                       with its programs
+#                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
+#                       3.5 from Debian 13 and Kubernetes with micromamba into ~/.cache/fastkv, unless etcd is on PATH
+#                       and FASTKV_KUBERNETES_BIN is a directory with Kubernetes' programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
 set -euo pipefail
@@ -61,8 +61,7 @@ if selected integration; then
     need redis-server "Redis (redis-server)" command -v redis-server
     need libnghttp2-14 libnghttp2 compgen -G "/usr/lib/*/libnghttp2.so.14"
     need nghttp2-client h2load command -v h2load
-    need etcd-server etcd command -v etcd
-    need etcd-client etcdctl command -v etcdctl
+    need haproxy HAProxy test -x /usr/sbin/haproxy
     need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
     need pgbouncer PgBouncer test -x /usr/sbin/pgbouncer
     need "nodejs npm" "Node.js and npm" command -v npm
@@ -78,8 +77,29 @@ if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; wit
 fi
 provide
 
+cache=${XDG_CACHE_HOME:-${HOME:-$ROOT/build}/.cache}/fastkv
+etcd_cache=$cache/etcd-3.5
 kubernetes_version=1.34
-kubernetes_cache=${XDG_CACHE_HOME:-${HOME:-$ROOT/build}/.cache}/fastkv/kubernetes-$kubernetes_version
+kubernetes_cache=$cache/kubernetes-$kubernetes_version
+
+# etcd 3.5 is the reference. Debian 13 is the first release to have it, and its programs also run on older ones.
+provide_etcd() {
+    local lists=$etcd_cache/apt mirror package
+    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$etcd_cache/sources.list" -o Dir::Etc::SourceParts=/dev/null
+        -o "Dir::State::Lists=$lists" -o "Dir::Cache=$lists" -o Acquire::Languages=none -o "APT::Sandbox::User=$(id -un)")
+    ! command -v etcdutl >/dev/null || [[ $(etcd --version 2>/dev/null) != *' 3.5.'* ]] || return 0
+    [[ ! -x $etcd_cache/usr/bin/etcd ]] || return 0
+    # shellcheck disable=SC2016  # apt expands this
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 2>/dev/null | sed -n 1p) || true
+    [[ -n $mirror ]] || die "missing: etcd, etcdctl and etcdutl 3.5. Put them on PATH"
+    say "installing etcd 3.5 from Debian 13 into $etcd_cache"
+    mkdir -p "$lists/partial"
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$etcd_cache/sources.list"
+    (cd "$lists" && "${apt[@]}" update && "${apt[@]}" download etcd-client etcd-server) >&2 ||
+        die "cannot download etcd 3.5; put etcd, etcdctl and etcdutl on PATH"
+    for package in "$lists"/etcd-*.deb; do dpkg-deb --extract "$package" "$etcd_cache"; done
+    rm -rf "$lists"
+}
 
 has_kubernetes() { [[ -x $1/kube-apiserver && -x $1/kube-controller-manager && -x $1/kubectl ]]; }
 
@@ -97,6 +117,8 @@ provide_kubernetes() {
         die "cannot install $names; install them manually and set FASTKV_KUBERNETES_BIN"
 }
 
+! selected integration || provide_etcd
+[[ ! -x $etcd_cache/usr/bin/etcd ]] || PATH=$etcd_cache/usr/bin:$PATH
 ! selected integration || provide_kubernetes
 ! has_kubernetes "$kubernetes_cache/bin" || export FASTKV_KUBERNETES_BIN=${FASTKV_KUBERNETES_BIN:-$kubernetes_cache/bin}
 install_fastkv dev

@@ -39,7 +39,7 @@ def test_the_least_limit_counts(tmp_path: Path, limits: dict[str, str], expected
     assert usable_bytes(tmp_path, own) == expected
 
 
-@pytest.mark.parametrize(("heap_mib", "history_mib"), [(200, 16), (512, 32), (1024, 128), (4096, 512)])
+@pytest.mark.parametrize(("heap_mib", "history_mib"), [(200, 8), (512, 16), (1024, 32), (4096, 64)])
 def test_the_default_history_for_etcd_fits_the_heap(heap_mib: int, history_mib: int) -> None:
     code = f"""
 import resource

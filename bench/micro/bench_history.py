@@ -14,5 +14,5 @@ def bench_read_as_of(measure: Measure) -> None:
     history: History = table.history
     assert history.compacted == 0
     name = key(KEYS - 1)
-    status, _ = measure.repeat(lambda: table.get_as_of(name, KEYS // 2))
+    status, _, _ = measure.repeat(lambda: table.get_as_of(name, KEYS // 2))
     assert status in (Status.OK, Status.KEY_NOT_FOUND)

@@ -259,7 +259,7 @@ groups:
             A client was disconnected, or did not read, for longer than the history is retained, so it has missed
             changes.
             What to do: the client must read the keys again and watch from that revision. If this recurs, raise
-            history.bytes (see fastkv_history_bytes) and history.age_s, or find out why the client is slow
+            history.disk_bytes (see fastkv_history_disk_bytes), or find out why the client is slow
             (fastkv_watchers_dropped_total).
           runbook: "docs/failures.md#fastkvwatchesmisschanges"
 

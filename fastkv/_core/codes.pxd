@@ -40,8 +40,8 @@ cpdef enum Opcode:
     PUBLISH = 0x49         # a Redis pub/sub message
     EXECUTE = 0x4A         # Redis commands for the leader to execute
     EXECUTE_REPLY = 0x4B
-    CLIENTS = 0x4C         # about the Redis clients of a node, and their subscriptions
-    CLIENTS_REPLY = 0x4D
+    PEER_REQUEST = 0x4C    # about a node's Redis clients, or for its history
+    PEER_REPLY = 0x4D
     RECENT_READS = 0x4E    # the keys that a follower has served, for LRU eviction
 
 cpdef enum Status:
@@ -227,6 +227,8 @@ cpdef enum:
     ETCD_MIN_VERSION = 7                  # COMPACT, ADVANCE_REVISION, GRANT_WITH_ID, TXN_ETCD_RULES and the KEEP flags
     EFFECTS_MIN_VERSION = 8               # EXECUTE, ENTRY_EFFECTS and Redis collections
     STRICT_APPLY_MIN_VERSION = 9          # a node sets STRICT on LEASE, so that no overdue lease is renewed
-    CLIENTS_MIN_VERSION = 9               # CLIENTS and CLIENTS_REPLY
+    PEER_REQUEST_MIN_VERSION = 9          # PEER_REQUEST and PEER_REPLY
+    OUTAGE_MIN_VERSION = 9                # pausable leases, and the outage in ENTRY_TIME
+    LOGINS_MIN_VERSION = 9                # recorded login tokens
     QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS
     LIMITS_MIN_VERSION = 9                # `RequestLimits`, TXN_WIDE, and the grace period of ENTRY_TIME

@@ -56,7 +56,7 @@ cpdef enum Argument:
     SUFFIX = 3                      # `u32 value limit | bytes`; the receiving node fills in the limit
     RANGE_END = 4                   # end of the range that starts at the key; empty means unbounded
     STEPS = 5                       # a transaction (see txn_codec.pyx); this type and those below have no key
-    LEASE_REQUEST = 6               # `u8 LeaseOp | 7 × u8 0 | u64 lease | u64 ttl in ms`
+    LEASE_REQUEST = 6               # `u8 LeaseOp | u8 1 if pausable | 6 × u8 0 | u64 lease | u64 ttl in ms`
     REVISION = 7                    # little-endian u64
 
 

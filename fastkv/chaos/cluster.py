@@ -22,7 +22,6 @@ from typing import Any, TypeVar
 
 from fastkv.chaos.http_client import HttpClient, HttpClientError
 from fastkv.chaos.network import Network
-from fastkv.config.settings import HistorySettings
 from fastkv.errors import FastKVError
 
 KIB = 1024
@@ -53,8 +52,7 @@ def settings(log_bytes: int) -> dict[str, dict[str, Any]]:
             "segment_bytes": 1024 * KIB, "memtable_bytes": 64 * KIB, "checkpoint_age_s": 1,
             "checkpoint_wal_bytes": 1024 * KIB,
         },
-        # An etcd port raises these defaults, and a history that is still filling up would look like a leak.
-        "history": {"bytes": HistorySettings().bytes, "age_s": HistorySettings().age_s},
+        "history": {"age_s": 1},        # so that old watches use the files
         "logging": {"level": "info"},
     }  # fmt: skip
 

@@ -79,6 +79,14 @@ class EtcdAdapter:
         response = await self._call("kv/deleterange", _key(key))
         return _revision(response) if response.get("deleted") else None
 
+    async def revision(self) -> int:
+        """Return the current revision."""
+        return _revision(await self._call("kv/range", _key("revision"), repeatable=True))
+
+    async def compact(self, revision: int) -> None:
+        """Compact the history at a revision."""
+        await self._call("kv/compaction", {"revision": revision})
+
     async def _call(self, route: str, request: Mapping[str, Any], *, repeatable: bool = False) -> dict[str, Any]:
         """Send a request, and retry on the next node while it is certainly not done, or is `repeatable`."""
         loop = asyncio.get_running_loop()

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 import shutil
 import time
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv.chaos.chart import draw
 from fastkv.chaos.cluster import Cluster, ClusterError
+from fastkv.chaos.compactor import Compactor
 from fastkv.chaos.convergence import check_convergence
-from fastkv.chaos.etcd_adapter import why_unavailable
+from fastkv.chaos.etcd_adapter import EtcdAdapter, why_unavailable
 from fastkv.chaos.faults import FAULTS, FaultContext, FaultStep
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.keys import name_of
@@ -83,7 +85,8 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
         await cluster.start()
         with Recorder(plan.directory / HISTORY) as recorder, (plan.directory / QUEUE_HISTORY).open("wb") as jobs:
             async with AsyncExitStack() as stack:
-                watchers = [Watchers(cluster.endpoints, watch_log, plan.seed) for watch_log in watch_logs]
+                compactor = _start_compactor(cluster, plan.seed, stack) if cluster.serves_etcd else None
+                watchers = [Watchers(cluster.endpoints, watch_log, plan.seed, compactor) for watch_log in watch_logs]
                 for pair in watchers:
                     pair.start()
                     stack.push_async_callback(pair.stop)
@@ -119,6 +122,20 @@ async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
             if status != 0:
                 text = f"{node.name} exited with status {status} after SIGTERM; see {node.log_path}"
                 record.unexpected_exits.append(text)
+
+
+def _start_compactor(cluster: Cluster, seed: int, stack: AsyncExitStack) -> Compactor:
+    gateways = [address.etcd for address in cluster.network.addresses.values()]
+    compactor = Compactor(EtcdAdapter(gateways, random.Random(f"compactor {seed}")))
+    task = asyncio.create_task(compactor.run())
+
+    async def stop() -> None:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+
+    stack.push_async_callback(stop)
+    return compactor
 
 
 def check_linearizability(history: Sequence[Operation]) -> tuple[bool | None, str]:

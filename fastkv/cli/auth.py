@@ -279,11 +279,16 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
         if column == "ends_ms":
             return _format_expiry(value)
         if column in ("read", "write"):
-            value = [each if isinstance(each, str) else f"{each['keys']} (db {each['db']})" for each in value]
+            value = [each if isinstance(each, str) else _format_keys(each) for each in value]
         return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
 
     rows = [((name, *(cell(column, each[column]) for column in columns[1:])), None) for name, each in found.items()]
     print_table(["expires" if column == "ends_ms" else column for column in columns], rows)
+
+
+def _format_keys(granted: dict[str, Any]) -> str:
+    keys = granted["keys"] if "keys" in granted else f"[{granted['start']!r}, {granted['end']!r})"
+    return f"{keys} (db {granted.get('db', 0)})"
 
 
 def _format_expiry(unix_ms: int | None) -> str:

@@ -228,6 +228,32 @@ def _print_warnings(described: dict[str, Any]) -> None:
         click.echo(f"warning: {warning}", err=True)
 
 
+@snapshot.command(name="to-etcd")
+@click.argument("backup", type=NonEmptyPath(dir_okay=False))
+@click.argument("output", type=NonEmptyPath(dir_okay=False))
+@click.option("--partial", "is_partial", is_flag=True, help="Leave out Redis collections and databases other than 0.")
+@json_option
+def to_etcd(backup: Path, output: Path, is_partial: bool, as_json: bool) -> None:
+    """Convert BACKUP into the etcd snapshot OUTPUT, for `etcdutl snapshot restore`. Does not need a cluster.
+
+    etcd gets the keys of database 0 with their revisions and versions, and the leases, but not the users.
+
+    \b
+    Example:
+      fastkv snapshot to-etcd cluster.fkvbackup etcd.db
+    """
+    require_server()
+    from fastkv.offline.etcd_export import convert_to_etcd
+
+    with _exit_on_file_error(as_json):
+        done = convert_to_etcd(backup, output, is_partial=is_partial, stage=show_stages(quiet=as_json))
+    _print_warnings(done)
+    if as_json:
+        print_json(done)
+    else:
+        click.echo(f"wrote {output}: {done['keys']:,} keys, {done['leases']:,} leases, revision {done['revision']}")
+
+
 def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
     if value is None:
         return None

@@ -73,8 +73,8 @@ class Opcode(_Code):
     PUBLISH = 0x49
     EXECUTE = 0x4A
     EXECUTE_REPLY = 0x4B
-    CLIENTS = 0x4C
-    CLIENTS_REPLY = 0x4D
+    PEER_REQUEST = 0x4C
+    PEER_REPLY = 0x4D
     RECENT_READS = 0x4E
 
 

@@ -35,8 +35,6 @@ REQUEST_SHARES = {
     "raft.max_uncommitted_bytes": (2, 64 * MIB),
 }
 """A setting's default is at most this fraction of `limits.request_memory_bytes`, or else its default in 0.3."""
-ETCD_HISTORY_BYTES = 512 * MIB
-"""etcd's clients resume watches and page through lists at old revisions, so they get more history."""
 LMDB_DIRTY_BYTES = 512 * MIB
 """LMDB writes the pages of a transaction to the file once it has this many in memory."""
 
@@ -69,11 +67,6 @@ class MemoryBudget:
             f"the memory budget of {self.total_bytes // MIB} MiB is below the minimum of {MIN_BYTES // MIB} MiB, so "
             "the node may run out of memory under load; raise its memory limit, or limits.memory_bytes if that is set"
         )
-
-    @property
-    def etcd_history_bytes(self) -> int:
-        """The default of `history.bytes` with the etcd port."""
-        return min(self.large_share(8), ETCD_HISTORY_BYTES)
 
     @property
     def cache_bytes(self) -> int:

@@ -450,17 +450,23 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class HistorySettings:
-    """The in-memory history of changes, used for historical reads and for watches from a past revision."""
+    """The history of changes, used for historical reads and for watches from a past revision."""
 
     bytes: int = integer(
         64 * MIB, "bytes", 0, 64 * GIB,
-        "The maximum size of the history, including previous values. One large revision may exceed it. With "
-        "`server.etcd_port`, the default is [up to 512 MiB](capacity.md#memory).",
+        "The maximum size of the history in memory, including previous values. One large revision may exceed it.",
     )
     age_s: int = integer(
-        600, "s", 1, 86_400 * 30,
-        "How long a change is kept, unless `history.bytes` is reached first. With `server.etcd_port`, the default is "
-        "900.",
+        600, "s", 1, 86_400 * 30, "How long a change is kept in memory, unless `history.bytes` is reached first."
+    )
+    disk_bytes: int = integer(
+        0, "bytes", 0, 1024 * GIB,
+        "The maximum size of the history on disk, which survives restarts. 0 keeps none. With `server.etcd_port`, the "
+        "default is 2 GiB.",
+    )
+    disk_age_s: int = integer(
+        0, "s", 0, 86_400 * 3650,
+        "How long a change is kept on disk, unless `history.disk_bytes` is reached first. 0 means no limit.",
     )
 
 
@@ -548,6 +554,14 @@ class AuthSettings:
     admin_file: str = optional_path(
         "A file that contains `NAME:PASSWORD`. A cluster with no users creates this user as its administrator.",
         secret=True,
+    )
+    allow_online: bool = setting(
+        True,
+        Rule(bool, "Whether `etcdctl auth enable` takes effect on this node. Set it to false if you are locked out."),
+    )
+    login_ttl_s: int = integer(
+        3600, "s", 1, 86_400 * 30,
+        "An [etcd client's login](security.md#etcd-clients) ends after one to two times this long without use.",
     )
 
 

@@ -18,8 +18,8 @@ ELECTION_HEARTBEATS = 3
 """The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
 """Space in a frame for headers and the longest key."""
-ETCD_HISTORY_AGE_S = 900
-"""Every five minutes, Kubernetes compacts to the revision of five minutes earlier, so it uses ten minutes."""
+ETCD_HISTORY_DISK_BYTES = 2 << 30
+"""etcd's default quota, which its history counts against."""
 MIN_DEFAULT_BYTES = {"value_bytes": 1 * MIB, "client_frame_bytes": 4 * MIB, "http_body_bytes": 8 * MIB}
 """The defaults of 0.2. Other settings never lower a default below them."""
 
@@ -63,7 +63,7 @@ def fit_default_limits(config: NodeConfig, origins: Origins) -> NodeConfig:
 
 
 def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
-    """Fit the sizes that are not set to the memory budget, and lengthen the history if the etcd port is enabled."""
+    """Fit the sizes that are not set to the memory budget, and keep the history on disk if the etcd port is enabled."""
     budget = MemoryBudget.of(config.limits.memory_bytes)
     defaults = {path: budget.share(fraction, attrgetter(path)(config)) for path, fraction in SETTING_SHARES.items()}
     is_set = "limits.request_memory_bytes" in origins
@@ -71,7 +71,7 @@ def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
     for path, (fraction, min_bytes) in REQUEST_SHARES.items():
         defaults[path] = min(attrgetter(path)(config), max(request_bytes // fraction, min_bytes))
     if config.server.etcd_port:
-        defaults |= {"history.bytes": budget.etcd_history_bytes, "history.age_s": ETCD_HISTORY_AGE_S}
+        defaults["history.disk_bytes"] = ETCD_HISTORY_DISK_BYTES
     for path, value in defaults.items():
         if path not in origins:
             section, _, name = path.partition(".")

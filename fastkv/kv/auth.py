@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, MAX_KEY_BYTES, PRIVATE_DB
+from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, LOGINS_MIN_VERSION, MAX_KEY_BYTES, PRIVATE_DB
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import prefix_end
 
@@ -74,6 +74,8 @@ class AuthDocument:
     users: Mapping[str, User] = field(default_factory=dict)
     roles: Mapping[str, Role] = field(default_factory=dict)
     tokens: Mapping[str, Token] = field(default_factory=dict)
+    is_required: bool = False
+    """Whether `etcdctl auth enable` has turned authentication on, whatever `auth.enabled` is."""
 
     def effective_role(self, name: str) -> Role:
         """Return the union of a user's roles."""
@@ -88,6 +90,8 @@ class AuthDocument:
     @property
     def min_version(self) -> int:
         """The protocol version that all nodes need to decode this document."""
+        if self.is_required:
+            return LOGINS_MIN_VERSION
         names_database = any(len(each) > 2 for role in self.roles.values() for each in (*role.reads, *role.writes))
         return DATABASE_MIN_VERSION if names_database else AUTH_MIN_VERSION
 
@@ -101,7 +105,8 @@ class AuthDocument:
             }
             for name, role in self.roles.items()
         }
-        return orjson.dumps({"users": dict(self.users), "roles": roles, "tokens": dict(self.tokens)})
+        required = {"required": True} if self.is_required else {}
+        return orjson.dumps({"users": dict(self.users), "roles": roles, "tokens": dict(self.tokens), **required})
 
     @classmethod
     def decode(cls, document: bytes) -> AuthDocument:
@@ -116,6 +121,7 @@ class AuthDocument:
                 for name, role in found["roles"].items()
             },
             {name: Token(**token) for name, token in found["tokens"].items()},
+            found.get("required", False),
         )
 
     def describe(self) -> dict[str, Any]:
@@ -147,9 +153,16 @@ def _decode_ranges(encoded: list[list[Any]]) -> tuple[Range, ...]:
     return tuple((start.encode("latin-1"), end.encode("latin-1"), *db) for start, end, *db in encoded)
 
 
+def describe_range(granted: Range) -> dict[str, Any]:
+    """Return any range in a form that `apply_change` takes. Keys are written as Latin-1."""
+    return dict(zip(("start", "end", "db"), _encode_ranges((granted,))[0], strict=False))
+
+
 def _format_range(granted: Range) -> str | dict[str, Any]:
-    """Format a prefix with a trailing `*` and a single key without. No other ranges can be granted."""
+    """Format a prefix with a trailing `*` and a single key without."""
     start, end = granted[:2]
+    if end not in (start + b"\0", prefix_end(start)):
+        return describe_range(granted)
     keys = start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*")
     return keys if len(granted) == 2 else {"keys": keys, "db": granted[2]}
 
@@ -172,10 +185,12 @@ def parse_key_range(text: str, db: int | None = None) -> Range:
 
 
 def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
-    """Return the document with one user, role or token set or removed.
+    """Return the document with one user, role or token set or removed, or with authentication turned on or off.
 
     Raises ValueError if the request is malformed, and AuthChangeRefusedError if the current state does not allow it.
     """
+    if "required" in request:
+        return _switch_authentication(document, request["required"])
     kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
     if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
         raise ValueError('exactly one of "set" and "remove" is required, and must be "user", "role" or "token"')
@@ -192,15 +207,31 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
         del entries[name]
     else:
         entries[name] = {"user": _build_user, "role": _build_role, "token": _build_token}[kind](document, name, request)
-    after = replace(document, **{f"{kind}s": entries})
+    changed: dict[str, Any] = {f"{kind}s": entries}
+    after = replace(document, **changed)
     if kind == "user" and "remove" in request:
         after = replace(after, tokens={key: token for key, token in after.tokens.items() if token.user != name})
-    if document.users and not any(ADMIN in user.roles for user in after.users.values()):
+    if kind == "role" and "remove" in request and request.get("unassign") is True:
+        kept = {key: tuple(role for role in user.roles if role != name) for key, user in after.users.items()}
+        after = replace(after, users={key: replace(user, roles=kept[key]) for key, user in after.users.items()})
+    if _has_administrator(document) and not _has_administrator(after):
         raise AuthChangeRefusedError(f"at least one user must keep the {ADMIN} role")
     for user_name, user in after.users.items():
         if (kind == "user" and user_name == name) or (kind == "role" and name in user.roles):
             _check_ranges(user_name, after.effective_role(user_name))
     return after
+
+
+def _has_administrator(document: AuthDocument) -> bool:
+    return any(ADMIN in user.roles for user in document.users.values())
+
+
+def _switch_authentication(document: AuthDocument, is_required: object) -> AuthDocument:
+    if not isinstance(is_required, bool):
+        raise ValueError('"required" must be true or false')
+    if is_required and not _has_administrator(document):
+        raise AuthChangeRefusedError(f"authentication needs a user with the {ADMIN} role")
+    return replace(document, is_required=is_required)
 
 
 def _check_ranges(user_name: str, role: Role) -> None:
@@ -250,13 +281,28 @@ def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
     for item in items:
         if isinstance(item, str):
             ranges.append(parse_key_range(item))
-        elif not isinstance(item, dict) or item.keys() != {"keys", "db"} or not isinstance(item["keys"], str):
+        elif not _is_range_object(item):
             raise ValueError(invalid)
-        elif type(item["db"]) is not int or not 0 <= item["db"] < PRIVATE_DB:
+        elif type(db := item.get("db", 0)) is not int or not 0 <= db < PRIVATE_DB:
             raise ValueError(f'invalid database in "{name}": "db" must be an integer from 0 to {PRIVATE_DB - 1}')
         else:
-            ranges.append(parse_key_range(item["keys"], item["db"]))
+            ranges.append(parse_key_range(item["keys"], db) if "keys" in item else _parse_bounds(item))
     return tuple(ranges)
+
+
+def _is_range_object(item: object) -> bool:
+    if not isinstance(item, dict) or item.keys() not in ({"keys", "db"}, {"start", "end"}, {"start", "end", "db"}):
+        return False
+    return all(isinstance(value, str) for key, value in item.items() if key != "db")
+
+
+def _parse_bounds(item: Mapping[str, Any]) -> Range:
+    """Parse the result of `describe_range`."""
+    start, end = item["start"].encode("latin-1"), item["end"].encode("latin-1")
+    if len(start) > MAX_KEY_BYTES or len(end) > MAX_KEY_BYTES + 1 or (end and end <= start):
+        raise ValueError(f"invalid key range from {start[:32]!r} to {end[:32]!r}: it is empty, or a key is too long")
+    db = item.get("db")
+    return (start, end) if db is None or (db == 0 and (start, end) != ALL_KEYS) else (start, end, db)
 
 
 def _list_field(request: Mapping[str, Any], name: str) -> tuple[str, ...]:

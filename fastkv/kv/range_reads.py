@@ -4,7 +4,8 @@ Such a client names the next key and the revision, and may send each page to ano
 the reader by its revision and end. It therefore processes each change and counts each key once per list, not per page.
 A reader holds no store transaction, so it cannot keep the store from growing.
 
-Reads are generators that do about a millisecond of work per step. They yield None to pause, or a `Span` to fetch.
+Reads are generators that do about a millisecond of work per step. They yield None to pause, or what
+`RangeReaders.fetch` must load.
 """
 
 from __future__ import annotations
@@ -21,11 +22,12 @@ from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.range_view import RangeView, pack
 from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv.errors import Compacted, FutureRevision
+from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.disk_reads import DiskReader
 from fastkv.kv.store import Store
 
 T = TypeVar("T")
-Steps = Generator[Span | None, None, T]
+Steps = Generator[Span | RangeView | None, None, T]
 
 CHUNK_KEYS = 2000
 CHUNK_BYTES = 256 << 10
@@ -39,10 +41,13 @@ WHOLE_RECORDS = Span._field_defaults["max_record_bytes"]
 class RangeReader:
     """Reads a range in key order from `position`, an internal key. A step raises Compacted if it lacks history."""
 
-    def __init__(self, store: Store, table: Table, view: RangeView) -> None:
+    def __init__(self, store: Store, table: Table, history: ChangeHistory, view: RangeView) -> None:
         self._store = store
         self._table = table
+        self._history = history
         self.view = view
+        """A view of the part that was read last."""
+        self.end = view.end
         self.position = view.start
         self._marks = [view.end]
         """The keys at which the chunks of earlier counts began, in order."""
@@ -55,7 +60,7 @@ class RangeReader:
     @property
     def at_end(self) -> bool:
         """Whether the whole range has been read."""
-        return self.position >= self.view.end
+        return self.position >= self.end
 
     @property
     def nbytes(self) -> int:
@@ -65,7 +70,7 @@ class RangeReader:
     def read(self, limit: int = CHUNK_KEYS, max_record_bytes: int = WHOLE_RECORDS) -> Steps[tuple[bytes, int]]:
         """Return the next chunk (see `RangeView`) and its number of keys, which may be 0 even before the end."""
         examined = min(limit + self._extra_keys, CHUNK_KEYS)
-        span = Span(self.position, self.view.end, False, examined, CHUNK_BYTES, max_record_bytes)
+        span = Span(self.position, self.end, False, examined, CHUNK_BYTES, max_record_bytes)
         chunk, count, self.position = yield from self._read_span(span, min(limit, examined))
         self._extra_keys = 2 * examined if count < limit else 0
         return chunk, count
@@ -91,22 +96,23 @@ class RangeReader:
         return total
 
     def _read_span(self, span: Span, max_keys: int) -> Steps[tuple[bytes, int, bytes]]:
-        fetched: list[Span] = []
+        fetched: list[Span | RangeView] = []
         while True:
             while self._table.is_applying:
                 yield span
-            if self.view.caught_up < self._table.history.oldest_readable:
-                raise Compacted(revision=self._table.history.oldest_readable)
-            if not self.view.catch_up():
-                yield None
-                continue
+            if not self.view.start <= span.start < self.view.end:
+                self.view = RangeView(self._table, span.start, self.end, self.view.revision)
+            view = self.view
             try:
-                return self.view.read(span, *self._read_store(span, fetched), max_keys)
+                if self._history.catch_up(view) and span.start < view.end:
+                    part = span if span.end <= view.end else span._replace(end=view.end)
+                    return view.read(part, *self._read_store(part, fetched), max_keys)
+                wanted = None
             except WouldBlock as blocked:
-                fetched.append(blocked.args[0])
-            yield fetched[-1]
+                fetched.append(wanted := blocked.args[0])
+            yield wanted
 
-    def _read_store(self, span: Span, fetched: list[Span]) -> tuple[bytes, bool]:
+    def _read_store(self, span: Span, fetched: list[Span | RangeView]) -> tuple[bytes, bool]:
         """Return a chunk of the store and whether it completes the span. Raise WouldBlock at most once per span."""
         search = self._store.peek
         if isinstance(search, LmdbSearch) and (found := search.read_short_keys(span, span in fetched)) is not None:
@@ -125,8 +131,10 @@ class RangeReaders:
     """Opens readers of database 0, and keeps those of unfinished lists for `ttl_ticks`."""
 
     def __init__(
-        self, store: Store, table: Table, disk_reader: DiskReader, ttl_ticks: int, buffer_bytes: int = MAX_IDLE_BYTES
-    ) -> None:
+        self, store: Store, table: Table, disk_reader: DiskReader, history: ChangeHistory, ttl_ticks: int,
+        buffer_bytes: int = MAX_IDLE_BYTES,
+    ) -> None:  # fmt: skip
+        self._history = history
         self._buffer_bytes = buffer_bytes
         self._store = store
         self._table = table
@@ -157,9 +165,9 @@ class RangeReaders:
             reader = self._remove((revision, end))
             reader.position = start
         else:
-            reader = RangeReader(self._store, table, RangeView(table, start, end, revision))
-        if revision < table.compact_revision or reader.view.caught_up < table.history.oldest_readable:
-            raise Compacted(revision=max(table.compact_revision, table.history.oldest_readable))
+            reader = RangeReader(self._store, table, self._history, RangeView(table, start, end, revision))
+        if revision < table.compact_revision or self._history.lacks(reader.view.caught_up):
+            raise Compacted(revision=max(table.compact_revision, self._history.oldest))
         self._open_count += 1
         return reader
 
@@ -168,7 +176,7 @@ class RangeReaders:
         self._open_count -= 1
         if not keep:
             return
-        key = reader.view.revision, reader.view.end
+        key = reader.view.revision, reader.end
         if key in self._idle:
             self._remove(key)
         self._idle[key] = reader, self._now + self._ttl_ticks
@@ -176,9 +184,12 @@ class RangeReaders:
         while len(self._idle) > MAX_IDLE_READERS or self._idle_bytes > min(MAX_IDLE_BYTES, self._buffer_bytes):
             self._remove(next(iter(self._idle)))
 
-    def fetch(self, span: Span, resume: Callable[[], object], fail: Callable[[int], object]) -> None:
-        """Load a span that a step has yielded, and then call `resume()`, or `fail(status)`."""
-        self._disk_reader.defer(span, resume, fail)
+    def fetch(self, wanted: Span | RangeView, resume: Callable[[], object], fail: Callable[[int], object]) -> None:
+        """Load records of the store, or the history that a view needs. Then call `resume()`, or `fail(status)`."""
+        if isinstance(wanted, RangeView):
+            self._history.collect(wanted, resume, fail)
+        else:
+            self._disk_reader.defer(wanted, resume, fail)
 
     def tick(self, passed: int) -> None:
         """Advance time by `passed` ticks, and drop the expired readers."""

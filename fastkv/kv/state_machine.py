@@ -15,6 +15,7 @@ import json
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Protocol
 
 from fastkv._core.buffer import WriteBuffer
@@ -24,15 +25,18 @@ from fastkv._core.internal_key import internal_key, internal_range, split_key
 from fastkv._core.limits import RequestLimits
 from fastkv._core.state.apply import SLICE_WORK, Table
 from fastkv._core.state.keyspace import scan_span
+from fastkv._core.state.memtable import Memtable
+from fastkv._core.state.range_view import RangeView
 from fastkv._core.state.read_view import TableView
-from fastkv._core.state.store_lookup import WouldBlock
-from fastkv.errors import Compacted, FutureRevision
+from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv.errors import FutureRevision
+from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.disk_reads import DiskReader
 from fastkv.kv.long_reads import LongReads
-from fastkv.kv.range_reads import RangeReaders
+from fastkv.kv.range_reads import WHOLE_RECORDS, RangeReaders
 from fastkv.kv.scan_views import Cursor, ScanViews
-from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
+from fastkv.kv.store import HistoryStore, Store, StoreFull, StoreMeta, StorePinned, StoreUnavailable
 from fastkv.raft_log_types import Segment
 
 HARD_LIMIT = 2
@@ -111,6 +115,7 @@ class StateMachine:
         first_view_id: int,
         history_bytes: int = 64 << 20,
         history_age_ticks: int = 1 << 40,
+        history_files: HistoryStore | None = None,
         max_prev_bytes: int = MAX_BYTES_PER_ENTRY,
         cache_bytes: int = 0,
         slice_work: int = SLICE_WORK,
@@ -131,8 +136,6 @@ class StateMachine:
         self._checkpoint_log_bytes = checkpoint_log_bytes
         self._checkpoint_age_ticks = checkpoint_age_ticks
         self._retry_ticks = retry_ticks
-        self._history_bytes = history_bytes
-        self._history_age_ticks = history_age_ticks
         meta = store.meta
         self.table = Table(
             store.get,
@@ -150,6 +153,9 @@ class StateMachine:
         )
         self.table.max_prev_bytes = max_prev_bytes
         self.disk_reader = DiskReader(store, self.table)
+        self.history = ChangeHistory(
+            self.table, history_files, limit_bytes=history_bytes, age_ticks=history_age_ticks, buffer_bytes=buffer_bytes
+        )
         self.long_reads = LongReads(self.table, self.disk_reader)
         self.limits = self.own_limits = own_limits or RequestLimits()
         self._applying: Fiber | None = None
@@ -173,7 +179,7 @@ class StateMachine:
             first_id=first_view_id,
             renew=self.table.renew,
         )
-        self.ranges = RangeReaders(store, self.table, self.disk_reader, view_ttl_ticks, buffer_bytes)
+        self.ranges = RangeReaders(store, self.table, self.disk_reader, self.history, view_ttl_ticks, buffer_bytes)
         self.on_applied: Callable[[Segment, int, int], object] | None = None
         """If set, receives the segment and the first and last index of the entries that `apply` has applied."""
         self.checkpoints = 0
@@ -296,23 +302,22 @@ class StateMachine:
         return was_used_up
 
     def _trim_history(self) -> None:
-        if self._applying is not None:      # a rollback needs the history
-            return
-        history = self.table.history
-        limit_bytes = self._history_bytes + self.ranges.history_margin_bytes
-        history.trim(limit_bytes, max(0, history.now - self._history_age_ticks))
+        if self._applying is None:      # a rollback needs the history
+            self.history.trim(self.ranges.history_margin_bytes)
 
     def open_view(self) -> TableView:
         """Open a view of the current state. The caller must close it."""
         return self.table.view(self._store.view())
 
     def scan(
-        self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True, db: int = 0
-    ) -> Page:
+        self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True, db: int = 0,
+        past: RangeView | None = None,
+    ) -> Page:  # fmt: skip
         """Return one page of a range of a database. All pages of a cursor come from the same view.
 
         Raises CursorExpired if that view is closed, and Compacted if a scan at an earlier revision needs history that
-        was discarded. Unless `blocking`, raises WouldBlock if the records are on disk.
+        was discarded. Unless `blocking`, raises WouldBlock if the records are on disk. If it needs the history's files,
+        WouldBlock has a view for `history.collect`, which the next attempt must pass as `past`.
         """
         limit = min(request.limit or max_items, max_items)
         limit_bytes = min(request.limit_bytes or max_bytes, max_bytes)
@@ -332,7 +337,8 @@ class StateMachine:
         if request.cursor:
             view, revision = self.scan_views.get(cursor), cursor.revision
         elif request.revision is not None:
-            view, revision = self._historical_view(start, end, request.revision), request.revision
+            past = past or RangeView(self.table, start, end, request.revision, request.reverse)
+            return self._scan_past(past, span)
         else:
             shared = self.scan_views.current_view()
             view = shared or self.open_view()
@@ -347,21 +353,34 @@ class StateMachine:
                 return Page(revision, count, items, b"")
             return Page(revision, count, items, cursor._replace(last_key=last_key).encode())
         if more:
-            begin = self.scan_views.begin if request.revision is None else self.scan_views.begin_historical
-            return Page(revision, count, items, begin(view, last_key).encode())
+            return Page(revision, count, items, self.scan_views.begin(view, last_key).encode())
         if shared is None:
             view.close()
         return Page(revision, count, items, b"")
 
-    def _historical_view(self, start: bytes, end: bytes, revision: int) -> TableView:
-        """Build a view of a range at `revision` by layering previous records over the current state."""
-        history = self.table.history
+    def _scan_past(self, past: RangeView, span: Span) -> Page:
+        """Return the first page of a span at an earlier revision, with previous records over the current state."""
+        revision = past.revision
         if revision > self.revision:
             raise FutureRevision(revision=self.revision)
-        if revision < history.oldest_readable:
-            raise Compacted(revision=history.oldest_readable)
-        past = history.range_at(start, end, revision)
-        return TableView(past, None, self.open_view(), revision, lambda revision: None)
+        while not self.history.catch_up(past):
+            continue
+        view = TableView(past.previous or Memtable(), None, self.open_view(), revision, lambda revision: None)
+        keys_only = span.max_record_bytes != WHOLE_RECORDS
+        items, count, last_key, more = view.scan(
+            past.start, past.end, span.limit, span.limit_bytes, span.reverse, keys_only, revision
+        )
+        is_narrowed = past.start > span.start if span.reverse else past.end < span.end
+        if count and (more or is_narrowed):
+            cursor = self.scan_views.begin_historical(view, split_key(last_key)[1])
+            if (past.start, past.end) != (span.start, span.end):      # the next page reads the history again
+                self.scan_views.finish(cursor)
+            return Page(revision, count, items, cursor.encode())
+        view.close()
+        if is_narrowed:     # only the last page may be empty
+            start, end = (span.start, past.start) if span.reverse else (past.end, span.end)
+            raise WouldBlock(RangeView(self.table, start, end, revision, span.reverse))
+        return Page(revision, count, items, b"")
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
@@ -406,6 +425,8 @@ class StateMachine:
     @property
     def waits_for_store(self) -> bool:
         """Whether more changes might not fit the disk or the memory. If a checkpoint fails, waiting would not help."""
+        if self.history.is_behind:
+            return True
         return self.unstored_bytes > self.unstored_limit_bytes and self.checkpoint_error is None
 
     @property
@@ -519,7 +540,9 @@ class StateMachine:
             self._log_bytes = self._age = 0
             self._is_requested = self._awaits_rotation = False
         self._writing, self._writing_ticks = True, 0
-        self._store.checkpoint(self._frozen.changes, self._frozen.meta, self._checkpoint_done)
+        # The log is compacted after the checkpoint, and nothing else could restore the changes before it.
+        frozen = self._frozen
+        self.history.sync(partial(self._store.checkpoint, frozen.changes, frozen.meta, self._checkpoint_done))
 
     def _fullness(self) -> float:
         """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.
@@ -572,6 +595,7 @@ class StateMachine:
         self.long_reads.fail_all(Status.OVERLOADED)
         meta = self._store.install()
         self.table.restart(meta.revision, meta.key_count, meta.state_hash, self._store.system_records())
+        self.history.restart()
         self.applied_index = self.durable_applied_index = meta.applied_index
         self.applied_term = meta.applied_term
         self._set_membership(meta.membership)

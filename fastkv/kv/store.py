@@ -5,11 +5,12 @@ All keys are internal keys; see `_core/internal_key.pyx`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:  # a client-only installation imports this module to save backups
+    from fastkv._core.state.history import History
     from fastkv._core.state.store_lookup import Span
     from fastkv._core.state.usage import Usage
 
@@ -131,6 +132,36 @@ class CheckpointMirror(Protocol):
 
     def close(self) -> None:
         """Release the mirror's resources."""
+
+
+class HistoryStore(Protocol):
+    """All changes after revision `oldest` and up to `last`, on disk. Callbacks run on the event loop."""
+
+    last: int
+    nbytes: int
+    pending_bytes: int
+    """The part of `nbytes` that is not written yet."""
+
+    @property
+    def oldest(self) -> int: ...
+
+    def append(self, last: int, parts: Sequence[memoryview]) -> None:
+        """Add the next changes, up to revision `last`. This may drop the oldest ones, or all."""
+
+    def sync(self, done: Callable[[], object]) -> None:
+        """Call `done` once everything is durable."""
+
+    def load(self, after: int, done: Callable[[History | None, int], object]) -> None:
+        """Pass changes that follow `after` to `done`, with their last revision; or None if they were dropped."""
+
+    def trim(self, compact_revision: int) -> None:
+        """Drop changes that have expired, or precede `compact_revision`."""
+
+    def limit_disk(self, total_bytes: int, room_bytes: int) -> None:
+        """Stay within `total_bytes`, and grow by at most `room_bytes`, which may be negative."""
+
+    def restart(self, revision: int) -> None:
+        """Drop everything, and continue after `revision`."""
 
 
 class StoreView(Protocol):

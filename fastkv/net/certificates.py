@@ -94,12 +94,14 @@ class Certificates:
         """The context for incoming connections. It verifies a client certificate if one is presented."""
         return self._contexts[0]
 
-    def server_for(self, client_hello: bytes) -> ssl.SSLContext:
+    def server_for(self, client_hello: bytes, *, prefers_h2: bool = False) -> ssl.SSLContext:
         """Return the context for an incoming connection that starts with these bytes.
 
         OpenSSL requests a certificate only if the first context of a connection does, so `_select_context` is too late
         for a node that connects to a port without a client CA.
         """
+        if prefers_h2:
+            return self._contexts[2]
         is_peer = PEER_SERVER_NAME.encode() in client_hello
         return self._nodes.server if is_peer and self._nodes is not None else self.server
 
@@ -157,27 +159,30 @@ class Certificates:
         stats = [os.stat(path) for path in (files.cert, files.key, files.ca) if path]
         return [(stat.st_ino, stat.st_mtime_ns, stat.st_size) for stat in stats]
 
-    def _create_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    def _create_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
+        """Return the contexts for servers, for clients, and for servers of HTTP/2."""
         from fastkv.net.chain import Chain  # imported only if TLS is used, because the import is slow
 
         files = self.files
         chain = Chain(files.cert, files.ca)
         kind = ssl.SSLContext if self._nodes else PeerContext
-        server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
+        server, h2_server = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_SERVER)
+        client = kind(ssl.PROTOCOL_TLS_CLIENT)
         client.check_hostname = False       # peers are identified by the URI in their certificate
-        server.set_alpn_protocols(["http/1.1", "h2"])       # gRPC clients offer only h2
-        for context in (server, client):
+        server.set_alpn_protocols(["http/1.1"])
+        h2_server.set_alpn_protocols(["h2", "http/1.1"])    # a proxy that offers both sends gRPC over what it gets
+        for context in (server, client, h2_server):
             context.minimum_version = ssl.TLSVersion.TLSv1_2
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN      # the CA may be an intermediate
             context.load_cert_chain(files.cert, files.key or None, password=_no_password)
             if files.ca:
                 context.load_verify_locations(files.ca)
         if files.ca:
-            server.verify_mode = ssl.CERT_OPTIONAL
+            server.verify_mode = h2_server.verify_mode = ssl.CERT_OPTIONAL
         if self._nodes is not None:
             server.sni_callback = self._select_context
         self._chain = chain     # set last: after a failure above, the previous certificate remains
-        return server, client
+        return server, client, h2_server
 
     def _select_context(self, connection: ssl.SSLObject, server_name: str | None, context: ssl.SSLContext) -> None:
         if server_name == PEER_SERVER_NAME and self._nodes is not None:

@@ -59,12 +59,13 @@ async def listen(
     plaintext: ProtocolFactory | None = None,
     refusal: Callable[[bytes], bytes] = lambda _: b"",
     keepalive_s: int = 0,
+    prefers_h2: bool = False,
 ) -> Listener:
     """Accept connections, creating a protocol for each with `factory`. Raise OSError if the port is in use.
 
     With `certificates`, `factory` serves TLS connections and `plaintext` serves the others. Without `plaintext`, a
     plaintext connection is sent `refusal(received_bytes)` and closed. With `keepalive_s`, the kernel closes a
-    connection whose other end has been gone for about twice that time.
+    connection whose other end has been gone for about twice that time. With `prefers_h2`, TLS negotiates HTTP/2.
     """
     loop = asyncio.get_running_loop()
     if certificates is None:
@@ -81,7 +82,7 @@ async def listen(
             each.close()
         raise
     _set_keepalive(sockets, keepalive_s)
-    return TlsListener(sockets, factory, certificates, plaintext=plaintext, refusal=refusal)
+    return TlsListener(sockets, factory, certificates, plaintext=plaintext, refusal=refusal, prefers_h2=prefers_h2)
 
 
 def _set_keepalive(listening: Sequence[Any], idle_s: int) -> None:
@@ -104,7 +105,9 @@ class TlsListener:
         *,
         plaintext: ProtocolFactory | None,
         refusal: Callable[[bytes], bytes],
+        prefers_h2: bool = False,
     ) -> None:
+        self._prefers_h2 = prefers_h2
         self.sockets = sockets
         self._factory = factory
         self._certificates = certificates
@@ -164,7 +167,7 @@ class TlsListener:
                 return
             if first.startswith(HANDSHAKE):
                 await self._certificates.reload_if_changed()
-                context = self._certificates.server_for(first)
+                context = self._certificates.server_for(first, prefers_h2=self._prefers_h2)
                 await self._loop.connect_accepted_socket(
                     self._factory, accepted, ssl=context, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
                 )

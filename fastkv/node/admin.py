@@ -144,7 +144,7 @@ class Admin:
         try:
             if request.get("do") == "members":
                 deliver(Status.OK, {"members": self.members()})
-            elif stamp and not (self._guard.is_settled and self._guard.accepts(stamp)):
+            elif (stamp and not self._guard.is_settled) or not self._guard.accepts(stamp):
                 deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})    # the permission may be revoked
             elif request.get("do") == "rules":
                 self._auth_changes.submit({key: value for key, value in request.items() if key != "do"}, deliver, now)

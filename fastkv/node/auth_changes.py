@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv._core.codes import AUTH_MIN_VERSION, Kind, Status
+from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.state_machine import StateMachine
@@ -15,7 +15,7 @@ from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
 CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
-AUTH_UNSUPPORTED = "some nodes do not support users and roles yet: upgrade them first; nothing was done"
+AUTH_UNSUPPORTED = "some nodes do not support this change of users and roles yet: upgrade them first; nothing was done"
 DATABASES_UNSUPPORTED = "some nodes do not support permissions on databases yet: upgrade them first; nothing was done"
 
 
@@ -69,7 +69,7 @@ class AuthChanges:
 
     def _execute(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
         rules = self._machine.table.auth
-        if not self._guard.is_settled:
+        if not self._guard.is_settled or request.get("if_version", rules.version) != rules.version:
             deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
             return
         try:
@@ -119,7 +119,7 @@ class AuthChanges:
             elif self._raft.membership.version >= item.min_version:
                 self._execute(item.request, item.deliver, now)
             elif item.deadline <= now:
-                reason = AUTH_UNSUPPORTED if item.min_version == AUTH_MIN_VERSION else DATABASES_UNSUPPORTED
+                reason = DATABASES_UNSUPPORTED if item.min_version == DATABASE_MIN_VERSION else AUTH_UNSUPPORTED
                 item.deliver(Status.UNSUPPORTED, {"error": reason})
             else:
                 self._deferred.append(item)

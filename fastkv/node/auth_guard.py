@@ -49,6 +49,8 @@ class AuthGuard:
 
     def __init__(self, raft: Raft, machine: StateMachine) -> None:
         self.auth_required = False
+        self.requires_stamp = False
+        """Whether the log has turned authentication on, so that a node without a stamp has merely not applied that."""
         self._raft = raft
         self._machine = machine
         self._unsettled_until_index = 0
@@ -104,4 +106,4 @@ class AuthGuard:
 
     def accepts(self, stamp: int) -> bool:
         """Return whether a stamp matches the current auth version. Meaningful only while `is_settled`."""
-        return not stamp or stamp == self._machine.table.auth.version % MAX_STAMP + 1
+        return stamp == self._machine.table.auth.version % MAX_STAMP + 1 if stamp else not self.requires_stamp

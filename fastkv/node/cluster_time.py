@@ -25,12 +25,13 @@ import struct
 from collections.abc import Callable
 from typing import NamedTuple
 
-from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, Kind
+from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, OUTAGE_MIN_VERSION, Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, LagRecord
+from fastkv.node.outages import Outages
 from fastkv.node.peer_clocks import PeerClocks
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
@@ -107,6 +108,7 @@ class ClusterTime:
         self._grace_from_ms = self._grace_until_ms = self._worked_at_ms = 0
         self.before_expiry: Callable[[], None] = lambda: None
         """Called before each time entry. It may still `extend_grace`."""
+        self._outages = Outages()
 
     @property
     def now_ms(self) -> int:
@@ -202,6 +204,8 @@ class ClusterTime:
         """
         self._count_from(max(time_ns, (self._machine.table.leases.time_ms + 1) * _MS), self._raft.term)
         self._caught_up_ns = self._at_ns
+        if self._has_pausable_leases:
+            self._outages.take_over(self.now_ms, self._machine.table.leases.time_ms)
         self._record_lag()
         self._gossip.broadcast_soon()
 
@@ -216,6 +220,37 @@ class ClusterTime:
             else:
                 self._init_from_wall_clocks(now)
         self._record_lag()
+
+    # -- outages -------------------------------------------------------------------------------------------------------
+
+    @property
+    def _has_pausable_leases(self) -> bool:
+        return self._machine.table.leases.pausable_count > 0 and self.version >= OUTAGE_MIN_VERSION
+
+    def note_availability(self, age_ms: int) -> None:
+        """Note that a leader had a majority `age_ms` ago. Call this on each tick while pausable leases exist."""
+        now_ms, logged_ms = self.now_ms, self._machine.table.leases.time_ms
+        if self.can_propose:
+            self._outages.check_stall(now_ms, logged_ms)
+        else:
+            self._outages.step_down()
+        if self._term == self._written_term == self._raft.term:     # this term's first time entry has the outage
+            self._outages.confirm(now_ms - age_ms, logged_ms)
+
+    def _outage_ms(self, now_ms: int) -> int:
+        if not self._has_pausable_leases:
+            return 0
+        self._outages.check_stall(now_ms, self._machine.table.leases.time_ms)
+        return self._outages.length_ms(now_ms)
+
+    @property
+    def _next_entry_ms(self) -> int | None:
+        """When the next time entry is due, for a deadline or for the pausable leases; None if never."""
+        leases = self._machine.table.leases
+        earliest = leases.earliest_ms
+        if earliest is None or not self._has_pausable_leases:
+            return earliest
+        return min(earliest, self._outages.next_entry_ms(max(self._last_ms, leases.time_ms)))
 
     # -- wall clocks -------------------------------------------------------------------------------------------------
 
@@ -282,15 +317,18 @@ class ClusterTime:
         builder = BatchBuilder()
         now_ms = self.now_ms
         self.before_expiry()
-        is_pinned = self._machine.is_pinned
+        is_pinned, outage_ms = self._machine.is_pinned, self._outage_ms(now_ms)
+        limit, grace_ms = max_keys or MAX_EXPIRED_PER_ENTRY, 0
         if is_pinned:       # nothing may expire, not even a lease whose keep-alive follows
-            limits = struct.pack("<II", 0, 1)
+            limit, grace_ms = 0, 1
         elif now_ms < self._grace_until_ms and self.version >= LIMITS_MIN_VERSION:
-            limits = struct.pack("<II", max_keys or MAX_EXPIRED_PER_ENTRY, self._grace_until_ms - now_ms)
+            grace_ms = self._grace_until_ms - now_ms
         else:
-            limits, self._grace_from_ms = max_keys.to_bytes(4 if max_keys else 0, "little"), 0
-        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + limits)
+            self._grace_from_ms = 0
+        nbytes = 24 if outage_ms else 16 if grace_ms else 12 if max_keys else 8     # older versions lack later fields
+        builder.append(Kind.ENTRY_TIME, struct.pack("<QIIQ", now_ms, limit, grace_ms, outage_ms)[:nbytes])
         self._last_index, _ = self._raft.propose(builder.take())
+        self._outages.proposed(now_ms)
         self._last_ms, self._grants_index = self._last_ms if is_pinned else now_ms, None
 
     def extend_grace(self, lasted_ms: int) -> None:
@@ -313,17 +351,17 @@ class ClusterTime:
         return earliest is not None and self.can_propose and self._last_ms < earliest <= self.now_ms
 
     def ms_until_expiry(self) -> float:
-        """Return the time until this node must expire a key or lease, or infinity if it has none to expire."""
-        earliest = self._machine.table.leases.earliest_ms
+        """Return the time until this node must propose a time entry, or infinity if it has nothing to expire."""
+        earliest = self._next_entry_ms
         return math.inf if earliest is None or not self.can_propose else earliest - self.now_ms
 
     def expire_due(self) -> bool:
-        """Propose a time entry if this node is the leader and a deadline has passed. Return whether it did.
+        """Propose a time entry if this node is the leader and one is due. Return whether it did.
 
         The previous time entry must first be applied, or truncated by another leader.
         """
         earliest = self._machine.table.leases.earliest_ms
-        if earliest is None or not self.can_propose or earliest > self.now_ms or self._machine.over_limit:
+        if earliest is None or self.ms_until_expiry() > 0 or self._machine.over_limit:
             return False
         if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index or self._machine.is_pinned:
             return False

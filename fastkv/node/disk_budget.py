@@ -19,6 +19,8 @@ RESERVE_SHARE, MIN_RESERVE_BYTES, MAX_RESERVE_BYTES = 16, 48 * MIB, 256 * MIB
 """The default reserve is this fraction of the disk, within these bounds, and at most a third of a tiny disk."""
 SHORT_FACTOR: Final = 4
 """The disk is short once no more than this many reserves are left beside the reserve."""
+HISTORY_SHARE, HISTORY_FACTOR = 4, 2
+"""The history's files take at most this fraction of the disk, and shrink to leave this many reserves free."""
 STANDING_SHARE, MIN_STANDING_BYTES, MAX_STANDING_BYTES = 8, 16 * MIB, 64 * MIB
 """This fraction of the store's size, within these bounds, stays allocated for deletions."""
 MAX_ALLOCATED_BYTES: Final = 1024 * MIB
@@ -67,6 +69,12 @@ class DiskBudget:
         return disk is not None and disk.usage != self.usage and self._is_short(disk.usage)
 
     @property
+    def room_bytes(self) -> int:
+        """How much the store can grow before the disk is full. The history's files make way for it."""
+        history = self._machine.history.files
+        return max(0, self.usage.available_bytes + (0 if history is None else history.nbytes) - self.reserve_bytes)
+
+    @property
     def room_for_copy_bytes(self) -> int:
         """What a copy of the store may take for a while. If the disk is not full yet, that must not make it full."""
         if self.state >= DiskState.DISK_FULL:
@@ -85,8 +93,11 @@ class DiskBudget:
     def update(self, now: int) -> None:
         """Compute the state and the limit from the latest measurement, and request the next one."""
         disk, machine = self._disk, self._machine
-        usage = self.usage = disk.usage if disk is not None and disk.usage.total_bytes else UNLIMITED
+        usage = disk.usage if disk is not None and disk.usage.total_bytes else UNLIMITED
         reserve = self.reserve_bytes = self._configured_bytes or default_reserve_bytes(usage.total_bytes)
+        if usage is not self.usage and (history := machine.history.files) is not None:
+            history.limit_disk(usage.total_bytes // HISTORY_SHARE, usage.available_bytes - HISTORY_FACTOR * reserve)
+        self.usage = usage
         standing = min(max(usage.store_bytes // STANDING_SHARE, MIN_STANDING_BYTES), MAX_STANDING_BYTES, reserve // 3)
         has_segment = self._log.has_space(NEXT_SEGMENT)
         # The next checkpoint frees most of the log. Some free pages are always needed for checkpoints to copy into.

@@ -159,7 +159,7 @@ class Node:
         )  # fmt: skip
         guard.attach(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
-        machine.disk_reader.on_done = wake
+        machine.disk_reader.on_done = machine.history.wake = wake
         self._members = Members(
             parameters, raft, self._gossip, Membership.decode(machine.membership),
             on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
@@ -214,6 +214,8 @@ class Node:
             self._request_now += passed
         raft = self.raft
         self._staleness.read_clock()
+        if self.machine.table.leases.pausable_count:
+            self.time.note_availability(self._staleness.age_ms())
         if not self._installer.restarting:
             for _ in range(passed):
                 raft.tick()
@@ -259,7 +261,7 @@ class Node:
             self._wake()
         elif (
             self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry
-            or self.watches.has_backlog or has_commands or self._applier.can_apply
+            or self.time.ms_until_expiry() <= 0 or self.watches.has_backlog or has_commands or self._applier.can_apply
         ):  # fmt: skip
             self._wake()
         self.transport.flush()
@@ -447,6 +449,7 @@ class Node:
             self._admin.poll()
         if not is_applying:
             self.watches.advance()
+            more_work = (self.machine.history.is_busy and self.machine.history.advance()) or more_work
         self._recent_reads.send(self.now)
         more_work = self.machine.end_iteration() or more_work
         self._broadcast_status()

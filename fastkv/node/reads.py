@@ -201,6 +201,7 @@ class ReadPath:
         self._confirmed = []
         self._machine.disk_reader.fail_deferred(status)
         self._machine.long_reads.fail_all(status)
+        self._machine.history.fail_reads(status)
         queued = self._ingress.take_reads()
         if queued is not None:
             queued.fail(status)

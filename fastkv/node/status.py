@@ -113,6 +113,7 @@ class NodeStatus:
     watchers_dropped: int
     """Watches that were terminated because their client did not read the events."""
     history_bytes: int
+    history_disk_bytes: int
     oldest_revision: int
     """The oldest revision that a historical read can use, or that a watch can resume after."""
 
@@ -183,7 +184,7 @@ class StatusBuilder:
     def build(self, now: int) -> NodeStatus:
         """Return the status at tick `now`."""
         raft, machine, log, fetch = self._raft, self._machine, self._log, self._fetch
-        leases, history = machine.table.leases, machine.table.history
+        leases, history = machine.table.leases, machine.history
         usage, quotas = machine.table.usage, machine.table.quotas
         peers = self._gossip.recent_statuses(now)
         here, total = fetch.progress
@@ -233,8 +234,9 @@ class StatusBuilder:
             keys_expired=machine.table.expired_count,
             watchers=len(self._watches),
             watchers_dropped=self._watches.dropped_count,
-            history_bytes=history.nbytes,
-            oldest_revision=history.compacted,
+            history_bytes=machine.table.history.nbytes,
+            history_disk_bytes=0 if history.files is None else history.files.nbytes,
+            oldest_revision=history.oldest,
             proposals_pending=self._writes.pending + self._commands.pending,
             proposals_failed=self._writes.failed,
             refuses_writes=self._ingress.refuse_writes != Status.OK,

@@ -20,6 +20,7 @@ from fastkv._core.codes import Status
 from fastkv._core.internal_key import internal_key, internal_range
 from fastkv._core.state.history import Cause
 from fastkv._core.state.watch_index import WatchGroup, WatchIndex
+from fastkv.kv.change_history import ChangeRun
 from fastkv.kv.state_machine import StateMachine
 
 CATCH_UP_CHUNK_BYTES = 256 << 10
@@ -143,16 +144,20 @@ class WatchRegistry:
 
         `notify` first receives the start revision, or the error.
         """
-        revision, compacted = self._machine.revision, self._machine.table.history.compacted
+        revision, history = self._machine.revision, self._machine.history
         begin = revision if after is None else after
         if len(self._all) >= self._limit:
             notify(Status.TOO_MANY_WATCHES, 0, b"")
         elif begin > revision:
             notify(Status.FUTURE_REVISION, revision, b"")
-        elif begin < compacted:
-            notify(Status.COMPACTED, compacted, b"")
+        elif history.lacks(begin):
+            notify(Status.COMPACTED, history.oldest, b"")
         else:
             watch = Watch(watch_filter, notify, unread, begin, self._now)
+            is_on_disk = history.oldest <= begin < self._machine.table.history.compacted
+            is_one_key = watch_filter.end is None and not watch_filter.notifications
+            if is_on_disk and is_one_key and history.is_unchanged(watch_filter.start, begin):
+                watch.delivered_revision = self._synced_revision
             self._all.add(watch)
             self._catching_up[watch] = None
             notify(Status.OK, begin, b"")
@@ -279,28 +284,28 @@ class WatchRegistry:
 
     def _catch_up_all(self) -> None:
         """Catch up the watches one at a time, so that a watch with a short backlog is not slowed by all others."""
-        chunks = CATCH_UP_CHUNKS_PER_PUMP
+        chunks, history = CATCH_UP_CHUNKS_PER_PUMP, self._machine.history
         for watch in list(self._catching_up):
             while watch in self._catching_up and watch.unread() <= CATCH_UP_CHUNK_BYTES:  # let the client drain first
                 if chunks <= 0:
                     self.has_backlog = True
                     return
-                chunks -= self._catch_up(watch)
+                if watch.delivered_revision == self._synced_revision:
+                    del self._catching_up[watch]
+                    self._join(watch)
+                elif history.lacks(watch.delivered_revision):
+                    self._terminate(watch, Status.COMPACTED, history.oldest)
+                elif (changes := history.changes_after(watch.delivered_revision)) is not None:
+                    chunks -= self._catch_up(watch, changes)
+                else:
+                    break       # until they are loaded
 
-    def _catch_up(self, watch: Watch) -> int:
-        """Deliver the next chunk of history, or sync or end the watch. Return how many chunks that counts as."""
-        history, watch_filter = self._machine.table.history, watch.watch_filter
-        if watch.delivered_revision < history.compacted:
-            self._terminate(watch, Status.COMPACTED, history.compacted)
-            return 0
-        if watch.delivered_revision == self._synced_revision:
-            del self._catching_up[watch]
-            self._join(watch)
-            return 0
-        past = watch_filter.new_group()
-        revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
+    def _catch_up(self, watch: Watch, changes: ChangeRun) -> int:
+        """Deliver the next chunk of history. Return how many chunks that counts as."""
+        past = watch.watch_filter.new_group()
+        revision = past.catch_up(changes.history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
         if revision == watch.delivered_revision and not past.stopped_at:        # the remaining revisions have no events
-            revision = self._synced_revision
+            revision = changes.last
         if events := past.take():
             self._notify(watch, revision, events)       # if this ends the watch, it must resume before these events
         else:
@@ -338,7 +343,7 @@ class WatchRegistry:
     def send_progress(self) -> None:
         """Send the current revision to all synced watches before a shutdown.
 
-        After a restart, the history begins at the last checkpoint, which may be after a quiet watch's last event.
+        Without files, the history then begins at the last checkpoint, which may be after a quiet watch's last event.
         """
         revision = self._synced_revision
         quiet = [watch for watch in self._all if watch.delivered_revision < revision and watch not in self._catching_up]
@@ -348,7 +353,7 @@ class WatchRegistry:
             self._send_queued()
 
     def restart(self) -> None:
-        """Close all watches after a snapshot has replaced the state, because the changes in between are unknown."""
+        """Close all watches after a snapshot has replaced the state, so that they catch up from the history again."""
         self.close()
         self._synced_revision = self._machine.revision
 

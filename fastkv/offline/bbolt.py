@@ -14,19 +14,19 @@ MAX_ITEM_BYTES = 512 << 20
 """The largest key and value that are read, together. This bounds the memory that a corrupt length can claim."""
 MAX_DEPTH = 64
 
-_MAGIC, _VERSION = 0xED0CDAED, 2
-_PAGE = struct.Struct("<QHHI")
+MAGIC, VERSION = 0xED0CDAED, 2
+PAGE = struct.Struct("<QHHI")
 """Page number, flags, number of elements, number of further pages."""
 _META = struct.Struct("<16xIII4xQ16xQQQ")
 """Magic, version, page size, root page, number of pages, transaction, checksum."""
-_BRANCH = struct.Struct("<IIQ")
+BRANCH = struct.Struct("<IIQ")
 """Offset of the key from the element, key length, child page."""
 _LEAF = struct.Struct("<4xIII")
 """Offset of the key from the element, key length, value length. The value follows the key."""
-_BUCKET = struct.Struct("<Q8x")
+BUCKET = struct.Struct("<Q8x")
 """Root page, or 0 if the bucket's only page follows inline."""
-_ELEMENT_BYTES = 16
-_BRANCH_FLAG, _LEAF_FLAG = 0x01, 0x02
+ELEMENT_BYTES = 16
+BRANCH_FLAG, LEAF_FLAG = 0x01, 0x02
 
 
 class BboltError(ValueError):
@@ -63,8 +63,8 @@ class BboltFile:
         bucket = self._buckets.get(name)
         if bucket is None:
             return
-        (root,) = _BUCKET.unpack(self.read(Span(bucket.offset, _BUCKET.size)))
-        inline = bucket.offset + _BUCKET.size, bucket.offset + bucket.nbytes
+        (root,) = BUCKET.unpack(self.read(Span(bucket.offset, BUCKET.size)))
+        inline = bucket.offset + BUCKET.size, bucket.offset + bucket.nbytes
         yield from self._items(*(self._find_page(root) if root else inline))
 
     def read(self, span: Span) -> bytes:
@@ -82,7 +82,7 @@ class BboltFile:
         """
         raw = self.read(Span(offset, _META.size))
         magic, version, page_bytes, root, pages, transaction, checksum = _META.unpack(raw)
-        if (magic, version) != (_MAGIC, _VERSION) or checksum != _fnv1a(raw[_PAGE.size : -8]) or page_bytes < len(raw):
+        if (magic, version) != (MAGIC, VERSION) or checksum != fnv1a(raw[PAGE.size : -8]) or page_bytes < len(raw):
             raise BboltError(f"is corrupt: invalid meta page at byte {offset:,}")
         return transaction, root, pages, page_bytes
 
@@ -90,7 +90,7 @@ class BboltFile:
         """Return the offsets at which a page starts and ends."""
         if number < self._pages:
             start = number * self._page_bytes
-            own_number, _, _, further = _PAGE.unpack(self.read(Span(start, _PAGE.size)))
+            own_number, _, _, further = PAGE.unpack(self.read(Span(start, PAGE.size)))
             if own_number == number and number + further < self._pages:
                 return start, start + (1 + further) * self._page_bytes
         raise BboltError(f"is corrupt: invalid page {number}")
@@ -104,17 +104,17 @@ class BboltFile:
             yield key, value
 
     def _walk(self, start: int, end: int, depth: int) -> Iterator[tuple[bytes, Span]]:
-        _, flags, count, _ = _PAGE.unpack(self.read(Span(start, _PAGE.size)))
-        table = Span(start + _PAGE.size, count * _ELEMENT_BYTES)
-        is_valid = flags in (_BRANCH_FLAG, _LEAF_FLAG) and (count or (flags == _LEAF_FLAG and not depth))
+        _, flags, count, _ = PAGE.unpack(self.read(Span(start, PAGE.size)))
+        table = Span(start + PAGE.size, count * ELEMENT_BYTES)
+        is_valid = flags in (BRANCH_FLAG, LEAF_FLAG) and (count or (flags == LEAF_FLAG and not depth))
         if not is_valid or depth > MAX_DEPTH or table.offset + table.nbytes > end:
             raise BboltError(f"is corrupt: invalid page at byte {start:,}")
-        if flags == _BRANCH_FLAG:
-            for _, _, child in _BRANCH.iter_unpack(self.read(table)):
+        if flags == BRANCH_FLAG:
+            for _, _, child in BRANCH.iter_unpack(self.read(table)):
                 yield from self._walk(*self._find_page(child), depth + 1)
             return
         for number, (distance, key_bytes, value_bytes) in enumerate(_LEAF.iter_unpack(self.read(table))):
-            at = table.offset + number * _ELEMENT_BYTES + distance
+            at = table.offset + number * ELEMENT_BYTES + distance
             if at + key_bytes + value_bytes > end:
                 raise BboltError(f"is corrupt: an item exceeds the page at byte {start:,}")
             if key_bytes + value_bytes > MAX_ITEM_BYTES:
@@ -122,7 +122,8 @@ class BboltFile:
             yield self.read(Span(at, key_bytes)), Span(at + key_bytes, value_bytes)
 
 
-def _fnv1a(data: bytes) -> int:
+def fnv1a(data: bytes) -> int:
+    """Return the checksum of a meta page."""
     digest = 0xCBF29CE484222325
     for byte in data:
         digest = (digest ^ byte) * 0x100000001B3 % (1 << 64)

@@ -5,7 +5,7 @@ stored hash. Each corruption names the affected part, because that determines th
 
 * `identity`, `log`: the node's votes and acknowledged entries. Without them it cannot rejoin as the same member.
 * `store`: the state derived from the log. Other members have the same state.
-* `copy`: a snapshot that is being sent or received. Nothing depends on it.
+* `copy`: a snapshot that is being sent or received, or the history. The current state does not depend on it.
 """
 
 from __future__ import annotations
@@ -15,14 +15,16 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import DirectoryInUse, NoDataDirectory, NotReadable, StorageError
 from fastkv.storage.backup_format import Stage, silent_stage
-from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, LOCK_NAME
+from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, HISTORY_NAME, LOCK_NAME
 from fastkv.storage.file_permissions import check_readable, chown_to_owner, owner_hint
 from fastkv.storage.format_versions import check_format_versions
+from fastkv.storage.history_segment import decode_segment, list_segments, segment_name
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.format import DATA_FILE, encode_identity
 from fastkv.storage.lmdb.verify import NO_LIMIT, StoreReport, check_store
@@ -125,6 +127,9 @@ def check(path: Path, stage: Stage = silent_stage) -> CheckReport:
         report.corruptions.append(Corruption(STORE, path / "store" / DATA_FILE, 0, what, "the file is misplaced"))
     with stage("checking the snapshots"):
         _check_snapshots(report)
+    if (path / HISTORY_NAME).is_dir():
+        with stage("checking the history"):
+            _check_history(report)
     _check_log_matches_store(report)
     return report
 
@@ -170,6 +175,18 @@ def _check_snapshots(report: CheckReport) -> None:
     part = path / "store.part" / DATA_FILE
     if part.exists():
         report.snapshots.append(SnapshotFile(part, part.stat().st_size, 0, "on its way here"))
+
+
+def _check_history(report: CheckReport) -> None:
+    """Check the segments that were complete at the last checkpoint. A crash may have torn the later ones."""
+    directory, revision = report.path / HISTORY_NAME, report.store.meta.revision if report.store.meta else 0
+    for after, last in pairwise(each for each in list_segments(directory) if each <= revision):
+        file = directory / segment_name(after)
+        try:
+            decode_segment(file.read_bytes(), after, last)
+        except (OSError, ValueError) as error:
+            means = f"the history up to revision {last} is unusable; the node copies it from any member that has it"
+            report.corruptions.append(Corruption(COPY, file, 0, str(error), means))
 
 
 def _check_log_matches_store(report: CheckReport) -> None:

@@ -5,6 +5,7 @@ What a node may lose depends on what it has promised to its peers (docs/adr/0010
 | Corrupt | Quarantined | The node returns as |
 |---|---|---|
 | a snapshot in transit | that snapshot | itself; a new snapshot is created or fetched |
+| the history | all its files | itself; it copies the history from its peers |
 | the store, with a complete log | the store | itself; it rebuilds the store from its log |
 | the store, with a compacted log | the store | itself, with its log, term and vote; it fetches a snapshot |
 | the log or the identity | everything | a new member, because it has lost its votes and acknowledged entries |
@@ -19,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv.offline.check import COPY, IDENTITY, LOG, STORE, CheckReport
-from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE
+from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE, HISTORY_NAME
 from fastkv.storage.file_permissions import chown_to_owner
 from fastkv.storage.fsync import sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, write_identity
@@ -40,21 +41,23 @@ class RepairPlan:
 def plan_repair(report: CheckReport) -> RepairPlan:
     """Return the repair plan for the corruptions in a report."""
     path, parts = report.path, report.corrupt_parts
-    corrupt_snapshots = [corruption.path for corruption in report.corruptions if corruption.part == COPY]
-    snapshots = tuple(sorted({_top_level_entry(path, file) for file in corrupt_snapshots}))
+    corrupt_copies = [corruption.path for corruption in report.corruptions if corruption.part == COPY]
+    copies = tuple(sorted({_top_level_entry(path, file) for file in corrupt_copies}))
     if parts & {LOG, IDENTITY}:
         # The identity goes first: without it, a node refuses to start with the remaining files.
-        names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
+        names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots", HISTORY_NAME)
         existing = tuple(path / name for name in names if (path / name).exists())
         return RepairPlan(NEW_MEMBER, existing, "remove the node from the cluster, then add it as a new member")
     if STORE in parts and report.log.base_index == 0:
-        return RepairPlan(REPLAY, (*snapshots, path / "store"), "the node rebuilds its store from its log")
+        return RepairPlan(REPLAY, (*copies, path / "store"), "the node rebuilds its store from its log")
     if STORE in parts:
         index = report.log.base_index
         then = f"the node keeps its log and its vote, and fetches a snapshot of entry {index} or later from the others"
-        return RepairPlan(FETCH, (*snapshots, path / "store"), then)
-    if snapshots:
-        return RepairPlan(COPIES, snapshots, "the node is unaffected; a new snapshot is created or fetched if needed")
+        return RepairPlan(FETCH, (*copies, path / "store"), then)
+    if path / HISTORY_NAME in copies:
+        return RepairPlan(COPIES, copies, "the node keeps its state, and copies the history from the other members")
+    if copies:
+        return RepairPlan(COPIES, copies, "the node is unaffected; a new snapshot is created or fetched if needed")
     return RepairPlan(NOTHING, (), "there is nothing to repair")
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import random
+import shutil
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -27,6 +28,8 @@ from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
+from fastkv.storage.fsync import is_disk_full
+from fastkv.storage.history_files import HistoryFiles
 from fastkv.storage.lmdb.disk_space import DiskSpace
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.store import LmdbStore
@@ -117,6 +120,7 @@ class NodeBuilder:
         if copy is not None:
             postgres.rebuild_store_if_lost(self.store, copy, directory)
         self.disk = DiskSpace(self.store)
+        self.history_files = self._open_history(post_to_loop)
         self.machine = StateMachine(
             self.store,
             memtable_bytes=storage.memtable_bytes,
@@ -132,6 +136,7 @@ class NodeBuilder:
             view_ttl_ticks=self._ticks(limits.snapshot_ttl_s * 1000),
             first_view_id=int.from_bytes(os.urandom(8), "little"),
             history_bytes=config.history.bytes,
+            history_files=self.history_files,
             max_prev_bytes=memory.prev_values_bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             own_limits=RequestLimits(limits.request_memory_bytes, limits.request_duration_ms, limits.entry_bytes),
@@ -163,6 +168,25 @@ class NodeBuilder:
             restart_at=restart_at,
             awaits_snapshot=self._directory.awaits_snapshot,
         )
+
+    def _open_history(self, post_to_loop: Callable[..., object]) -> HistoryFiles | None:
+        history, path = self._config.history, self._directory.history_path
+        if not history.disk_bytes:
+            if path.exists():
+                log.warning("removing the history in %s, because history.disk_bytes is 0", path)
+                shutil.rmtree(path)
+            return None
+        try:
+            self._directory.create_history()
+        except OSError as error:
+            if not is_disk_full(error):
+                raise
+            log.warning("keeping no history on disk until the next start: %s", error)
+            return None
+        return HistoryFiles(
+            path, self.store.meta.revision,
+            limit_bytes=history.disk_bytes, age_s=history.disk_age_s, post_to_loop=post_to_loop,
+        )  # fmt: skip
 
     def _open_archive(self) -> LogArchive | None:
         backup = self._config.backup

@@ -23,6 +23,7 @@ from fastkv._core.state.quotas import CLUSTER
 from fastkv.node import NodeStatus
 from fastkv.node.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
+from fastkv.server.peer_link import PeerTraffic
 from fastkv.server.process_metrics import ProcessMetrics
 from fastkv.server.stall_monitor import STALL_BOUNDS_S
 from fastkv.service.request_metrics import Distribution, Requests
@@ -66,6 +67,11 @@ class NodeStats:
     fsync_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))
     batch_entries: Distribution = field(default_factory=lambda: Distribution(BATCH_BOUNDS))
     checkpoint_seconds: Distribution = field(default_factory=lambda: Distribution(CHECKPOINT_BOUNDS_S))
+    commit_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))
+    """The time for the final syncs of each checkpoint."""
+    disk_room_bytes: int = 0
+    peer_traffic: Mapping[str, PeerTraffic] = field(default_factory=dict)
+    peer_received_bytes: Mapping[str, int] = field(default_factory=dict)
     stall_seconds: Distribution = field(default_factory=lambda: Distribution(STALL_BOUNDS_S))
     peer_round_trip_seconds: Mapping[str, float] = field(default_factory=dict)
     """The latest round-trip time to each peer, by node ID."""
@@ -95,7 +101,7 @@ class NodeMetrics(Collector):
         self._requests = tuple(requests)
         self._registry = CollectorRegistry()
         self._registry.register(self)
-        self._registry.register(ProcessMetrics(PREFIX))
+        self._registry.register(ProcessMetrics(f"{PREFIX}_"))
 
     def render(self) -> bytes:
         """Return all metrics in the Prometheus text format 0.0.4."""
@@ -212,6 +218,7 @@ def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:
     yield _gauge("revision", "The revision of the newest change.", node.revision)
     yield _gauge("history_oldest_revision", "The oldest readable revision.", node.oldest_revision)
     yield _gauge("history_bytes", "Bytes of change history kept in memory.", node.history_bytes)
+    yield _gauge("history_disk_bytes", "Bytes of change history kept on disk.", node.history_disk_bytes)
 
 
 def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:

@@ -37,6 +37,7 @@ from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
 from fastkv.server.busy_signal import BusySignal
 from fastkv.server.dialer import Dialer, TlsError
+from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Distribution
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
@@ -236,6 +237,14 @@ class PeerLink(asyncio.Protocol):
             self._transport.abort()
 
 
+class PeerTraffic:
+    """Counts what this node has sent to one peer."""
+
+    def __init__(self) -> None:
+        self.sent_bytes = self.failures = 0
+        self.round_trips = Distribution(REQUEST_BOUNDS_S)
+
+
 class _Peer:
     """The connection state for one peer."""
 
@@ -249,6 +258,7 @@ class _Peer:
         """The version to dial with after the peer rejected the newest, otherwise 0."""
         self.tls_problem = ""
         """Why TLS prevented the latest attempt to connect; empty if it did not."""
+        self.traffic = PeerTraffic()
         self.nudge = asyncio.Event()
         self.link: PeerLink | None = None
         self.task: asyncio.Task[None] | None = None
@@ -339,9 +349,12 @@ class PeerLinks:
     def send(self, node_id: str, frame: bytes) -> bool:
         """Queue a frame for a peer. Return False if there is no link to it."""
         peer = self._peers.get(node_id)
-        link = peer.link if peer is not None else None
-        if link is None or not link.ready:
+        if peer is None:
             return False
+        if (link := peer.link) is None or not link.ready:
+            peer.traffic.failures += 1
+            return False
+        peer.traffic.sent_bytes += len(frame)
         if is_urgent(frame):
             link = link.urgent
         if link.pending_bytes > self._output_limit_bytes + BURST_BYTES:
@@ -423,7 +436,14 @@ class PeerLinks:
         measured = {name: connection.round_trip_s for name, connection in up.items()}
         return {name: seconds for name, seconds in measured.items() if seconds is not None}
 
+    @property
+    def traffic(self) -> dict[str, PeerTraffic]:
+        """The counters of each peer."""
+        return {name: peer.traffic for name, peer in self._peers.items()}
+
     def _ping(self) -> None:
+        for name, seconds in self.round_trips_s.items():
+            self._peers[name].traffic.round_trips.observe(seconds)
         for peer in self._peers.values():
             if peer.link is not None:
                 peer.link.urgent.ping()

@@ -20,10 +20,10 @@ _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class ProcessMetrics(Collector):
-    """Collects the `<prefix>_process_*` metrics, or nothing if /proc is not available."""
+    """Collects the `<prefix>process_*` metrics, or nothing if /proc is not available."""
 
     def __init__(self, prefix: str) -> None:
-        self._prefix = f"{prefix}_process"
+        self._prefix = f"{prefix}process"
         self._booted_s = _boot_time_s()
 
     def describe(self) -> Iterable[Metric]:

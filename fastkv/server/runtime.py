@@ -1,8 +1,8 @@
 """Runs one node: connects the components from `builder` to sockets and runs the event loop.
 
-Everything runs on the event loop except four tasks that may block on the disk: the WAL writer (a compiled thread
-without the GIL), WAL segment preparation, checkpoints, and reads of cold records. A tick never waits for them.
-One more thread per peer sends BUSY while the loop is stalled.
+Everything runs on the event loop except five tasks that may block on the disk: the WAL writer (a compiled thread
+without the GIL), WAL segment preparation, checkpoints, reads of cold records, and the history's files. A tick never
+waits for them. One more thread per peer sends BUSY while the loop is stalled.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.scheduler import Scheduler
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
+from fastkv.service.history_transfer import HistoryTransfer
 from fastkv.service.node_service import ROLE_NAMES, NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
 from fastkv.storage.directory import DataDirectory
@@ -134,15 +135,15 @@ class Runtime:
     def _open(self, directory: DataDirectory) -> None:
         config = self.config
         self._encryption = encryption = load_tls(config)
-        self._checkpoint_seconds = Distribution(CHECKPOINT_BOUNDS_S)
+        self._checkpoint_seconds, self._commit_seconds = Distribution(CHECKPOINT_BOUNDS_S), Distribution(DISK_BOUNDS_S)
         parts = NodeBuilder(
             config,
             directory,
             post_to_loop=self._post,
-            on_checkpoint=self._checkpoint_seconds.observe,
+            on_checkpoint=self._on_checkpoint,
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
-        self._lag_file, self._disk = parts.lag_file, parts.disk
+        self._lag_file, self._disk, self._history_files = parts.lag_file, parts.disk, parts.history_files
         self._memory, self._client_memory = parts.memory, ClientMemory(parts.memory, self._client_connections)
         self._scheduler = Scheduler(
             self.log, self.archive, tick_s(config), on_tick=self._client_memory.check,
@@ -195,6 +196,7 @@ class Runtime:
             links=self.links,
             defragment=self._reclaimer.defragment,
         )
+        self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         self.redis = RedisServer(
             config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
         )
@@ -216,8 +218,11 @@ class Runtime:
         self.etcd: EtcdServer | None = None
         if config.server.etcd_port:
             from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start
+            from fastkv.server.etcd_metrics import EtcdMetrics
 
             self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, backups, encryption)
+            self.etcd.gateway.render_metrics = EtcdMetrics(self._stats, self.etcd).render
+        self.service.authenticator.on_switched.append(self._on_auth_switched)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
         if self.etcd is not None:
@@ -232,6 +237,7 @@ class Runtime:
         config = self.config
         for number in signals.stop_signals():
             self._loop.add_signal_handler(number, self._stop, 0)
+        self._history_transfer.start()
         await self._listen("the binary protocol", self.binary.start, config.server.host, config.server.raft_port)
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
         if config.server.redis_port:
@@ -271,6 +277,7 @@ class Runtime:
         self._scheduler.ticker.stop()
         self._disk.close()
         self.node.stop()
+        self._history_transfer.stop()
         await self._reclaimer.close()
         await self.service.scan_forwarder.close()
         self.service.authenticator.close()
@@ -288,6 +295,8 @@ class Runtime:
         if self.archive is not None:
             self._scheduler.offer_to_archive()
             self.archive.close()
+        if self._history_files is not None:
+            self._history_files.close()
         self.machine.close()
         self.store.close()
         if self._tracing is not None:
@@ -306,7 +315,7 @@ class Runtime:
                 self.node.campaign()
 
     def _log_auth_mode(self) -> None:
-        if self.config.auth.enabled:
+        if self.service.auth_enabled:
             log.info("authentication is enabled; example: %s", login_example(self.config))
         elif self.config.security.insecure and not is_loopback(self.config.server.host):
             log.warning(
@@ -393,11 +402,23 @@ class Runtime:
         self.node.peer_lost(peer)
         self.service.peers.on_link_changed(peer)
 
-    def _client_connections(self) -> Iterator[Buffering]:
+    def _on_checkpoint(self, seconds: float) -> None:
+        self._checkpoint_seconds.observe(seconds)
+        self._commit_seconds.observe(self.store.last_sync_s)
+
+    def _on_auth_switched(self) -> None:
+        """Disconnect the clients, whose connections have the permissions of the old rule."""
+        log.warning("authentication is now %s", "enabled" if self.service.auth_enabled else "disabled")
+        for connection in list(self._client_connections(with_etcd=False)):
+            connection.abort()
+        if self.etcd is not None:
+            self.etcd.on_auth_switched()
+
+    def _client_connections(self, *, with_etcd: bool = True) -> Iterator[Buffering]:
         yield from (each for each in self.binary.connections if each.role != Role.PEER)
         yield from self.redis.connections
         yield from self.http.connections
-        if self.etcd is not None:
+        if self.etcd is not None and with_etcd:
             yield from self.etcd.connections
             yield from self.etcd.gateway.connections
 
@@ -424,6 +445,10 @@ class Runtime:
             },
             fsync_seconds=Distribution(DISK_BOUNDS_S, *self.log.fsync_seconds),
             checkpoint_seconds=self._checkpoint_seconds,
+            commit_seconds=self._commit_seconds,
+            disk_room_bytes=self.node.disk_budget.room_bytes,
+            peer_traffic=self.links.traffic,
+            peer_received_bytes=self.binary.peer_bytes,
             batch_entries=Distribution(BATCH_BOUNDS, *self.log.batch_entries),
             peer_round_trip_seconds=self.links.round_trips_s,
             rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},

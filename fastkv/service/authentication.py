@@ -11,21 +11,24 @@ import asyncio
 import hashlib
 import hmac
 import logging
+import math
 import os
 import time
 from base64 import b64decode
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.denials import admin_denied
 from fastkv.config import OFF, NodeConfig
-from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token
+from fastkv.config.settings import AuthSettings
+from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User
 from fastkv.node import Node
-from fastkv.service import login_tokens
+from fastkv.service import legacy_logins
+from fastkv.service.logins import PREFIX, Logins, digest_of, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 
@@ -51,23 +54,34 @@ TOKEN_RECHECK_S = 10.0
 """The longest interval between expiry checks of tokens in use, because a new leader may advance the cluster time."""
 
 
+class _Login(NamedTuple):
+    """A login token, with the stored hash of the password for which it was issued."""
+
+    user: str
+    stored: str
+    digest: bytes
+
+
 class Authenticator:
     """Authenticates against the users and tokens that this node has applied. Runs on the event loop."""
 
-    def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, *, enabled: bool) -> None:
-        self.enabled = enabled
+    def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, logins: Logins, settings: AuthSettings) -> None:
+        self.logins = logins
+        self._settings = settings
+        self.enabled = settings.enabled
         """Whether clients must authenticate."""
+        self.on_switched: list[Callable[[], object]] = []
+        """Called after `enabled` has changed."""
         self.access = AuthDocument()
         self._node = node
         self._rate_limiters = rate_limiters
         self._bootstrap_caller = Caller("", Grants())
         """The caller that may create the first user of a cluster, and nothing else."""
         self._callers: dict[str, Caller] = {}
-        self._token_callers: dict[Token, Caller] = {}
-        """Each token in use has a caller separate from its user's, which is revoked when the token expires.
-
-        A login token appears as a `Token` with the password's stored hash.
-        """
+        self._token_callers: dict[Token | _Login, Caller] = {}
+        """Each token in use has a caller separate from its user's, which is revoked when the token expires."""
+        self.holders: list[Callable[[], Iterable[Caller]]] = []
+        """Each returns callers of open connections, whose login tokens count as being used."""
         self._expiry_timer: asyncio.TimerHandle | None = None
         self.on_revoked: list[Callable[[Caller], object]] = []
         """Called for each caller whose user or token is no longer valid."""
@@ -77,7 +91,6 @@ class Authenticator:
         self._pending: dict[bytes, list[AuthCallback]] = {}
         """The callbacks waiting for each password check. A browser sends several requests concurrently."""
         self._pool: ThreadPoolExecutor | None = None
-        node.guard.auth_required = enabled
         node.guard.on_auth_change = self.reload
         self.reload()
 
@@ -89,15 +102,19 @@ class Authenticator:
         for name in self._callers.keys() - self.access.users.keys():
             self._revoke(self._callers.pop(name))
         for token in self._token_callers.keys() - self.access.tokens.values():
-            if not self._is_current_password(token):
+            if not (isinstance(token, _Login) and self._is_current_password(token)):
                 self._revoke(self._token_callers.pop(token))
         for caller in (*self._callers.values(), *self._token_callers.values()):
             _apply_role(caller, self.access.effective_role(caller.name))
+        guard, was_enabled = self._node.guard, self.enabled
+        guard.requires_stamp = self.access.is_required and self._settings.allow_online
+        guard.auth_required = self.enabled = self._settings.enabled or guard.requires_stamp
+        for callback in self.on_switched if self.enabled != was_enabled else ():
+            callback()
 
-    def _is_current_password(self, token: Token) -> bool:
-        """Return whether `token` stands for login tokens whose user still has the same password."""
-        user = self.access.users.get(token.user)
-        return user is not None and user.password == token.sha256
+    def _is_current_password(self, login: _Login) -> bool:
+        user = self.access.users.get(login.user)
+        return user is not None and user.password == login.stored
 
     def _revoke(self, caller: Caller) -> None:
         """Remove all permissions from a caller's open connections, even if its name is reused later."""
@@ -110,15 +127,24 @@ class Authenticator:
         """Revoke the callers of expired tokens, and schedule the next check."""
         if self._expiry_timer is not None:
             self._expiry_timer.cancel()
-        now_ms = self._node.time.now_ms
-        if expired := [token for token in self._token_callers if 0 < token.ends_ms <= now_ms]:
+        held = {caller for holder in self.holders for caller in holder()}
+        left_s = {token: self._seconds_left(token, caller in held) for token, caller in self._token_callers.items()}
+        if expired := [token for token, seconds in left_s.items() if seconds <= 0]:
             for token in expired:
+                del left_s[token]
                 self._revoke(self._token_callers.pop(token))
             self._node.watches.close()      # as after a permission change: authorized clients resume their watches
             self._node.ingress.request_wake()
-        if left_s := [(token.ends_ms - now_ms) / 1000 for token in self._token_callers if token.ends_ms > 0]:
-            delay_s = min(TOKEN_RECHECK_S, *left_s)
-            self._expiry_timer = asyncio.get_running_loop().call_later(delay_s, self._expire_tokens)
+        if delays_s := [min(seconds, TOKEN_RECHECK_S) for seconds in left_s.values() if seconds < math.inf]:
+            self._expiry_timer = asyncio.get_running_loop().call_later(min(delays_s), self._expire_tokens)
+
+    def _seconds_left(self, token: Token | _Login, is_held: bool) -> float:
+        """Return the time until a token must be checked again; not positive if it has expired."""
+        if isinstance(token, Token):
+            return (token.ends_ms - self._node.time.now_ms) / 1000 if token.ends_ms > 0 else math.inf
+        if is_held:
+            self.logins.use(token.digest)
+        return self.logins.ttl_ms / 4000 if self.logins.is_valid(token.digest) else 0
 
     def caller_for(self, name: str) -> Caller | None:
         """Return the caller for a user name, or None if the user does not exist."""
@@ -150,7 +176,7 @@ class Authenticator:
         if not credentials:
             caller = self.caller_for(certificate_name) if certificate_name else None
             on_result(caller, "" if caller else "authentication required: pass a user and password, or a token")
-        elif scheme.lower() == "bearer" and credential.strip().startswith(login_tokens.PREFIX):
+        elif scheme.lower() == "bearer" and credential.strip().startswith(PREFIX):
             self._by_login_token(credential.strip(), on_result)
         elif scheme.lower() == "bearer":
             caller = self._by_token(credential.strip())
@@ -168,29 +194,37 @@ class Authenticator:
             return None
         return self._caller_for_token(token)
 
-    def issue_login_token(self, name: str, password: str) -> str:
-        """Return a token for a user who has just authenticated with `password`."""
-        return login_tokens.issue(name, password, self.access.users[name].password, self._node.time.now_ms)
+    def issue_login_token(self, name: str, password: str, done: Callable[[str], object]) -> None:
+        """Pass `done` a token for a user who has just authenticated with `password`."""
+        stored = self.access.users[name].password
+        if self.logins.are_supported:
+            self.logins.issue(name, stored, done)
+        else:
+            done(legacy_logins.issue(name, password, stored, self._node.time.now_ms))
 
     def _by_login_token(self, credential: str, on_result: AuthCallback) -> None:
-        name = login_tokens.user_of(credential)
-        user = self.access.users.get(name)
-        content = login_tokens.decrypt(credential, user.password) if user and user.password else None
-        if user is None or content is None:
-            on_result(None, BAD_TOKEN)
-            return
-        password, ends_ms = content
-        token = Token(name, user.password, ends_ms)
+        name = user_of(credential)
+        stored = self.access.users.get(name, User()).password
+        login = _Login(name, stored, digest_of(credential, stored))
+
+        def accept() -> None:
+            self.logins.use(login.digest)
+            on_result(self._caller_for_token(login), "")
 
         def on_verified(caller: Caller | None, reason: str) -> None:
-            if caller is not None and self._is_current_password(token) and self._node.time.now_ms < ends_ms:
-                on_result(self._caller_for_token(token), "")
+            if caller is not None and self._is_current_password(login):
+                accept()
             else:
                 on_result(None, BUSY if reason == BUSY else BAD_TOKEN)
 
-        self._check_password(name, password, on_verified)
+        if stored and self.logins.is_valid(login.digest):
+            accept()
+        elif stored and (content := legacy_logins.decrypt(credential, stored)) and self._node.time.now_ms < content[1]:
+            self._check_password(name, content[0], on_verified)
+        else:
+            on_result(None, BAD_TOKEN)
 
-    def _caller_for_token(self, token: Token) -> Caller | None:
+    def _caller_for_token(self, token: Token | _Login) -> Caller | None:
         caller = self._token_callers.get(token)
         if caller is None and (user := self.caller_for(token.user)) is not None:
             caller = self._token_callers[token] = Caller(user.name, Grants(user.name), frozenset(), user.rate_limiter)
@@ -301,6 +335,7 @@ class Authenticator:
 
     def close(self) -> None:
         """Stop checking passwords and token expiry."""
+        self.logins.close()
         if self._expiry_timer is not None:
             self._expiry_timer.cancel()
         if self._pool is not None:

@@ -43,7 +43,7 @@ class HeldMessages:
     only the order is at stake, so they are delivered instead.
     """
 
-    def __init__(self, confirm: Callable[[Deliver], None], *, checks_permissions: bool) -> None:
+    def __init__(self, confirm: Callable[[Deliver], None], *, checks_permissions: Callable[[], bool]) -> None:
         self._confirm = confirm
         self._checks_permissions = checks_permissions
         self._held: list[_Held] = []
@@ -57,11 +57,11 @@ class HeldMessages:
     def add(self, deliver: Callable[[], object], nbytes: int, *, is_early: bool) -> None:
         """Deliver or hold a message from a peer. `is_early` means that it follows an entry that is not applied yet."""
         if self._is_full():
-            if self._checks_permissions:
+            if self._checks_permissions():
                 self._warn("too many are waiting")
                 return
             self._release(len(self._held))
-        if not (self._checks_permissions or is_early or self._held):
+        if not (self._checks_permissions() or is_early or self._held):
             deliver()
             return
         if not is_early and self._before_early == len(self._held):
@@ -101,7 +101,7 @@ class HeldMessages:
 
     def _finish_round(self, status: int, flags: int, revision: int, payload: bytes) -> None:
         covered, self._covered = self._covered or 0, None
-        if status == Status.OK or not self._checks_permissions:
+        if status == Status.OK or not self._checks_permissions():
             self._dropping = False
             self._release(covered)
         elif status not in (Status.NO_LEADER, Status.TIMEOUT):      # these two are retried

@@ -8,11 +8,13 @@ Everything here runs on the node's event loop.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 from fastkv._core.limits import RequestLimits
 from fastkv.config import NodeConfig
+from fastkv.kv.auth import AuthDocument
+from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
 from fastkv.node.watches import WatchRegistry
@@ -47,12 +49,24 @@ class Service(Protocol):
         """The node's watches. Unlike `watch`, the registry checks no permissions and waits for no read round."""
 
     @property
+    def history(self) -> ChangeHistory:
+        """The node's history, for checking which revisions it has."""
+
+    @property
     def ready(self) -> bool:
         """Whether the node can serve: a leader is known and storage works. Equals `health()["status"] == "ok"`."""
 
     @property
     def auth_required(self) -> bool:
         """Whether clients must authenticate, with credentials or a certificate."""
+
+    @property
+    def auth_enabled(self) -> bool:
+        """Whether clients are users with roles, because of `auth.enabled` or `etcdctl auth enable`."""
+
+    @property
+    def access(self) -> AuthDocument:
+        """The users and roles that this node has applied. Reading them checks no permission."""
 
     @property
     def addresses(self) -> RateLimiterRegistry:
@@ -66,8 +80,11 @@ class Service(Protocol):
         On failure, `on_result(caller, reason)` receives None and the reason. It may be called before this returns.
         """
 
-    def issue_login_token(self, name: str, password: str) -> str:
-        """Return a token that every node accepts for a while. The user must have just authenticated with `password`."""
+    def issue_login_token(self, name: str, password: str, done: Callable[[str], object]) -> None:
+        """Pass `done` a token that every node accepts. The user must have just authenticated with `password`."""
+
+    def hold_logins(self, callers: Callable[[], Iterable[Caller]]) -> None:
+        """Keep the login tokens of `callers()` from expiring. It is called every few seconds."""
 
     @property
     def auth_changed_at(self) -> float:
@@ -104,7 +121,7 @@ class Service(Protocol):
 
     @property
     def peers(self) -> PeerRequests:
-        """The requests to other nodes about their Redis clients."""
+        """The direct requests to other nodes."""
 
     def publish(self, channel: bytes, message: bytes, after_index: int = 0) -> None:
         """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -17,9 +17,12 @@ from fastkv._core.internal_key import split_key
 from fastkv._core.limits import RequestLimits
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.leases import LISTED_LEASE
+from fastkv._core.state.range_view import RangeView
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
+from fastkv.kv.auth import AuthDocument
+from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
@@ -31,6 +34,7 @@ from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, 
 from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
+from fastkv.service.logins import Logins
 from fastkv.service.maintenance import Defragment, Maintenance, describe_quotas, quota_problems
 from fastkv.service.peer_requests import Links, PeerRequests
 from fastkv.service.principal import Caller
@@ -96,8 +100,10 @@ class NodeService:
         self._is_draining = is_draining
         self._encryption = encryption
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
-        confirm = self.confirm_permissions if config.auth.enabled else self.confirm
-        self.held_messages = HeldMessages(confirm, checks_permissions=config.auth.enabled)
+        self.held_messages = HeldMessages(
+            lambda deliver: (self.confirm_permissions if self.auth_enabled else self.confirm)(deliver),
+            checks_permissions=lambda: self.auth_enabled,
+        )
         self.peers = PeerRequests(links, node.ingress.request_wake)
         self.scan_forwarder = ScanForwarder(config.cluster.name, encryption)
         limits, stats = config.limits, node.outbox.stats
@@ -107,7 +113,8 @@ class NodeService:
         self.addresses = RateLimiterRegistry(
             stats, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
         )
-        self.authenticator = Authenticator(node, self.users, enabled=config.auth.enabled)
+        logins = Logins(node, self.commands, config.auth.login_ttl_s)
+        self.authenticator = Authenticator(node, self.users, logins, config.auth)
         self._sinks: dict[Caller, CallbackSink] = {}
         self.authenticator.on_revoked.append(lambda caller: self._sinks.pop(caller, None))
 
@@ -116,18 +123,28 @@ class NodeService:
         """Whether clients must authenticate, with credentials or a certificate."""
         return self.authenticator.enabled or self.config.tls.verify_clients
 
+    @property
+    def auth_enabled(self) -> bool:
+        """Whether clients are users with roles; see `Service.auth_enabled`."""
+        return self.authenticator.enabled
+
+    @property
+    def access(self) -> AuthDocument:
+        """The users and roles that this node has applied."""
+        return self.authenticator.access
+
     def authenticate(
         self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
     ) -> None:
         """Authenticate a client; see `Service.authenticate`."""
         authenticator = self.authenticator
-        access = authenticator.access
+        access, logins = authenticator.access, authenticator.logins.recorded
 
         def checked(caller: Caller | None, reason: str) -> None:
             def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
                 if status != Status.OK:
                     on_result(None, USERS_NOT_LOADED)
-                elif authenticator.access is access:
+                elif authenticator.access is access and authenticator.logins.recorded is logins:
                     on_result(caller, reason)
                 else:
                     authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
@@ -142,9 +159,13 @@ class NodeService:
 
         authenticator.authenticate(credentials, certificate_name, checked, is_local=is_local)
 
-    def issue_login_token(self, name: str, password: str) -> str:
-        """Return a token for a user; see `Service.issue_login_token`."""
-        return self.authenticator.issue_login_token(name, password)
+    def issue_login_token(self, name: str, password: str, done: Callable[[str], object]) -> None:
+        """Create a token for a user; see `Service.issue_login_token`."""
+        self.authenticator.issue_login_token(name, password, done)
+
+    def hold_logins(self, callers: Callable[[], Iterable[Caller]]) -> None:
+        """Register a source of callers; see `Service.hold_logins`."""
+        self.authenticator.holders.append(callers)
 
     @property
     def auth_changed_at(self) -> float:
@@ -353,6 +374,11 @@ class NodeService:
             self._after_read_index(lambda: self._serve_scan(request, db, deliver), deliver)
 
     @property
+    def history(self) -> ChangeHistory:
+        """This node's history; see `Service.history`."""
+        return self._node.machine.history
+
+    @property
     def ranges(self) -> RangeReaders:
         """Readers of this node's state; see `Service.ranges`."""
         return self._node.machine.ranges
@@ -417,7 +443,9 @@ class NodeService:
             return
         self.scan_forwarder.fetch(owner, member.raft, body, db, deliver)
 
-    def _serve_scan(self, request: ScanRequest, db: int, deliver: Deliver, *, blocking: bool = False) -> None:
+    def _serve_scan(
+        self, request: ScanRequest, db: int, deliver: Deliver, *, blocking: bool = False, past: RangeView | None = None
+    ) -> None:
         limits = self.config.limits
         try:
             page = self._node.machine.scan(
@@ -426,11 +454,14 @@ class NodeService:
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
                 blocking=blocking,
                 db=db,
+                past=past,
             )
         except WouldBlock as error:
-            self._node.machine.disk_reader.defer(
-                error.args[0],
-                lambda: self._serve_scan(request, db, deliver, blocking=True),
+            wanted = error.args[0]
+            blocking, past = (False, wanted) if isinstance(wanted, RangeView) else (True, past)
+            self.ranges.fetch(
+                wanted,
+                lambda: self._serve_scan(request, db, deliver, blocking=blocking, past=past),
                 lambda status: deliver(status, 0, 0, status_message(status)),
             )
         except CursorExpired as error:
@@ -461,6 +492,8 @@ class NodeService:
                 deliver(status, {"error": status_message(status).decode()})
             elif not caller.has_permission(needed := ADMIN_PERMISSIONS.get(str(action), "members")):
                 deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, needed).decode()})
+            elif action == "rules" and request.get("required") and (obstacle := self._obstacle_to_auth()):
+                deliver(Status.CHANGE_REFUSED, {"error": obstacle})
             elif action == "rules":
                 self.authenticator.admin(caller, request, deliver)
             elif action == "access":
@@ -475,6 +508,14 @@ class NodeService:
                 self._node.admin(request, deliver)
 
         self.confirm_permissions(confirmed)
+
+    def _obstacle_to_auth(self) -> str:
+        """Return why authentication cannot be turned on online, or an empty string."""
+        if not self.config.auth.allow_online:
+            return "auth.allow_online is false on this node; set auth.enabled instead"
+        if len(self.status().membership.members) > 1 and not self.config.tls.enabled:
+            return "authentication requires tls.cert on every node, or clients could impersonate nodes"
+        return ""
 
     # -- state -------------------------------------------------------------------------------------------------------
 

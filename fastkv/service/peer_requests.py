@@ -1,4 +1,4 @@
-"""Requests to other nodes about their Redis clients. They bypass the log, so they need no leader (docs/adr/0070).
+"""Requests about another node's Redis clients (docs/adr/0070) or for its history. They bypass the log and the leader.
 
 A request is sent once. A peer is skipped if it has no link, runs an older release, or has stopped answering pings.
 """
@@ -11,8 +11,8 @@ import secrets
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol
 
-from fastkv._core.codes import CLIENTS_MIN_VERSION
-from fastkv.wire.peer_clients import PeerReply, PeerRequest, decode_request, encode_reply, encode_request
+from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
+from fastkv.wire.peer_requests import PeerReply, PeerRequest, decode_request, encode_reply, encode_request
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class PeerRequests:
     @property
     def linked(self) -> list[str]:
         """The peers that have a link and support these requests."""
-        return [] if self._links is None else self._links.linked_with(CLIENTS_MIN_VERSION)
+        return [] if self._links is None else self._links.linked_with(PEER_REQUEST_MIN_VERSION)
 
     @property
     def reachable(self) -> list[str]:
@@ -78,11 +78,11 @@ class PeerRequests:
         return dict(zip(peers, await asyncio.gather(*(self.ask(peer, request) for peer in peers)), strict=True))
 
     def receive_request(self, peer: str, kind: int, request_id: int, body: bytes) -> None:
-        """Handle a CLIENTS frame. Raise ValueError if it is invalid."""
+        """Handle a PEER_REQUEST frame. Raise ValueError if it is invalid."""
         self.spawn(self._answer(peer, request_id, decode_request(kind, body)))
 
     def receive_reply(self, peer: str, status: int, request_id: int, body: bytes) -> None:
-        """Handle a CLIENTS_REPLY frame."""
+        """Handle a PEER_REPLY frame."""
         reply = self._replies.get((peer, request_id))
         if reply is not None and not reply.done():
             reply.set_result(PeerReply(status, body))
@@ -97,7 +97,7 @@ class PeerRequests:
     def _finish(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("internal error in a request between nodes about Redis clients", exc_info=error)
+            log.error("internal error in a request between nodes", exc_info=error)
 
     async def _answer(self, peer: str, request_id: int, request: PeerRequest) -> None:
         reply = await self.handlers[type(request)](peer, request)

@@ -6,6 +6,7 @@ identity.json   the owner of the data: see `identity`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 wal/            the write-ahead log
 store/          the state machine's store
+history/        past changes, if they are kept on disk
 ```
 
 Using the wrong log is worse than having none: a node that votes with another node's log can undo acknowledged writes.
@@ -33,6 +34,7 @@ from fastkv.storage.fsync import NO_SPACE, sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, read_identity, write_identity
 from fastkv.storage.lmdb.prepare import check_lmdb_version
 
+HISTORY_NAME = "history"
 LOCK_NAME = "LOCK"
 AWAITS_SNAPSHOT_FILE = "awaits_snapshot"
 """A marker in a store directory that replaces a corrupt one: the store does not match the log until a snapshot is
@@ -49,6 +51,7 @@ class DataDirectory:
         self.path = path
         self.wal_path = path / "wal"
         self.store_path = path / "store"
+        self.history_path = path / HISTORY_NAME
         self.disk = 0
         """The random ID of this directory; never 0 once it is open."""
         self.restored = ""
@@ -132,6 +135,10 @@ class DataDirectory:
         self.disk = disk
         self.joins = stored.get("joins") is True
         self.restored = str(stored.get("restored", ""))
+
+    def create_history(self) -> None:
+        """Create the history's directory, unless it exists."""
+        _mkdir_durably(self.history_path)
 
     def record_restore(self, restored: str) -> None:
         """Record the fingerprint of the restore that created this directory."""

@@ -144,6 +144,8 @@ class GrantLease:
     ttl_ms: int
     lease_id: int = 0
     """The ID, up to MAX_LEASE_ID, or 0 to let the cluster choose. An ID that is in use fails with LEASE_EXISTS."""
+    is_pausable: bool = False
+    """Whether outages of the cluster do not count against the TTL."""
 
 
 @dataclass(slots=True)
@@ -151,6 +153,8 @@ class KeepLeaseAlive:
     """Restarts the TTL of a lease."""
 
     lease_id: int
+    is_pausable: bool = False
+    """Whether the lease becomes pausable, if it is not yet."""
 
 
 @dataclass(slots=True)
@@ -223,9 +227,10 @@ def encode_lease_write(request: LeaseWrite) -> bytes:
     """Return the argument of LEASE."""
     if isinstance(request, GrantLease):
         grant = LeaseOp.GRANT_WITH_ID if request.lease_id else LeaseOp.GRANT
-        return encode_lease_argument(grant, request.lease_id, request.ttl_ms)
-    operation = LeaseOp.KEEP_ALIVE if isinstance(request, KeepLeaseAlive) else LeaseOp.REVOKE
-    return encode_lease_argument(operation, request.lease_id)
+        return encode_lease_argument(grant, request.lease_id, request.ttl_ms, is_pausable=request.is_pausable)
+    if isinstance(request, KeepLeaseAlive):
+        return encode_lease_argument(LeaseOp.KEEP_ALIVE, request.lease_id, is_pausable=request.is_pausable)
+    return encode_lease_argument(LeaseOp.REVOKE, request.lease_id)
 
 
 def scan_request(request: Range) -> ScanRequest:

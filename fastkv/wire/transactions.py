@@ -152,9 +152,9 @@ def decode_results(answer: bytes) -> Iterator[StepResult]:
         at += nbytes
 
 
-def encode_lease_argument(op: int, lease_id: int = 0, ttl_ms: int = 0) -> bytes:
+def encode_lease_argument(op: int, lease_id: int = 0, ttl_ms: int = 0, *, is_pausable: bool = False) -> bytes:
     """Encode the argument of LEASE."""
-    return struct.pack("<QQQ", op, lease_id, ttl_ms)
+    return struct.pack("<B?6xQQ", op, is_pausable, lease_id, ttl_ms)
 
 
 def kind_of(opcode: int) -> int:

@@ -15,7 +15,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.config import Limits
 from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.test_gateway import fetch
+from tests.etcd.gateway import fetch
 from tests.seeds import seeds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("etcd boundaries")]

@@ -10,7 +10,7 @@ from tests.cli.test_commands import every_command, run
 
 WITHOUT_A_CLUSTER = {
     "serve", "cluster up", "cluster stop", "chaos", "check", "repair", "config", "snapshot status", "snapshot restore",
-    "inspect disk", "cert", "completion", "man", "version",
+    "snapshot to-etcd", "inspect disk", "cert", "completion", "man", "version",
 }  # fmt: skip
 NO_ANSWER = {"serve", "completion", "man"}
 """What they print is no answer: the log of a node (--log-format json), a script, a page."""

@@ -100,7 +100,7 @@ def test_databases_are_separate_dictionaries(seed: int) -> None:
         stored.apply([random_entry(rng, reference) for _ in range(4)])
         db, key, start, end = rng.choice(DATABASES), rng.choice(KEYS), *rng.choices([b"", b"", *KEYS], k=2)
         bounds, reverse = internal_range(db, start, end), rng.random() < 0.5
-        assert stored.table.get_as_of(internal_key(db, key), reference.revision)[1] == (reference.get(key, db) or b"")
+        assert stored.table.get_as_of(internal_key(db, key), reference.revision)[2] == (reference.get(key, db) or b"")
         with stored.view()[0] as view:
             assert list(view.items()) == reference.stored_records()
             assert view.scan(*bounds, 9, 0, reverse)[:2] == reference.view(db).scan(start, end, 9, 0, reverse)[:2]

@@ -183,7 +183,7 @@ def test_all_operations_match_the_reference(seed: int) -> None:
             oldest = stored.reference.revision
         revision, key = rng.choice([revision for revision in past if revision >= oldest]), rng.choice(KEYS)
         then = past[revision].get(key)
-        assert stored.table.get_as_of(key, revision) == (
+        assert stored.table.get_as_of(key, revision)[::2] == (
             (Status.OK, then.encode()) if then else (Status.KEY_NOT_FOUND, b"")
         )
         start, end, former = rng.choice([b"", b"b"]), rng.choice([b"", b"ca"]), rng.random() < 0.5
@@ -355,9 +355,9 @@ def test_old_changes_are_evicted_by_size_and_by_age() -> None:
     assert revisions[0] == revisions[1] == 0
     assert all(one < other for one, other in pairwise(revisions[1:]))
     assert revisions[-1] == table.revision
-    assert table.get_as_of(b"1", table.revision - 1) == (Status.COMPACTED, b"")
+    assert table.get_as_of(b"1", table.revision - 1) == (Status.COMPACTED, table.revision, b"")
     assert table.get_as_of(b"1", table.revision)[0] == Status.OK
-    assert table.get_as_of(b"1", table.revision + 1) == (Status.FUTURE_REVISION, b"")
+    assert table.get_as_of(b"1", table.revision + 1) == (Status.FUTURE_REVISION, table.revision, b"")
 
 
 def test_changes_come_in_whole_revisions() -> None:
@@ -372,7 +372,7 @@ def test_changes_come_in_whole_revisions() -> None:
 def test_an_empty_history_returns_nothing() -> None:
     history = History(7)
     assert WatchGroup(b"", b"").catch_up(history, 7, 100) == 7
-    assert history.record_at(b"k", 7) == (False, None)
+    assert history.record_at(b"k", 7) is None
     history.trim(0, 100)
     assert history.compacted == 7
 

@@ -137,9 +137,9 @@ def test_etcd_methods(node: Node, etcd_port: int, tmp_path: Any) -> None:
     gateway = Node("etcd", None, etcd_port, 0, tmp_path)
     gateway.headers = node.headers
     served = {name: method.route for name, method in METHODS.items() if not name.startswith(ETCD_KEYS)}
-    assert set(served) - ETCD_OPEN == {"Maintenance/Snapshot", "Maintenance/Defragment"}
+    assert set(served) - ETCD_OPEN > {"Maintenance/Snapshot", "Auth/UserAdd", "Cluster/MemberAdd"}
     for name in set(served) - ETCD_OPEN:
-        assert "permission denied" in str(gateway.request("POST", f"/v3/{served[name]}", b"{}")[1])
+        assert "permission denied" in str(gateway.request("POST", f"/v3/{served[name]}", b"{}")[1]), name
     assert gateway.request("POST", "/v3/maintenance/alarm", b'{"action": "ACTIVATE", "alarm": "NOSPACE"}')[0] == 501
     assert {gateway.request("POST", f"/v3/{route}", b"{}")[0] for route in PATHS_BY_ROUTE} == {501}
 

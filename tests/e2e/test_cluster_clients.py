@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import redis
 
-from fastkv._core.codes import CLIENTS_MIN_VERSION
+from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.test_permissions_on_followers import add_user, as_redis, change, disposable  # noqa: F401
 
@@ -243,7 +243,7 @@ def test_a_restarted_node_loses_its_subscribers_and_counts_the_others(cluster: C
 def test_nodes_count_each_other_as_they_are_upgraded(tmp_path: Path) -> None:
     with closing(Cluster(tmp_path)) as cluster, ExitStack() as stack:
         for node in cluster:
-            node.start(environment={"KV_PROTOCOL_VERSION": str(CLIENTS_MIN_VERSION - 1)})
+            node.start(environment={"KV_PROTOCOL_VERSION": str(PEER_REQUEST_MIN_VERSION - 1)})
         cluster.leader()
         upgraded: list[Node] = []
         for node in cluster:

@@ -38,7 +38,7 @@ def real_etcd_url(tmp_path_factory):
 
 @contextlib.contextmanager
 def running_etcd(directory):
-    """Run a new single-node etcd, and yield its URL."""
+    """Run a single-node etcd with the data in `directory`, if there is any, and yield its URL."""
     client_url, peer_url = (f"http://{HOST}:{port}" for port in free_ports(2))
     command = [
         "etcd", "--data-dir", directory / "data", "--initial-cluster", f"default={peer_url}",
@@ -49,7 +49,7 @@ def running_etcd(directory):
         try:
             with EtcdClient(client_url) as client:
                 grpc.channel_ready_future(client.channel).result(TIMEOUT_S)
-                client.call("KV/Range", key=b"ready")
+                client.call("Cluster/MemberList", linearizable=True)
             yield client_url
         finally:
-            process.kill()
+            process.terminate()

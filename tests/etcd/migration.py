@@ -1,4 +1,4 @@
-"""Helpers that move a real etcd's data to fastkv."""
+"""Helpers that move a real etcd's data to fastkv, and back."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 
 from fastkv.chaos.ports import HOST, free_ports
 from tests.e2e.cluster import Cluster
+from tests.etcd.conftest import running_etcd
 
 
 def etcdctl(url: str, *arguments: object) -> str:
@@ -36,3 +37,12 @@ def save_snapshot(url: str, path: Path) -> Path:
     """Save a snapshot of an etcd."""
     etcdctl(url, "snapshot", "save", path)
     return path
+
+
+@contextlib.contextmanager
+def restored_etcd(snapshot: Path, directory: Path) -> Iterator[str]:
+    """Check and restore a snapshot with etcdutl, start an etcd on it, and yield its URL."""
+    subprocess.run(["etcdutl", "snapshot", "status", snapshot], check=True)     # verifies the pages
+    subprocess.run(["etcdutl", "snapshot", "restore", snapshot, "--data-dir", directory / "data"], check=True)
+    with running_etcd(directory) as url:
+        yield url

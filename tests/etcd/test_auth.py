@@ -2,91 +2,26 @@
 
 from __future__ import annotations
 
-import contextlib
 import queue
 import socket
 import ssl
 import subprocess
-import sys
-from types import SimpleNamespace
 
 import grpc
 import pytest
-import yaml
 
 import fastkv
 from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import auth, errors
 from fastkv.api.etcd.schema import pb
-from fastkv.chaos.ports import HOST, free_ports
-from fastkv.net.ca import CertificateAuthority
+from fastkv.chaos.ports import HOST
 from fastkv.service.authentication import hash_token
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.conftest import SETTINGS
 from tests.etcd.raw import RawClient, framed
+from tests.etcd.secure import APISERVER, PASSWORD, connect, error_of, log_in, secure_nodes
 
 pytestmark = pytest.mark.e2e
-
-APISERVER = "kube-apiserver-etcd-client"
-PASSWORD = "pass.word"
-
-
-@contextlib.contextmanager
-def secure_nodes(directory, count, *, tls=(), **settings):
-    """Run nodes with TLS, and yield their ports and certificates."""
-    authority = CertificateAuthority.create(directory, "test", 30)
-    cert = authority.node("secure", "*", [HOST], 30)
-    authority.client(APISERVER, 30)
-    ports = {f"node-{number}": free_ports(3) for number in range(count)}
-    nodes = {name: {"raft": f"{HOST}:{raft}", "http": f"{HOST}:{http}"} for name, (raft, http, _) in ports.items()}
-    files = {"ca": str(directory / "ca.crt"), "cert": str(cert), "key": str(cert.with_suffix(".key"))}
-    cluster = {"name": "secure", "bootstrap_id": "node-0", "data_dir": str(directory / "data"), "nodes": nodes}
-    content = {**SETTINGS, "storage": {"segment_bytes": 1 << 20}, "cluster": cluster, "tls": files | dict(tls)}
-    (directory / "cluster.yaml").write_text(yaml.safe_dump(content | settings))
-    processes = []
-    with contextlib.ExitStack() as stack:
-        for name, (_, _, port) in ports.items():
-            options = ["--config", directory / "cluster.yaml", "--node-id", name, "--etcd-port", str(port)]
-            process = stack.enter_context(subprocess.Popen([sys.executable, "-m", "fastkv", "serve", *options]))
-            stack.callback(process.kill)
-            processes.append(process)
-        running = SimpleNamespace(
-            directory=directory, authority=authority, ca=files["ca"], ports=list(ports.values()), processes=processes,
-            urls=[f"https://{HOST}:{each[2]}" for each in ports.values()],
-        )  # fmt: skip
-        for _, _, port in running.ports:
-            eventually(lambda port=port: is_listening(port), within_s=TIMEOUT_S, what="the etcd port")
-        yield running
-
-
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex((HOST, port)) == 0
-
-
-def connect(nodes, number=0, certificate=None):
-    names = ["ca.crt", *([f"{certificate}.key", f"{certificate}.crt"] if certificate else [])]
-    credentials = grpc.ssl_channel_credentials(*((nodes.directory / name).read_bytes() for name in names))
-    return EtcdClient(nodes.urls[number], credentials)
-
-
-def error_of(client, method, token=None, **fields):
-    """Make a call, and return its error or None. Like etcd's clients, retry if it crosses a change of permissions."""
-    for _ in range(10):
-        try:
-            client.call(method, [("token", token)] if token else (), **fields)
-        except grpc.RpcError as error:
-            if error.details() != auth.OLD_REVISION.text:
-                return error.code().value[0], error.details()
-        else:
-            return None
-    return auth.OLD_REVISION
-
-
-def log_in(client, name, password=PASSWORD):
-    return client.call("Auth/Authenticate", name=name, password=password).token
-
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
@@ -236,13 +171,15 @@ def test_a_large_first_request_waits_for_its_authentication(nodes, change, clien
         assert error_of(other, "KV/Put", log_in(client, "bulk"), key=b"app/large", value=bytes(1 << 20)) is None
 
 
-@pytest.mark.parametrize(("offered", "selected"), [(["h2", "http/1.1"], "http/1.1"), (["other"], None)])
-def test_alpn_does_not_disturb_the_other_ports(nodes, offered, selected):
+@pytest.mark.parametrize(("offered", "selected"), [
+    (["http/1.1", "h2"], ["http/1.1", "http/1.1", "h2"]), (["http/1.1"], ["http/1.1"] * 3), (["other"], [None] * 3),
+])  # fmt: skip
+def test_only_the_etcd_port_prefers_http2(nodes, offered, selected):
     context = ssl.create_default_context(cafile=nodes.ca)
     context.set_alpn_protocols(offered)
-    for port in nodes.ports[0]:
+    for port, protocol in zip(nodes.ports[0], selected, strict=True):
         with context.wrap_socket(socket.create_connection((HOST, port), TIMEOUT_S), server_hostname=HOST) as secured:
-            assert secured.selected_alpn_protocol() == selected
+            assert secured.selected_alpn_protocol() == protocol
 
 
 def test_plaintext_is_refused(nodes):

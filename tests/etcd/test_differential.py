@@ -29,6 +29,7 @@ from tests.etcd.watch_stream import WatchStream
 
 SEEDS = [int(seed) for seed in os.environ.get("FASTKV_ETCD_SEEDS", "35").split()]
 REQUESTS_PER_ROUND = 250
+ON_DISK = {"history": {"bytes": 0}, "storage": {"checkpoint_age_s": 1}}
 JSON_SHARE = 0.25
 REVISION_ERRORS = {errors.COMPACTED.text, errors.FUTURE_REVISION.text}
 STATE_ERRORS = {*REVISION_ERRORS, errors.KEY_NOT_FOUND.text, errors.LEASE_NOT_FOUND.text}
@@ -42,6 +43,8 @@ def normalized(response):
     """Remove what identifies the server or depends on time, and sort the lists that etcd does not order."""
     if "header" in response:
         assert all(response["header"].pop(name) for name in ("cluster_id", "member_id", "raft_term"))
+    if "error" in response:     # etcd's own builds have this field, but not Debian's
+        assert response.pop("error") == response["message"]
     if "grantedTTL" in response:
         assert 0 < int(response.pop("TTL")) <= int(response["grantedTTL"])
     for name in ("keys", "leases"):
@@ -69,8 +72,7 @@ class Server:
         if as_json:
             with ExitStack() as cleanup:
                 response = self._post(method, request, cleanup)
-                status = 400 if response.status == 412 else response.status  # etcd 3.5 has replaced 412
-                return {**normalized(json.load(response)), "status": status}
+                return {**normalized(json.load(response)), "status": response.status}
         try:
             return normalized(as_dict(stub(request, timeout=TIMEOUT_S)))
         except grpc.RpcError as error:
@@ -217,7 +219,7 @@ class Comparison:
 
     def open_watch(self, create):
         as_json = self.requests.chance(JSON_SHARE)
-        if create.start_revision == self.compacted > 0:  # there, etcd 3.4 omits deletions and previous values
+        if create.start_revision == self.compacted > 0:  # there, etcd before 3.5.17 omits deletions
             create.start_revision += 1
         ours, theirs = Watcher(self.choose_node, create, as_json), Watcher(lambda: self.etcd, create, as_json)
         assert ours.created == theirs.created, create
@@ -254,7 +256,7 @@ class Comparison:
 def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
     with (
         running_etcd(tmp_path) as etcd_url,
-        TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster,
+        TemporaryCluster(3, etcd=True, settings={**SETTINGS, **ON_DISK}) as cluster,
         ExitStack() as cleanup,
     ):
         nodes = {node: Server(node.etcd_url, cleanup) for node in cluster.nodes}
@@ -263,12 +265,13 @@ def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
         for _ in range(2):
             if killed:
                 cluster.restart(killed)
-                nodes[killed] = Server(killed.etcd_url, cleanup)
-                nodes[killed].catch_up()
-                # A restarted node lacks the history before its checkpoint.
-                comparison.send("KV/Put", pb.PutRequest(key=NAMES[0]))
-                comparison.send("KV/Compact", pb.CompactionRequest(revision=comparison.requests.revision))
-                comparison.open_watch(pb.WatchCreateRequest(key=NAMES[0], start_revision=comparison.compacted - 1))
+                for node in cluster.nodes:      # so that only their files have the changes before the checkpoint
+                    cluster.restart(node)
+                    nodes[node] = Server(node.etcd_url, cleanup)
+                    nodes[node].catch_up()
+                for start in range(max(1, comparison.compacted - 1), comparison.compacted + 3):
+                    everything = {"key": b"\0", "range_end": b"\0", "prev_kv": True}
+                    comparison.open_watch(pb.WatchCreateRequest(**everything, start_revision=start))
             comparison.run()
             killed = cluster.kill_leader()
             del nodes[killed]

@@ -3,88 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import os
-import queue
-import signal
-import subprocess
-import threading
 
 import pytest
 
 from fastkv.api.etcd.schema import pb
 from fastkv.testing import TemporaryCluster
-from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S, EtcdClient
+from tests.etcd.etcdctl import Etcdctl
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("etcdctl")]
-
-
-class Background:
-    """A command that keeps running, such as `watch`."""
-
-    def __init__(self, process):
-        self._process = process
-        self._lines = queue.SimpleQueue()
-        self.reader = threading.Thread(target=self._read)
-        self.reader.start()
-
-    def _read(self):
-        for line in self._process.stdout:
-            self._lines.put(line.rstrip("\n"))
-        self._lines.put("(exited)")
-
-    def lines(self, count):
-        return [self._lines.get(timeout=TIMEOUT_S) for _ in range(count)]
-
-    def interrupt(self):
-        self._process.send_signal(signal.SIGINT)
-        assert self._process.wait(TIMEOUT_S) == 0
-
-
-class Etcdctl:
-    """Runs etcdctl with the given nodes as its endpoints."""
-
-    def __init__(self, nodes, cleanup):
-        endpoints = ",".join(node.etcd_url for node in nodes)
-        timeouts = [f"--dial-timeout={TIMEOUT_S}s", f"--command-timeout={TIMEOUT_S}s"]
-        self._command = ["etcdctl", f"--endpoints={endpoints}", *timeouts]
-        self._options = {"env": {"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}, "text": True}
-        self._cleanup = cleanup
-
-    def run(self, arguments, stdin=""):
-        command = [*self._command, *arguments.split()]
-        return subprocess.run(
-            command, input=stdin, capture_output=True, timeout=TIMEOUT_S, check=False, **self._options
-        )
-
-    def __call__(self, arguments, stdin=""):
-        """Return the words that a successful command prints."""
-        result = self.run(arguments, stdin)
-        assert result.returncode == 0, result.stderr
-        return result.stdout.split()
-
-    def json(self, arguments):
-        return json.loads(" ".join(self(f"--write-out=json {arguments}")))
-
-    def error(self, arguments):
-        result = self.run(arguments)
-        assert result.returncode != 0, result.stdout
-        return result.stderr
-
-    def start(self, arguments):
-        process = subprocess.Popen([*self._command, *arguments.split()], stdout=subprocess.PIPE, **self._options)
-        self._cleanup.enter_context(process)
-        background = Background(process)
-        self._cleanup.callback(background.reader.join)
-        self._cleanup.callback(process.kill)
-        return background
-
-    def wait_for_keys(self, prefix, count):
-        def probe():
-            return len(self(f"get --prefix --keys-only {prefix}")) == count or None
-
-        eventually(probe, within_s=TIMEOUT_S, what=f"{count} keys under {prefix}")
 
 
 def check_keys(etcdctl, prefix):

@@ -52,14 +52,8 @@ def test_watchers_share_one_encoding_and_truncated_events_are_refused():
 
 @pytest.mark.parametrize(
     ("text", "etcd_port", "expected"),
-    [
-        ("{}", None, (64 << 20, 600)),
-        ("{}", 2379, (512 << 20, 900)),
-        ("history: {bytes: 67108864}", 2379, (64 << 20, 900)),
-        ("history: {age_s: 600}", 2379, (512 << 20, 600)),
-    ],
+    [("{}", None, 0), ("{}", 2379, 2 << 30), ("history: {disk_bytes: 0}", 2379, 0)],
 )
-def test_the_etcd_port_raises_the_history_limits_that_are_not_set(tmp_path, text, etcd_port, expected):
+def test_the_etcd_port_keeps_the_history_on_disk_by_default(tmp_path, text, etcd_port, expected):
     (tmp_path / "node.yaml").write_text(text)
-    history = load_config(tmp_path / "node.yaml", {}, {"etcd_port": etcd_port}).history
-    assert (history.bytes, history.age_s) == expected
+    assert load_config(tmp_path / "node.yaml", {}, {"etcd_port": etcd_port}).history.disk_bytes == expected

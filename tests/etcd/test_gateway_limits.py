@@ -16,8 +16,8 @@ from fastkv.chaos.ports import HOST
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
-from tests.etcd.test_auth import PASSWORD, secure_nodes
-from tests.etcd.test_gateway import b64, fetch, open_stream, post
+from tests.etcd.gateway import b64, fetch, open_stream, post
+from tests.etcd.secure import PASSWORD, secure_nodes
 from tests.etcd.test_transport import pid_of
 
 pytestmark = pytest.mark.e2e

@@ -1,15 +1,15 @@
-"""A Kubernetes API server moves from a real etcd to three fastkv nodes."""
+"""A Kubernetes API server moves from a real etcd to three fastkv nodes, and back."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.e2e.backup_helpers import restored_cluster
+from tests.e2e.backup_helpers import restored_cluster, save, snapshot
 from tests.etcd.client import EtcdClient
 from tests.etcd.kubernetes import ApiError, Kubernetes, needs_kubernetes
-from tests.etcd.migration import save_snapshot, serving
+from tests.etcd.migration import restored_etcd, save_snapshot, serving
 
-pytestmark = [needs_kubernetes, pytest.mark.needs("etcd"), pytest.mark.needs("etcdctl")]
+pytestmark = [needs_kubernetes, pytest.mark.needs("etcd"), pytest.mark.needs("etcdutl")]
 
 SHOP = "/api/v1/namespaces/shop"
 MAPS, SECRETS, EVENTS = f"{SHOP}/configmaps", f"{SHOP}/secrets", f"{SHOP}/events"
@@ -41,7 +41,7 @@ def event_lease(url):
         return event.lease, etcd.call("Lease/LeaseTimeToLive", ID=event.lease).grantedTTL
 
 
-def test_the_api_server_continues_on_fastkv(real_etcd_url, tmp_path):
+def test_the_api_server_continues_on_fastkv_and_then_on_etcd_again(real_etcd_url, tmp_path):
     with Kubernetes(tmp_path / "kubernetes") as kubernetes:
         api = kubernetes.api
         kubernetes.start_apiserver([real_etcd_url])
@@ -69,3 +69,15 @@ def test_the_api_server_continues_on_fastkv(real_etcd_url, tmp_path):
             assert 0 < int(updated["metadata"]["resourceVersion"]) - results[0]["revision"] < 10_000
             api.delete(f"{SECRETS}/large")
             assert api.get(SECRETS)["items"] == []
+            after = {path: api.get(path)["items"] for path in COLLECTIONS}
+            kubernetes.kill("apiserver")
+            save(tmp_path / "backup", cluster.endpoints)
+
+        status, converted = snapshot("to-etcd", str(tmp_path / "backup"), str(tmp_path / "back.db"))
+        assert (status, converted["warnings"]) == (0, [])
+        with restored_etcd(tmp_path / "back.db", tmp_path) as url:
+            kubernetes.start_apiserver([url])
+            assert {path: api.get(path)["items"] for path in COLLECTIONS} == after
+            assert event_lease(url) == lease
+            again = api.update(f"{MAPS}/map-0", {**updated, "data": {"n": "on etcd again"}})
+            assert int(again["metadata"]["resourceVersion"]) > converted["revision"]

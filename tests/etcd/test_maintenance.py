@@ -19,7 +19,7 @@ from fastkv.storage.backup_file import verify_backup
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.test_gateway import fetch, open_stream
+from tests.etcd.gateway import fetch, open_stream
 
 
 def client_urls(client):
@@ -32,7 +32,7 @@ def test_status_names_the_leader_by_its_member_id(cluster, etcd):
     status = etcd.call("Maintenance/Status")
     assert members[status.leader] == cluster.leader().name != members[status.header.member_id]
     assert status.raftTerm == status.header.raft_term > 0
-    assert (status.version, list(status.errors)) == ("3.5.16", [])
+    assert (status.version, list(status.errors)) == ("3.5.26", [])
 
 
 @pytest.mark.e2e
@@ -72,8 +72,8 @@ def test_full_disks_and_corruption_are_alarms():
 
 @pytest.mark.e2e
 def test_a_method_that_is_left_out_names_the_command(etcd):
-    with pytest.raises(grpc.RpcError, match="fastkv leader transfer") as raised:
-        etcd.channel.unary_unary("/etcdserverpb.Maintenance/MoveLeader")(b"", timeout=TIMEOUT_S)
+    with pytest.raises(grpc.RpcError, match="--protocol-version") as raised:
+        etcd.channel.unary_unary("/etcdserverpb.Maintenance/Downgrade")(b"", timeout=TIMEOUT_S)
     assert raised.value.code() == grpc.StatusCode.UNIMPLEMENTED
 
 

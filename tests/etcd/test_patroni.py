@@ -19,7 +19,7 @@ import pytest
 from fastkv.chaos.ports import HOST, free_ports
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
-from tests.etcd.test_gateway import fetch
+from tests.etcd.gateway import fetch
 from tests.postgres.server import USER, programs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -11,8 +11,8 @@ from fastkv.errors import ConfigError
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.test_auth import error_of
-from tests.etcd.test_gateway import fetch
+from tests.etcd.gateway import fetch
+from tests.etcd.secure import error_of
 
 
 def test_a_missing_library_names_its_package(monkeypatch):

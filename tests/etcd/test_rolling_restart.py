@@ -16,7 +16,7 @@ from fastkv.api.etcd import auth
 from fastkv.chaos.etcd_adapter import NOT_DONE_ERRORS
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
-from tests.etcd.test_auth import PASSWORD, connect, error_of, log_in, secure_nodes
+from tests.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 

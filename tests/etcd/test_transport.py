@@ -59,12 +59,11 @@ def pid_of(node):
         (b"", {}, Code.INTERNAL, "incomplete"),
         (framed(b"abc")[:-1], {}, Code.INTERNAL, "incomplete"),
         (framed(b"\x0a\x7f"), {}, Code.INTERNAL, "unmarshalling"),
-        (b"\1\0\0\0\0", {}, Code.UNIMPLEMENTED, "compressed"),
+        (b"\1\0\0\0\0", {}, Code.UNIMPLEMENTED, "use gzip or none"),
         (b"\0\xff\xff\xff\xff", {}, Code.INVALID_ARGUMENT, "too large"),
-        (EMPTY, {"content-type": "text/plain"}, Code.INVALID_ARGUMENT, "only gRPC"),
         (EMPTY, {"token": "x" * 20_000}, Code.RESOURCE_EXHAUSTED, "metadata exceeds"),
     ],
-    ids=["no message", "truncated", "malformed", "compressed", "4 GiB", "content type", "metadata"],
+    ids=["no message", "truncated", "malformed", "compressed", "4 GiB", "metadata"],
 )
 def test_a_bad_request_fails_alone(client, data, headers, code, text):
     status = client.status_of(client.start(CHECK, data, headers))

@@ -190,7 +190,7 @@ def test_a_watch_starts_from_the_compaction_revision_but_not_before(etcd, stream
 
 
 def test_a_client_that_lags_beyond_the_history_gets_no_gap_and_limits_apply():
-    settings = {"history": {"bytes": 2 << 20}, "limits": {"watches": 1}}
+    settings = {"history": {"disk_bytes": 0, "bytes": 2 << 20}, "limits": {"watches": 1}}
     with (
         TemporaryCluster(etcd=True, settings=settings) as node, node.connect() as kv,
         EtcdClient(node.nodes[0].etcd_url) as client, WatchStream(client) as stream,
@@ -207,8 +207,9 @@ def test_a_client_that_lags_beyond_the_history_gets_no_gap_and_limits_apply():
 
 
 def test_a_node_without_history_lets_the_next_watch_start_and_reports_progress_before_it_stops():
+    settings = {"history": {"disk_bytes": 0, "bytes": 0}}
     with (
-        TemporaryCluster(etcd=True, settings={"history": {"bytes": 0}}) as cluster, cluster.connect() as kv,
+        TemporaryCluster(etcd=True, settings=settings) as cluster, cluster.connect() as kv,
         EtcdClient(cluster.nodes[0].etcd_url) as client,
     ):  # fmt: skip
         revision = kv.put("k", "")

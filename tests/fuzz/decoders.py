@@ -62,9 +62,9 @@ from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.wal import format as wal
-from fastkv.wire import backup, client, counter, peer, peer_clients, transactions, watches
+from fastkv.wire import backup, client, counter, peer, peer_requests, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
-from fastkv.wire.peer_clients import SubscriberCount
+from fastkv.wire.peer_requests import SubscriberCount
 from tests.offline.etcd_files import UNUSUAL
 
 VALUE_LIMIT = 1 << 20
@@ -382,8 +382,8 @@ DECODERS: dict[str, Decoder] = {
     "results": Decoder(count_results, [bytes(32), struct.pack("<HBBIQ", 0, 0, 0, 3, 9) + b"abc"]),
     "publish": Decoder(peer.decode_publish, [body_of(peer.encode_publish(b"news", b"hello"))]),
     "clients": Decoder(
-        functools.partial(peer_clients.decode_request, 1),
-        [body_of(peer_clients.encode_request(1, peer_clients.UpdateCounts(True, [SubscriberCount(b"n*", 2, True)])))],
+        functools.partial(peer_requests.decode_request, 1),
+        [body_of(peer_requests.encode_request(1, peer_requests.UpdateCounts(True, [SubscriberCount(b"n*", 2, True)])))],
     ),
     "snapshot ask": Decoder(
         peer.decode_snapshot_request, [body_of(peer.encode_snapshot_request(peer.SnapshotRequest(9, 9, 5, 0, 8)))]

@@ -45,6 +45,7 @@ def allocating_less_than(nbytes):
 @pytest.mark.parametrize(("prefix", "db"), [(b"a", 0), (b"a", 3), (b"a" * 1000, 0)], ids=["short", "database", "long"])
 def test_ranges_of_a_transaction_copy_no_values(state, is_stored, prefix, db):
     state.apply(*(put_with(prefix + b"%d" % number, bytes(MIB), db=db) for number in range(5)))
+    state.apply(put(b"small"))      # allocates the history's next block
     if is_stored:
         state.checkpoint()
     compares = [Compare(CompareTarget.VALUE_OF, Relation.NOT_EQUAL, b"a", b"x", b"b")] * 64
@@ -53,7 +54,7 @@ def test_ranges_of_a_transaction_copy_no_values(state, is_stored, prefix, db):
     entry = txn(compares, [*steps, write(Opcode.PUT, b"done")], etcd_rules=True, db=db)
     with allocating_less_than(MIB // 2):
         assert state.status(entry) == Status.OK
-    assert state.machine.revision == 6
+    assert state.machine.revision == 7
 
 
 def test_a_transaction_passes_deleted_keys_once(state):
@@ -113,7 +114,8 @@ def test_the_history_keeps_only_the_first_previous_values_of_an_entry(state, nam
     with pytest.raises(Compacted):
         state.machine.scan(ScanParameters(revision=revision), max_items=10, max_bytes=MIB)
     with pytest.raises(Compacted):
-        state.machine.ranges.open(b"", b"", revision)
+        list(state.machine.ranges.open(b"", b"", revision).read())
+    assert state.table.get_as_of(KEYS[0], revision)[0] == Status.OK, "its value was kept"
     assert state.table.get_as_of(KEYS[-1], revision + 1)[0] != Status.COMPACTED
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from fastkv.api.etcd.schema import pb
-from fastkv.offline.bbolt import _fnv1a
+from fastkv.offline.bbolt import fnv1a
 
 PAGE_BYTES = 512
 
@@ -33,7 +33,7 @@ def _leaf(number: int, items: Mapping[bytes, bytes], further: int = 0) -> bytes:
 
 def _meta_page(root: int, pages: int) -> bytes:
     meta = struct.pack("<III4xQ16xQQ", 0xED0CDAED, 2, PAGE_BYTES, root, pages, 1)
-    return (bytes(16) + meta + struct.pack("<Q", _fnv1a(meta))).ljust(PAGE_BYTES, b"\0")
+    return (bytes(16) + meta + struct.pack("<Q", fnv1a(meta))).ljust(PAGE_BYTES, b"\0")
 
 
 def bbolt_file(**buckets: Mapping[bytes, bytes]) -> bytes:

@@ -75,6 +75,10 @@ class Lease(NamedTuple):
     ttl_ms: int
     deadline: int
     owner: int = 0
+    is_pausable: bool = False
+
+    def stored(self) -> tuple[int, int, int]:
+        return self.ttl_ms | self.is_pausable << 63, self.deadline, self.owner
 
 
 class Event(NamedTuple):
@@ -142,7 +146,8 @@ class State:
             return Result(Status.OK, 0, session_id).encode()
         if kind == Kind.ENTRY_TIME:
             most = int.from_bytes(body[8:12], "little") if body[8:] else MAX_EXPIRED_PER_ENTRY
-            self.expire(int.from_bytes(body[:8], "little"), most, int.from_bytes(body[12:], "little"))
+            grace_ms, outage_ms = int.from_bytes(body[12:16], "little"), int.from_bytes(body[16:], "little")
+            self.expire(int.from_bytes(body[:8], "little"), most, grace_ms, outage_ms)
         if kind == Kind.ENTRY_EFFECTS:
             return Result(self.apply_effects(decode_effects(body)), 0, self.revision).encode()
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
@@ -382,7 +387,7 @@ class State:
             return all(self.allows(user, command_of(step, command.db)) for step in steps)
         op, lease_id = None, command.lease
         if command.kind == Kind.ENTRY_LEASE:
-            op, lease_id, _ = struct.unpack("<QQQ", command.value)
+            op, lease_id, _ = struct.unpack("<B7xQQ", command.value)
         if op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID) or lease_id not in self.leases:
             return True
         owner = self.leases[lease_id].owner
@@ -395,13 +400,14 @@ class State:
         return enough(user.may_write(db, key) for db, key in keys)
 
     def lease(self, request: bytes, owner: int) -> Result:
-        op, lease_id, ttl_ms = struct.unpack("<QQQ", request)
+        op, flag, lease_id, ttl_ms = struct.unpack("<BB6xQQ", request)
+        is_pausable = flag == 1 and self.is_strict
         if op == LeaseOp.GRANT:
             lease_id = next(one for one in range(self.applied_index, 2**63, LEASE_ID_STRIDE) if one not in self.leases)
         if op in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
             if lease_id in self.leases:
                 return Result(Status.LEASE_EXISTS, 0, self.revision)
-            self.leases[lease_id] = Lease(ttl_ms, self.time_ms + ttl_ms, owner)
+            self.leases[lease_id] = Lease(ttl_ms, self.time_ms + ttl_ms, owner, is_pausable)
             return Result(Status.OK, 0, self.revision, lease_id.to_bytes(8, "little"))
         if lease_id not in self.leases:
             return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
@@ -409,7 +415,8 @@ class State:
         if op == LeaseOp.KEEP_ALIVE and self.is_strict and 0 < lease.deadline <= self.time_ms:
             return Result(Status.LEASE_NOT_FOUND, 0, self.revision + self.end(lease_id, Cause.EXPIRED))
         if op == LeaseOp.KEEP_ALIVE:
-            self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
+            is_pausable = is_pausable or lease.is_pausable
+            self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms, is_pausable=is_pausable)
             return Result(Status.OK, 0, self.revision, lease.ttl_ms.to_bytes(8, "little"))
         return Result(Status.OK, 0, self.revision + self.end(lease_id, Cause.DELETED))
 
@@ -430,8 +437,12 @@ class State:
             if not lease.deadline:      # restored from etcd
                 self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
 
-    def expire(self, time_ms: int, most: int, grace_ms: int) -> None:
+    def expire(self, time_ms: int, most: int, grace_ms: int, outage_ms: int = 0) -> None:
         self.set_time(time_ms)
+        for lease_id, lease in self.leases.items():
+            if outage_ms and lease.is_pausable and lease.deadline > self.time_ms - outage_ms:
+                left_ms = lease.ttl_ms if outage_ms >= lease.ttl_ms else lease.deadline - (self.time_ms - outage_ms)
+                self.leases[lease_id] = lease._replace(deadline=self.time_ms + min(left_ms, lease.ttl_ms))
         for lease_id, lease in self.leases.items():
             if grace_ms and lease.deadline <= self.time_ms:
                 self.leases[lease_id] = lease._replace(deadline=self.time_ms + grace_ms)
@@ -455,7 +466,7 @@ class State:
         data += sum(digest_numbers(db, count, 0, 0, OF_KEY_COUNT) for db, count in self.key_counts().items() if db)
         data += digest_numbers(self.compact_revision, 0, 0, 0, OF_COMPACTION) if self.compact_revision else 0
         time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
-        leases = sum(digest_numbers(lease_id, *lease, OF_LEASE) for lease_id, lease in self.leases.items())
+        leases = sum(digest_numbers(lease_id, *lease.stored(), OF_LEASE) for lease_id, lease in self.leases.items())
         auth = hash_of(self.stored_auth().items())
         return (data + self.sessions.digest() + time + leases + auth + self.deletions.digest()) % MODULUS
 
@@ -475,7 +486,7 @@ class State:
     def stored_system_records(self) -> dict[bytes, bytes]:
         """Return the records other than keys that a store must persist."""
         leases = {
-            b"L" + key.to_bytes(8, "big"): struct.pack("<QQQ", *lease)[: 24 if lease.owner else 16]
+            b"L" + key.to_bytes(8, "big"): struct.pack("<QQQ", *lease.stored())[: 24 if lease.owner else 16]
             for key, lease in self.leases.items()
         }
         time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}

@@ -18,6 +18,7 @@ LEADING = NodeStatus(
     databases={0: 60, 3: 40}, database_limit=16,
     keys_expiring_by_db={0: 30},
     time_known=True, leases=2, keys_expiring=30, keys_expired=400, watchers=5, watchers_dropped=6, history_bytes=7000,
+    history_disk_bytes=0,
     oldest_revision=8,
     proposals_pending=4, proposals_failed=1, refuses_writes=False, snapshots_installed=0, snapshot_bytes_sent=0,
     snapshot_bytes_received=0, fetch_progress=None, alarm="", refusal="", identity_warnings=(), fetch_problem="",

@@ -11,9 +11,11 @@ from typing import Any
 import pytest
 
 from fastkv._core.frontend.request_metrics import RequestStats
+from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import AuthDocument, apply_change
 from fastkv.service import authentication
 from fastkv.service.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_password, hash_token
+from fastkv.service.logins import Logins
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 
@@ -40,7 +42,9 @@ def known_users(*changes: dict[str, Any]) -> AuthDocument:
 
 def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
     node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
-    return Authenticator(node, RateLimiterRegistry(RequestStats()), enabled=True)
+    node.ingress = SimpleNamespace(table=SimpleNamespace(logins=b""))
+    logins = Logins(node, None, 3600)
+    return Authenticator(node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True))
 
 
 async def ask(

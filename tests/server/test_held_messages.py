@@ -14,7 +14,7 @@ from fastkv.service.held_messages import MAX_HELD_BYTES, MAX_HELD_MESSAGES, Held
 def test_messages_keep_their_order_and_outlast_an_election() -> None:
     rounds: list[Deliver] = []
     delivered: list[bytes] = []
-    held = HeldMessages(rounds.append, checks_permissions=True)
+    held = HeldMessages(rounds.append, checks_permissions=lambda: True)
     held.add(partial(delivered.append, b"1"), 1, is_early=False)
     held.add(partial(delivered.append, b"2"), 1, is_early=False)
     for status, expected in [(Status.OK, [b"1"]), (Status.NO_LEADER, [b"1"]), (Status.OK, [b"1", b"2"])]:
@@ -27,7 +27,7 @@ def test_messages_keep_their_order_and_outlast_an_election() -> None:
 def test_excess_messages_are_dropped_with_one_warning(size: int, kept: int, caplog: pytest.LogCaptureFixture) -> None:
     rounds: list[Deliver] = []
     delivered: list[bytes] = []
-    held = HeldMessages(rounds.append, checks_permissions=True)
+    held = HeldMessages(rounds.append, checks_permissions=lambda: True)
     for _ in range(kept + 2):
         held.add(partial(delivered.append, b""), size, is_early=False)
     while rounds:
@@ -40,7 +40,7 @@ def test_excess_messages_are_dropped_with_one_warning(size: int, kept: int, capl
 def test_a_message_from_the_log_precedes_only_the_early_messages(checks_permissions: bool) -> None:
     rounds: list[Deliver] = []
     delivered: list[int] = []
-    held = HeldMessages(rounds.append, checks_permissions=checks_permissions)
+    held = HeldMessages(rounds.append, checks_permissions=lambda: checks_permissions)
     held.add(partial(delivered.append, 1), 1, is_early=False)
     held.add(partial(delivered.append, 2), 1, is_early=False)
     held.add(partial(delivered.append, 5), 1, is_early=True)
@@ -56,7 +56,7 @@ def test_a_message_from_the_log_precedes_only_the_early_messages(checks_permissi
 def test_without_permissions_no_message_is_dropped() -> None:
     rounds: list[Deliver] = []
     delivered: list[int] = []
-    held = HeldMessages(rounds.append, checks_permissions=False)
+    held = HeldMessages(rounds.append, checks_permissions=lambda: False)
     for number in range(MAX_HELD_MESSAGES + 2):
         held.add(partial(delivered.append, number), 1, is_early=True)
     assert len(delivered) == MAX_HELD_MESSAGES

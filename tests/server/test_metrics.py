@@ -74,6 +74,7 @@ PROMISED = {
     "revision": "gauge",
     "history_oldest_revision": "gauge",
     "history_bytes": "gauge",
+    "history_disk_bytes": "gauge",
     "log_lines_lost_total": "counter",
     "connections": "gauge",
     "snapshot_open": "gauge",

@@ -14,7 +14,7 @@ from fastkv.server.process_metrics import ProcessMetrics, open_file_count
 
 def test_it_agrees_with_prometheus_client() -> None:
     registry = CollectorRegistry()
-    registry.register(ProcessMetrics("fastkv"))
+    registry.register(ProcessMetrics("fastkv_"))
     ProcessCollector(namespace="client", registry=registry)
     for name, within in [
         ("cpu_seconds_total", 1.0),
@@ -48,4 +48,4 @@ def test_open_files_are_counted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path)
 
 def test_without_proc(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(process_metrics, "_PROC", tmp_path)
-    assert list(ProcessMetrics("fastkv").collect()) == []
+    assert list(ProcessMetrics("fastkv_").collect()) == []

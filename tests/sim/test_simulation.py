@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.state.history import Cause
 from tests.postgres.engines import Engine
 from tests.seeds import seeds
@@ -107,6 +107,8 @@ def test_faults_really_happen() -> None:
     done = Counter((one.opcode, one.status) for world in worlds for worker in world.workers for one in worker.done)
     assert {(opcode, status) for opcode, status in ANSWERED if not done[opcode, status]} == set()
     assert sum(len(world.oracle.wall_clock_inits) > 1 for world in worlds) > 0, "no node knew the time after an outage"
+    times = [entry for world in worlds for _, entry in world.oracle.applied if entry.kind == Kind.ENTRY_TIME]
+    assert any(entry.body[16:] for entry in times), "no pausable lease has had an outage"
     assert sum(watcher.resumed for world in worlds for watcher in world.watchers) > 100
     assert sum(watcher.compacted for world in worlds for watcher in world.watchers) > 0
     spans = [span for world in worlds for watcher in world.watchers for span in watcher.spans]

@@ -122,7 +122,8 @@ class Worker:
             self._write(Opcode.ADVANCE_REVISION, b"", revision)
         elif what < 0.7:
             lease_id = rng.choice([2**63 - 1, 2**62, rng.randint(1, 3000)])
-            self._write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT_WITH_ID, lease_id, self._ttl_ms()))
+            grant = encode_lease_argument(LeaseOp.GRANT_WITH_ID, lease_id, self._ttl_ms(), is_pausable=True)
+            self._write(Opcode.LEASE, b"", grant)
         else:
             flags = rng.choice([CommandFlag.KEEP_VALUE, CommandFlag.KEEP_LEASE])
             keep = Step(Opcode.PUT, encode_command(kind_of(Opcode.PUT), key, flags=flags))

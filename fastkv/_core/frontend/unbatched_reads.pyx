@@ -38,13 +38,17 @@ cdef class UnbatchedRead:
         if self.table.needs_pause or self.table.is_applying:
             self.table.defer(None, partial(self.serve, blocking), self.fail)
             return
+        if self.opcode == Opcode.GET and self.revision < self.table.history.compacted:
+            self.table.find_stored(internal_key(self.db, self.body), self.revision, self.serve_at, self.reply)
+            return
         self.table.blocking = blocking
         try:
             if self.opcode == Opcode.GET:
-                status, payload = self.table.get_as_of(internal_key(self.db, self.body), self.revision)
+                result = self.table.get_as_of(internal_key(self.db, self.body), self.revision)
             else:
                 may_restart = self.table.read_later is not None
                 status, payload = read_txn(self.table, self.body, blocking, self.db, may_restart)
+                result = status, self.table.revision, payload
         except WouldBlock as cold:
             self.table.defer(cold.args[0], partial(self.serve, True), self.fail)
             return
@@ -53,20 +57,24 @@ cdef class UnbatchedRead:
             return
         finally:
             self.table.blocking = True
-        self.reply(
-            (self.table.history.oldest_readable if status == Status.COMPACTED else self.table.revision, status, payload)
-        )
+        self.reply(result)
+
+    def serve_at(self, uint64_t revision):
+        """Continue at a later revision, up to which the key has not changed."""
+        self.revision = revision
+        self.serve()
 
     def execute_long(self, Keyspace frozen not None):
         """Execute the transaction, and return the argument for `reply`."""
-        return frozen.revision, *read_txn(frozen, self.body, True, self.db)
+        status, payload = read_txn(frozen, self.body, True, self.db)
+        return status, frozen.revision, payload
 
     def reply(self, tuple result not None):
-        """Reply with (revision, status, payload)."""
+        """Reply with (status, revision, payload)."""
         cdef uint8_t[8] head
-        cdef uint16_t status = result[1]
+        cdef uint16_t status = result[0]
         cdef bytes payload = result[2]
-        store_u64(head, result[0])
+        store_u64(head, result[1])
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.write_reply(
                 self.request_id, self.opcode, status, 0, self.received_us, head, 0 if self.opcode == Opcode.GET else 8,

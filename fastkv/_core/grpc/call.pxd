@@ -38,6 +38,8 @@ cdef class Endpoint:
     cdef public uint64_t term
     cdef public bint has_leader
     cdef public Py_ssize_t message_limit_bytes
+    cdef public uint64_t received_bytes     # on all HTTP/2 connections
+    cdef public uint64_t sent_bytes
     cdef public Py_ssize_t buffered_bytes   # of requests that are not dispatched yet, on all connections
 
 

@@ -37,6 +37,8 @@ class Endpoint:
     hold: Callable[[Call, bytes], bool] | None
     message_limit_bytes: int
     buffered_bytes: int
+    received_bytes: int
+    sent_bytes: int
     def __init__(
         self,
         ingress: Ingress,

@@ -3,10 +3,15 @@
 The library's callbacks only record what happened. Handlers run after it has returned, so they may do anything to their
 call. Responses are queued per call, and are framed and sent together when the node flushes its outbox.
 
+A stream without gRPC's content type is a plain HTTP request, whose whole body is its only message.
+
+A client may pause a streaming call for as long as it likes. That delays no other call on its connection.
+
 A connection is *trusted* once a user has authenticated on it, or if none has to. Until then it can hold little memory.
 """
 
 import logging
+import zlib
 from asyncio import get_running_loop
 from urllib.parse import quote
 
@@ -40,7 +45,8 @@ cdef enum:
     STALL_TIMEOUT_MS = 30_000           # to send the rest of a request, or to read any of a large backlog
     SMALL_REQUEST_BYTES = 1024          # accepted regardless of MAX_BUFFERED_BYTES, so large ones cannot crowd them out
     CALL_BYTES = 512                    # about what an open call costs without its metadata and messages
-    MAX_PATH_BYTES = 256
+    MAX_PATH_BYTES = 1024
+    MAX_HTTP_HEADERS = 8
     MAX_TEXT_CHARS = 1024               # of an error, because clients limit the size of headers
     PREFIX_BYTES = 5                    # before each message: `u8 compressed | big-endian u32 length`
     STREAM_WINDOW_BYTES = 1 << 20
@@ -49,10 +55,12 @@ cdef enum:
     MESSAGES_PER_TURN = 512             # dispatched without returning to the event loop
     BYTES_PER_TURN = 4 << 20            # dispatched, or framed, without returning to the event loop
     UNREAD_RESULTS_BYTES = 128 << 20    # of writes that were in flight when the connection became congested
+    PAUSED_STREAMS_BYTES = 128 << 20    # beyond this, even the streams whose client reads must wait
     SEND_BYTES = 256 << 10
     MAX_CACHED_TOKENS = 16
     NO_ERROR = 0
     PROTOCOL_ERROR = 1
+    INTERNAL_ERROR = 2
     ENHANCE_YOUR_CALM = 11
 
 cdef const Library* h2 = NULL
@@ -79,10 +87,15 @@ cdef class GrpcCall(Call):
     cdef int32_t stream_id
     cdef readonly bytes path
     cdef readonly bytes token           # the `token` or `authorization` metadata
+    cdef readonly bytes method          # None for POST
+    cdef readonly bytes authority
+    cdef readonly bytes origin
     cdef Py_ssize_t metadata_bytes
     cdef uint64_t deadline_ms           # on the monotonic clock; 0 if the client set no timeout
     cdef uint64_t incomplete_since_ms   # when a request message was first seen to be incomplete; 0 if none is
     cdef bint is_grpc                   # the content type is gRPC's
+    cdef bint is_gzip                   # the encoding of compressed messages
+    cdef bint is_pausable               # it produces more output only once the client has read the last
     cdef bint is_ready                  # it is in the connection's `ready` list
     cdef bint is_authenticating
     cdef bint is_half_closed
@@ -115,6 +128,32 @@ cdef class GrpcCall(Call):
             self.queue_output((part,), len(part))
             self.endpoint.ingress.wake()
 
+    def get_extra_info(self, name):
+        """Return information about the connection, like a transport."""
+        return self.connection.get_extra_info(name)
+
+    def start_http(self, list headers not None):
+        """Begin the response to a plain HTTP request with (name, value) pairs. `send_part` sends the body."""
+        cdef DataProvider provider = DataProvider(<void*>self, read_output)
+        cdef Header[MAX_HTTP_HEADERS] fields
+        cdef bytes name, value
+        if len(headers) > MAX_HTTP_HEADERS:
+            raise ValueError(f"too many headers: {len(headers)}")
+        if self.is_stream_closed or self.output is not None:
+            return
+        for i, (name, value) in enumerate(headers):
+            fields[i] = Header(name, value, len(name), len(value), 0)
+        self.output = []
+        check(h2.submit_response(self.connection.session, self.stream_id, fields, len(headers), &provider))
+        self.connection.mark_dirty()
+
+    def when_drained(self, callback):
+        """Call `callback` from the event loop once everything so far has been sent."""
+        self.on_drained = callback
+        if not self.output_bytes:
+            self.connection.add_ready(self)
+            self.connection.schedule()
+
     cdef int queue_output(self, item, Py_ssize_t nbytes) except -1:
         cdef DataProvider provider = DataProvider(<void*>self, read_output)
         if self.is_stream_closed:
@@ -133,7 +172,11 @@ cdef class GrpcCall(Call):
         self.drop_input()
         if self.is_stream_closed:
             return 0
-        if self.output is None:
+        if self.output is None and not self.is_grpc:
+            self.connection.owner.write_http_error(self, code, text)
+        elif code != Code.GRPC_OK and not self.is_grpc:
+            check(h2.submit_rst_stream(self.connection.session, 0, self.stream_id, INTERNAL_ERROR))
+        elif self.output is None:
             self.submit_status(True)
         elif not self.output_bytes:
             h2.session_resume_data(self.connection.session, self.stream_id)
@@ -145,16 +188,25 @@ cdef class GrpcCall(Call):
     @property
     def congested(self):
         """Whether reads must be rejected because the client has too many unread responses."""
-        return self.connection.is_congested(self.connection.output_bytes)
+        return self.is_congested()
+
+    cdef bint is_congested(self) except -1:
+        cdef GrpcConnection connection = self.connection
+        if not self.is_pausable:
+            return connection.is_congested(connection.output_bytes - connection.pausable_bytes)
+        return connection.is_congested(connection.output_bytes - (0 if self.output_bytes else PAUSED_STREAMS_BYTES))
 
     @property
     def overflowing(self):
         """Whether the client has so many unread responses that even the large results of writes must be dropped."""
-        return self.connection.is_congested(self.connection.output_bytes - UNREAD_RESULTS_BYTES)
+        cdef GrpcConnection connection = self.connection
+        return connection.is_congested(connection.output_bytes - connection.pausable_bytes - UNREAD_RESULTS_BYTES)
 
     cdef inline void count_output(self, Py_ssize_t nbytes) noexcept:
         self.output_bytes += nbytes
         self.connection.output_bytes += nbytes
+        if self.is_pausable:
+            self.connection.pausable_bytes += nbytes
 
     cdef int submit_status(self, bint is_whole_response) except -1:
         """Submit the trailers, or a response that consists only of them."""
@@ -163,7 +215,7 @@ cdef class GrpcCall(Call):
         if self.code == Code.GRPC_OK and not is_whole_response:
             return check(h2.submit_trailer(self.connection.session, self.stream_id, &OK_TRAILER, 1))
         code, text = b"%d" % self.code, quote(self.text[:MAX_TEXT_CHARS], UNESCAPED, errors="replace").encode()
-        headers[0] = RESPONSE_HEADERS[0] if self.is_grpc else static_header(b":status", b"415")
+        headers[0] = RESPONSE_HEADERS[0]
         headers[1] = RESPONSE_HEADERS[1]
         headers[2] = Header(b"grpc-status", code, 11, len(code), 0)
         headers[3] = Header(b"grpc-message", text, 12, len(text), 0)
@@ -194,12 +246,15 @@ cdef class GrpcCall(Call):
                 self.output[self.output_index] = None
                 self.output_index, self.output_at = self.output_index + 1, 0
         self.count_output(-length)
-        if length:
+        if length and not self.is_pausable:
             self.connection.stalled_since_ms = 0
         if 2 * self.output_index >= len(self.output):
             del self.output[:self.output_index]
             self.output_index = 0
         if self.output_bytes:
+            return length
+        if self.is_finished and not self.is_grpc:
+            flags[0] |= DATA_EOF
             return length
         if self.is_finished:
             flags[0] |= DATA_EOF | DATA_NO_END_STREAM
@@ -220,11 +275,21 @@ cdef class GrpcCall(Call):
             self.is_grpc = nbytes >= 16 and not memcmp(value, b"application/grpc", 16)
         elif equals(name, name_bytes, b"grpc-timeout"):
             self.deadline_ms = deadline_of(value, nbytes)
-        elif equals(name, name_bytes, b"hasleader"):
+        elif equals(name, name_bytes, b"hasleader") or equals(name, name_bytes, b"grpc-metadata-hasleader"):
             self.requires_leader = equals(value, nbytes, b"true")
         elif equals(name, name_bytes, b"token") or equals(name, name_bytes, b"authorization"):
             if self.metadata_bytes <= MAX_METADATA_BYTES:
-                self.token = self.connection.share_token(value, <Py_ssize_t>nbytes)
+                self.token = self.connection.last_token = share(self.connection.last_token, value, nbytes)
+        elif equals(name, name_bytes, b"grpc-encoding"):
+            self.is_gzip = equals(value, nbytes, b"gzip")
+        elif self.metadata_bytes > MAX_METADATA_BYTES:
+            return 0
+        elif equals(name, name_bytes, b":authority"):
+            self.authority = self.connection.last_authority = share(self.connection.last_authority, value, nbytes)
+        elif equals(name, name_bytes, b":method") and not equals(value, nbytes, b"POST"):
+            self.method = value[:nbytes]
+        elif equals(name, name_bytes, b"origin"):
+            self.origin = value[:nbytes]
         return 0
 
     cdef int add_input(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
@@ -259,9 +324,10 @@ cdef class GrpcCall(Call):
         if self.is_finished or self.is_authenticating:
             return 0
         if self.is_over_budget:
-            self.fail(Status.OVERLOADED)
+            is_too_large = not self.is_grpc and self.input_bytes() > self.endpoint.message_limit_bytes
+            self.fail(Status.FRAME_TOO_LARGE if is_too_large else Status.OVERLOADED)
         elif self.caller is not None or self.connection.open_call(self):
-            self.dispatch_input()
+            self.dispatch_input() if self.is_grpc else self.dispatch_body()
         if self.on_drained is not None and not self.output_bytes:
             callback, self.on_drained = self.on_drained, None
             callback()
@@ -274,15 +340,15 @@ cdef class GrpcCall(Call):
         while self.input is not None and buffer.length - self.input_at >= PREFIX_BYTES:
             at = buffer.data + self.input_at
             nbytes = <Py_ssize_t>at[1] << 24 | at[2] << 16 | at[3] << 8 | at[4]
-            if at[0]:
-                return self.refuse(Code.UNIMPLEMENTED, "fastkv: compressed messages are not supported")
+            if at[0] and not self.is_gzip:
+                return self.refuse(Code.UNIMPLEMENTED, "fastkv: unsupported message encoding; use gzip or none")
             if nbytes > self.endpoint.message_limit_bytes:
                 self.fail(Status.FRAME_TOO_LARGE, refusal(Limit.FRAME_SIZE, nbytes, self.endpoint.message_limit_bytes))
                 return 0
             if buffer.length - self.input_at < PREFIX_BYTES + nbytes:
                 break
             self.incomplete_since_ms = 0
-            if self.connection.is_congested(self.connection.output_bytes):
+            if self.is_congested():
                 self.connection.blocked[self.stream_id] = self
                 return self.compact_input()
             if not self.connection.take_turn(nbytes):
@@ -295,7 +361,10 @@ cdef class GrpcCall(Call):
             self.has_request = True
             if not self.handler.streams_requests:
                 self.drop_input()
-            self.dispatch(at + PREFIX_BYTES, nbytes)
+            if at[0]:
+                self.dispatch_gzip((<const char*>at)[PREFIX_BYTES:PREFIX_BYTES + nbytes])
+            else:
+                self.dispatch(at + PREFIX_BYTES, nbytes)
         self.compact_input()
         if not self.is_half_closed or self.is_finished:
             return 0
@@ -307,6 +376,38 @@ cdef class GrpcCall(Call):
         elif not self.has_request:
             self.finish()
         return 0
+
+    cdef int dispatch_gzip(self, bytes compressed) except -1:
+        cdef Py_ssize_t limit_bytes = self.endpoint.message_limit_bytes
+        cdef bytes message
+        if not self.connection.is_trusted:
+            limit_bytes = min(limit_bytes, <Py_ssize_t>MAX_UNTRUSTED_BYTES)
+        decompressor = zlib.decompressobj(16 + zlib.MAX_WBITS)
+        try:
+            message = decompressor.decompress(compressed, limit_bytes + 1)
+        except zlib.error as error:
+            return self.refuse(Code.INTERNAL, f"fastkv: cannot decompress the request: {error}")
+        self.connection.bytes_left -= len(message)
+        if len(message) > limit_bytes:
+            self.fail(Status.FRAME_TOO_LARGE, refusal(Limit.FRAME_SIZE, len(message), limit_bytes))
+            return 0
+        if not decompressor.eof or decompressor.unused_data:
+            return self.refuse(Code.INTERNAL, "fastkv: cannot decompress the request: not one complete gzip stream")
+        return self.dispatch(<const uint8_t*>PyBytes_AS_STRING(message), len(message))
+
+    cdef int dispatch_body(self) except -1:
+        """Pass a plain HTTP request to its handler once it is complete."""
+        cdef WriteBuffer body = WriteBuffer() if self.input is None else self.input
+        if self.has_request or not self.is_half_closed:
+            return 0
+        if self.is_congested():
+            self.connection.blocked[self.stream_id] = self
+            return 0
+        if not self.connection.take_turn(body.length):
+            return self.connection.add_ready(self)
+        self.has_request = True
+        self.drop_input()
+        return self.handler.receive(self, body.data, body.length)
 
     cdef bint is_within_rate_limits(self) except -1:
         """Count a further message of a stream. `admit` has counted the first."""
@@ -357,7 +458,9 @@ cdef class GrpcConnection(BaseConnection):
 
     * `connection_made(connection)`, `connection_lost(connection)`;
     * `authenticate(connection, call)`: the owner calls `authenticated`, or finishes the call;
-    * `unknown_method(call)`: the owner finishes the call.
+    * `unknown_method(call)`: the owner finishes the call;
+    * `http_handler`, for plain HTTP requests, and `open_http(connection, call)`: the owner calls `authenticated`;
+    * `write_http_error(call, code, text)`: the owner sends the response of a plain request that has failed here.
 
     Raises OSError if libnghttp2 is not installed.
     """
@@ -367,12 +470,14 @@ cdef class GrpcConnection(BaseConnection):
     cdef object owner
     cdef object default_caller          # makes all calls, unless it is None
     cdef bytes last_token
+    cdef bytes last_authority
     cdef dict callers                   # by token; None stands for the client certificate
     cdef dict calls                     # by stream ID
     cdef GrpcCall opening               # the call whose headers are being received
     cdef list ready                     # the calls that must `advance`
     cdef dict blocked                   # by stream ID: the calls that wait until the client has read more
     cdef Py_ssize_t output_bytes        # of the messages that are queued in calls
+    cdef Py_ssize_t pausable_bytes      # the part of them that belongs to pausable calls
     cdef uint64_t stalled_since_ms      # when the client was first seen to read none of a large backlog; or 0
     cdef Py_ssize_t messages_left       # in this turn
     cdef Py_ssize_t bytes_left
@@ -419,6 +524,7 @@ cdef class GrpcConnection(BaseConnection):
         cdef ssize_t result
         if self.transport is None or self.transport.is_closing():
             return
+        self.endpoint.received_bytes += len(data)
         result = h2.session_mem_recv(self.session, <const uint8_t*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         if result < 0:
             self.log_closing(h2.strerror(<int>result).decode())
@@ -450,12 +556,6 @@ cdef class GrpcConnection(BaseConnection):
         self.calls[stream_id] = self.opening = call
         self.has_calls = True
         return 0
-
-    cdef bytes share_token(self, const char* token, Py_ssize_t nbytes):
-        """Return the token as bytes. Consecutive calls share one object, which saves hashing it for each of them."""
-        if self.last_token is None or len(self.last_token) != nbytes or memcmp(<char*>self.last_token, token, nbytes):
-            self.last_token = token[:nbytes]
-        return self.last_token
 
     cdef GrpcCall call_of(self, int32_t stream_id):
         if self.opening is not None and self.opening.stream_id == stream_id:
@@ -537,9 +637,13 @@ cdef class GrpcConnection(BaseConnection):
         """Check a call's headers and identify its caller. Return whether its messages can be dispatched now."""
         caller = self.default_caller
         if not call.is_grpc:
-            call.refuse(Code.INVALID_ARGUMENT, "fastkv: HTTP/2 on this port serves only gRPC; use HTTP/1.1 for JSON")
-        elif call.metadata_bytes > MAX_METADATA_BYTES:
+            call.handler = self.owner.http_handler
+        call.is_pausable = call.handler.streams_responses or not call.is_grpc
+        if call.metadata_bytes > MAX_METADATA_BYTES:
             call.refuse(Code.RESOURCE_EXHAUSTED, f"fastkv: the request's metadata exceeds {MAX_METADATA_BYTES} bytes")
+        elif not call.is_grpc:
+            call.is_authenticating = True
+            self.owner.open_http(self, call)
         elif call.handler is NO_HANDLER:
             self.owner.unknown_method(call)
         elif caller is not None:
@@ -551,9 +655,10 @@ cdef class GrpcConnection(BaseConnection):
             self.owner.authenticate(self, call)
         return False
 
-    def trust(self, caller not None):
-        """Make all calls as `caller`, without authenticating them."""
-        self.default_caller, self.is_trusted = caller, True
+    def trust(self, caller):
+        """Make all further calls as `caller` without authenticating them or, with None, authenticate each."""
+        self.default_caller, self.is_trusted = caller, caller is not None
+        self.callers.clear()
 
     def authenticated(self, GrpcCall call not None, caller):
         """Continue a call as `caller`. Later calls with the same token are made by that user until it is revoked."""
@@ -563,9 +668,15 @@ cdef class GrpcConnection(BaseConnection):
             self.callers[call.token] = caller
             self.is_trusted, self.is_held_back = True, False
         call.is_authenticating = False
-        if call.admit(caller, self.address):
+        if not call.is_grpc:        # its handler counts it against the rate limits
+            call.set_principal(caller)
+        if not call.is_grpc or call.admit(caller, self.address):
             self.add_ready(call)
         self.schedule()
+
+    def held_callers(self):
+        """Return the users whose tokens this connection has used recently, or uses in open calls."""
+        return [*self.callers.values(), *[(<GrpcCall>call).caller for call in self.calls.values()]]
 
     def open_calls(self):
         """Return the calls that have not finished."""
@@ -580,7 +691,7 @@ cdef class GrpcConnection(BaseConnection):
         for call in list(self.calls.values()):
             if not call.is_finished:
                 call.check_timeouts(now_ms)
-        if self.output_bytes <= self.output_limit_bytes:
+        if self.output_bytes - self.pausable_bytes <= self.output_limit_bytes:
             self.stalled_since_ms = 0
         elif not self.stalled_since_ms:
             self.stalled_since_ms = now_ms
@@ -594,10 +705,10 @@ cdef class GrpcConnection(BaseConnection):
         if self.transport is None or self.transport.is_closing():
             return 0
         has_more = self.send_frames()
-        if self.blocked and not self.is_congested(self.output_bytes):
-            for call in self.blocked.values():
+        if self.blocked:
+            for call in [call for call in self.blocked.values() if not (<GrpcCall>call).is_congested()]:
+                del self.blocked[(<GrpcCall>call).stream_id]
                 self.add_ready(call)
-            self.blocked.clear()
         if self.ready or has_more:
             self.schedule()
         elif not (h2.session_want_read(self.session) or h2.session_want_write(self.session)):
@@ -622,6 +733,7 @@ cdef class GrpcConnection(BaseConnection):
             if self.out.length >= SEND_BYTES:
                 self.send()
         self.send()
+        self.endpoint.sent_bytes += framed
         return framed >= BYTES_PER_TURN
 
     cdef int log_closing(self, str reason) except -1:
@@ -766,6 +878,13 @@ cdef int set_up_library() except -1:
         loaded.option_set_stream_reset_rate_limit(options, RESETS_PER_S, RESETS_PER_S)
     h2 = loaded
     return 0
+
+
+cdef inline bytes share(bytes last, const char* value, size_t nbytes):
+    """Return a header's value. Consecutive calls share one object, which saves allocating and hashing it."""
+    if last is not None and <size_t>len(last) == nbytes and not memcmp(<char*>last, value, nbytes):
+        return last
+    return value[:nbytes]
 
 
 cdef inline bint equals(const char* text, size_t nbytes, const char* wanted) noexcept:

@@ -31,6 +31,7 @@ from fastkv._core.redis import commands
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.errors import Abort, KeyExpired
 from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
+from fastkv._core.redis.renew_logins import RENEW_LOGINS, renew_logins
 from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
 from fastkv._core.state.store_lookup import TooLong, WouldBlock
 
@@ -215,6 +216,9 @@ cdef class Engine:
             return self.kept_pops.run(self.context, arguments)
         if command is None and name == SET_QUOTA:
             return set_quota(self.context, arguments)
+        if command is None and name == RENEW_LOGINS:
+            self.is_internal = True             # an operator must be able to log in to a full cluster
+            return renew_logins(self.context, arguments)
         if command is None or not command.accepts(len(arguments)):      # the client's node has a newer release
             raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
         return self.context.run_nested(command, arguments) if nested else self.context.run(command, arguments)

@@ -64,7 +64,7 @@ cdef class Table(Keyspace):
     cdef int apply_range(self, const Command* command, Result* result) except -1
     cdef int apply_lease(self, const Command* command, uint64_t owner, uint64_t index, Result* result) except -1
     cdef int apply_revision(self, uint8_t kind, uint64_t revision, Result* result) except -1
-    cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms) except -1
+    cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms, uint64_t outage_ms) except -1
     cdef int remove_lease(self, Lease* lease, Cause cause) except -1
     cdef const uint8_t* number_payload(self, uint64_t number) except NULL
     cdef uint64_t hash_now(self) noexcept nogil

@@ -27,12 +27,11 @@ from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
-from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.store_lookup cimport StoreLookup
 from fastkv._core.state.effects cimport EffectsReader
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
-from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.keyspace cimport LOGINS_KEY, Keyspace
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport LARGE_LEASE_KEYS, MAX_EXPIRED_PER_ENTRY, Expiry, ExpiringKey, Lease, entry_key
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Memtable, hash_key
@@ -49,6 +48,7 @@ from fastkv._core.state.usage cimport Usage
 from contextlib import closing
 
 from fastkv._core.limits import RequestLimits
+from fastkv._core.state.history import visible_part
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
@@ -121,6 +121,8 @@ cdef class Table(Keyspace):
         if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
         self.load_usage()
+        logins = self.store_get(LOGINS_KEY) if self.key_counts.counts[<int>PRIVATE_DB] else None
+        self.logins = (logins or b"")[RECORD_HEADER_BYTES:]
         self.data_hash = 0
         self.data_hash = state_hash - self.hash_now()
         self.points = HashPoints()
@@ -141,17 +143,32 @@ cdef class Table(Keyspace):
     # -- historical reads ----------------------------------------------------------------------------------------------
 
     def get_as_of(self, bytes key not None, uint64_t revision):
-        """Return (status, record) for an internal key at `revision`. The record is empty unless the status is OK."""
+        """Return (status, revision, record) for an internal key at `revision`, from the changes in memory.
+
+        If that revision is not available, the result has the nearest one that is. The record is empty unless the
+        status is OK.
+        """
         if revision > self.revision:
-            return Status.FUTURE_REVISION, b""
-        if revision < self.history.oldest_readable:
-            return Status.COMPACTED, b""
-        changed, record = self.history.record_at(key, revision)
-        if not changed:
-            record = self.get(key)
-        if record is None:
-            return Status.KEY_NOT_FOUND, b""
-        return Status.OK, record[:visible_bytes(<const uint8_t*>PyBytes_AS_STRING(record), len(record))]
+            return Status.FUTURE_REVISION, self.revision, b""
+        if revision < self.history.compacted:
+            return Status.COMPACTED, self.history.compacted, b""
+        if (replaced := self.history.record_at(key, revision)) is not None:
+            return replaced
+        if (record := self.get(key)) is None:
+            return Status.KEY_NOT_FOUND, revision, b""
+        return Status.OK, revision, visible_part(record)
+
+    def peek_mod_revision(self, bytes key not None):
+        """Return the revision of an internal key's last change, or 0 if it is missing or would be read from disk."""
+        cdef bint blocking = self.blocking
+        self.blocking = False
+        try:
+            record = None if self.is_applying else self.get(key)
+        except WouldBlock:
+            return 0
+        finally:
+            self.blocking = blocking
+        return 0 if record is None else load_u64(<const uint8_t*><bytes>record)
 
     # -- applying ----------------------------------------------------------------------------------------------------
 
@@ -273,8 +290,8 @@ cdef class Table(Keyspace):
         elif kind == Kind.ENTRY_TIME:
             limit = load_u32(body + 8) if nbytes >= 12 else MAX_EXPIRED_PER_ENTRY
             grace_ms = load_u32(body + 12) if nbytes >= 16 else 0
-            if nbytes in (8, 12, 16) and (limit or grace_ms) and limit <= MAX_EXPIRED_PER_ENTRY:
-                self.apply_time(load_u64(body), limit, grace_ms)
+            if nbytes in (8, 12, 16, 24) and (limit or grace_ms) and limit <= MAX_EXPIRED_PER_ENTRY:
+                self.apply_time(load_u64(body), limit, grace_ms, load_u64(body + 16) if nbytes == 24 else 0)
             else:
                 status = Status.INVALID_REQUEST
         elif kind == Kind.ENTRY_RULES:
@@ -358,6 +375,7 @@ cdef class Table(Keyspace):
         cdef Lease* lease
         cdef Cause cause = Cause.DELETED
         cdef bint any_keys, blocking = self.blocking
+        cdef bint is_pausable = request[1] == 1 and command.flags & CommandFlag.STRICT      # older nodes ignore it
         cdef uint64_t lease_id = index if request[0] == LeaseOp.GRANT else load_u64(request + 8)
         result.revision = self.revision
         if request[0] in (LeaseOp.GRANT, LeaseOp.GRANT_WITH_ID):
@@ -370,7 +388,10 @@ cdef class Table(Keyspace):
                 result.status = Status.TOO_MANY_LEASES
                 return 0
             self.lease_access.invalidate(lease_id)
-            self.leases.grant(lease_id, load_u64(request + 16), self.leases.time_ms + load_u64(request + 16), owner)
+            lease = self.leases.grant(
+                lease_id, load_u64(request + 16), self.leases.time_ms + load_u64(request + 16), owner)
+            if is_pausable:
+                self.leases.make_pausable(lease)
             result.payload, result.payload_len = self.number_payload(lease_id), 8
             return 0
         lease = self.leases.find(lease_id)
@@ -380,6 +401,8 @@ cdef class Table(Keyspace):
         if request[0] == LeaseOp.KEEP_ALIVE:
             if not (command.flags & CommandFlag.STRICT and 0 < lease.expiry.deadline <= self.leases.time_ms):
                 self.leases.keep_alive(lease)
+                if is_pausable:
+                    self.leases.make_pausable(lease)
                 result.payload, result.payload_len = self.number_payload(lease.ttl_ms), 8
                 return 0
             cause = Cause.EXPIRED        # it was only waiting for its turn in a backlog of expiries
@@ -426,11 +449,11 @@ cdef class Table(Keyspace):
         result.revision = self.revision + advances
         return advances
 
-    cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms) except -1:
+    cdef int apply_time(self, uint64_t time_ms, uint32_t limit, uint32_t grace_ms, uint64_t outage_ms) except -1:
         """Advance the cluster time and delete the keys and leases that have expired.
 
         Stop after `limit` keys so that other commands are not starved. Later entries delete the rest. With
-        `grace_ms`, leases get that much more time instead of expiring.
+        `grace_ms`, leases get that much more time instead of expiring. Pausable leases first get `outage_ms` back.
         """
         cdef Expiry* expiry
         cdef ExpiringKey* entry
@@ -440,6 +463,8 @@ cdef class Table(Keyspace):
             self.require_in_memory(self.leases.keys_expiring_by(time_ms, limit))
         self.blocking = True             # a partial expiry cannot be rolled back and retried
         self.leases.set_time(time_ms)
+        if outage_ms:
+            self.work += self.leases.skip_outage(outage_ms)
         if grace_ms:
             self.work += self.leases.postpone_overdue(grace_ms)
         expiry = self.leases.next_expiry()

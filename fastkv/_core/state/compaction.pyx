@@ -1,4 +1,4 @@
-"""The compaction revision, below which the etcd API refuses reads and watches. It does not trim the history.
+"""The compaction revision, below which the etcd API refuses reads and watches. It trims only the history's files.
 
 The system record is a u64. There is none before the first compaction, so a cluster without etcd clients keeps the state
 of earlier releases.

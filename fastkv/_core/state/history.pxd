@@ -24,7 +24,7 @@ cdef enum:
     EVENT_HEADER_BYTES = 24
 
 
-# A decoded change. The stored form is:
+# A decoded change. Its form in memory and in the history's files is:
 # `u8 cause | u8 0 | u16 key length | u32 record length | u32 prev length | u32 prev omitted | u64 revision | key |
 # prev | record`
 # Watchers receive the same, but with the database in the second byte, the user key, and the visible part of a record.
@@ -59,11 +59,10 @@ cdef class History:
     cdef Py_ssize_t count
     cdef Py_ssize_t block_capacity
     cdef uint64_t first_number        # block number of blocks[0]
-    cdef Block spare                  # the last discarded block, kept for reuse
+    cdef list owners                  # the object that holds each block's bytes, which a writer of files may share
+    cdef bytearray spare              # the last discarded block, kept for reuse
     cdef readonly Py_ssize_t nbytes
     cdef readonly uint64_t compacted  # changes up to this revision may be missing; all later ones are kept
-    cdef uint64_t omitted             # the last revision with an omitted value, or 0
-    cdef uint64_t omitted_before      # the one before that, for `truncate`
     cdef public uint64_t now          # timestamp for new changes, in the units of the caller of `trim`
 
     # Append a change, and return the space for its new record, which the caller fills.
@@ -77,10 +76,11 @@ cdef class History:
     # Read the change at `position` and advance it. Return False at the end.
     cdef bint next(self, HistoryPosition* position, Event* out) noexcept nogil
     # Discard the changes after `position`, which must all be newer than `revision`.
-    cdef void truncate(self, HistoryPosition position, uint64_t revision) noexcept nogil
+    cdef int truncate(self, HistoryPosition position, uint64_t revision) except -1
 
     cdef int open_block(self, Py_ssize_t nbytes) except -1
-    cdef void drop_first(self) noexcept nogil
+    cdef int append_block(self, Block block, object owner) except -1
+    cdef int drop_first(self) except -1
 
 
 # Return whether the event's key is in [start, end). An empty `end` means unbounded.

@@ -29,6 +29,9 @@ cdef struct KeyState:
     uint64_t digest
 
 
+cdef bytes LOGINS_KEY
+
+
 cdef class Keyspace:
     cdef Memtable active             # receives all writes
     cdef Memtable flushing           # frozen while it is written to the store and then the cache; else None
@@ -40,6 +43,7 @@ cdef class Keyspace:
     cdef bint blocking               # whether to wait for cold records or raise WouldBlock
     cdef readonly list fetch_queue   # keys and spans to fetch from disk
     cdef public object defer         # defers a read that raised WouldBlock; see `kv.disk_reads.DiskReader.defer`
+    cdef public object find_stored   # reads a key from the history's files; see `kv.change_history.ChangeHistory.find`
     cdef public object read_later    # runs a read that raised TooLong; see `kv.long_reads.LongReads.submit`
     cdef object store_view
     cdef object borrowed             # keeps a record from the store alive until the next lookup
@@ -48,6 +52,7 @@ cdef class Keyspace:
     cdef KeyCounts key_counts
     cdef readonly Usage usage
     cdef readonly Quotas quotas
+    cdef readonly bytes logins       # the value of LOGINS_KEY; see `_core/redis/renew_logins.pyx`
     cdef readonly Recency recency
     cdef KeyBuffer key_buffer        # for `internal`
     cdef uint64_t data_hash          # contribution of keys and records to the state hash

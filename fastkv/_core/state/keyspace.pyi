@@ -28,9 +28,11 @@ class Keyspace:
     leases: Leases
     usage: Usage
     quotas: Quotas
+    logins: bytes
     recency: Recency
     fetch_queue: list[bytes | Span]
     defer: Callable[[bytes | Span | None, Callable[[], object], Callable[[int], object]], None]
+    find_stored: Callable[[bytes, int, Callable[[int], object], Callable[[tuple[int, int, bytes]], object]], None]
     read_later: Callable[[Callable[[Keyspace], Any], Callable[[Any], object], Callable[[int], object]], None]
     disk_room_bytes: int
     def set_limits(self, limits: RequestLimits, *, is_agreed: bool = True) -> None: ...

@@ -37,6 +37,8 @@ from fastkv._core.state.result cimport Result
 
 from fastkv._core.state.store_lookup import Span, TooLong, WouldBlock
 
+LOGINS_KEY = b"\xff\xfft"
+
 cdef enum:
     HEAD_ROOM_BYTES = 768               # a head or a page that outgrows its record gets room to grow in place
     PAGE_ROOM_BYTES = 2048
@@ -482,6 +484,8 @@ cdef class Keyspace:
         self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         if key.nbytes == len(QUOTAS_KEY) and key_bytes(key) == QUOTAS_KEY:
             self.load_quotas(value, value_len)
+        elif key.nbytes == len(LOGINS_KEY) and key_bytes(key) == LOGINS_KEY:
+            self.logins = key_bytes(Key(value, value_len)) if value != NULL else b""
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
         if value == NULL:

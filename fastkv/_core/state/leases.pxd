@@ -47,6 +47,7 @@ cdef struct Lease:
     uint64_t key_bytes              # the size of its keys
     ExpiringKey* first              # most recently attached key
     uint32_t count                  # number of keys
+    bint is_pausable                # outages of the cluster do not count against its TTL
     bint changed                    # changed since the last checkpoint
     bint saved                      # written by a checkpoint
     Lease* chained                  # next lease in the hash bucket
@@ -76,6 +77,7 @@ cdef class Leases:
     cdef Lease** leases             # hash table by ID
     cdef size_t lease_buckets
     cdef readonly Py_ssize_t count
+    cdef readonly Py_ssize_t pausable_count
     cdef readonly uint64_t time_ms  # cluster time from the latest ENTRY_TIME; 0 before the first
     cdef readonly uint64_t digest   # contribution of the leases and the time to the state hash
     cdef WriteBuffer dropped        # IDs of checkpointed leases that have since been removed
@@ -94,6 +96,9 @@ cdef class Leases:
     cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline, uint64_t owner) except NULL
     cdef void keep_alive(self, Lease* lease) noexcept nogil
     cdef void set_deadline(self, Lease* lease, uint64_t deadline) noexcept nogil
+    cdef void make_pausable(self, Lease* lease) noexcept nogil
+    # Give the pausable leases back the `outage_ms` that have just ended. Return the work.
+    cdef Py_ssize_t skip_outage(self, uint64_t outage_ms) noexcept nogil
     # Let the leases that have expired, but are not removed yet, expire `grace_ms` from now. Return the work.
     cdef Py_ssize_t postpone_overdue(self, uint32_t grace_ms) except -1
     # Remove a lease. It must have no keys left.

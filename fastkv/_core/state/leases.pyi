@@ -8,6 +8,7 @@ LISTED_LEASE: Struct
 class Leases:
     expiring_key_count: int
     count: int
+    pausable_count: int
     time_ms: int
     digest: int
     @property

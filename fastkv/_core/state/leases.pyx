@@ -4,8 +4,8 @@ Nothing expires by a local clock. A log entry carries the cluster time, and appl
 expired by then. All nodes therefore agree, and no read returns a key that another read has seen expired.
 
 A checkpoint stores each lease under `L` followed by its ID as a big-endian u64. The record is `u64 ttl in ms | u64
-deadline`, followed by `u64 owner` if it has one. The cluster time is a u64 under `T`. The keys' own records say which
-lease they are attached to.
+deadline`, followed by `u64 owner` if it has one. The TTL's top bit marks a pausable lease. The cluster time is a u64
+under `T`. The keys' own records say which lease they are attached to.
 
 A lease from an etcd snapshot has the deadline 0 until the next time entry starts its TTL. It looks overdue, so the
 first leader proposes that entry immediately.
@@ -36,6 +36,7 @@ cdef struct ListedLease:
     uint64_t count
 
 LISTED_LEASE = Struct("=4Q")
+cdef uint64_t PAUSABLE_FLAG = <uint64_t>1 << 63
 
 
 cdef bint is_valid_ttl(uint64_t ttl_ms) noexcept nogil:
@@ -48,8 +49,12 @@ cdef bint is_valid_expiry(uint64_t lease_field) noexcept nogil:
     return is_valid_ttl(lease_field & ~TTL_FLAG)
 
 
+cdef inline uint64_t stored_ttl(const Lease* lease) noexcept nogil:
+    return lease.ttl_ms | (PAUSABLE_FLAG if lease.is_pausable else 0)
+
+
 cdef inline uint64_t digest_of(const Lease* lease) noexcept nogil:
-    return digest_numbers(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.owner, OF_LEASE)
+    return digest_numbers(lease.lease_id, stored_ttl(lease), lease.expiry.deadline, lease.owner, OF_LEASE)
 
 
 cdef inline size_t bucket_of(uint64_t lease_id, size_t buckets) noexcept nogil:
@@ -269,6 +274,28 @@ cdef class Leases:
         self.sift(lease.expiry.position)
         self.digest += digest_of(lease)
 
+    cdef void make_pausable(self, Lease* lease) noexcept nogil:
+        if not lease.is_pausable:
+            self.digest -= digest_of(lease)
+            lease.is_pausable = lease.changed = True
+            self.pausable_count += 1
+            self.digest += digest_of(lease)
+
+    cdef Py_ssize_t skip_outage(self, uint64_t outage_ms) noexcept nogil:
+        """After an outage of a whole TTL, a lease starts again, because its client has backed off for about as long."""
+        cdef Lease* lease
+        cdef size_t bucket
+        for bucket in range(self.lease_buckets):
+            lease = self.leases[bucket]
+            while lease != NULL:
+                if lease.is_pausable and lease.expiry.deadline + outage_ms > self.time_ms:
+                    if outage_ms >= lease.ttl_ms or lease.expiry.deadline + outage_ms > self.time_ms + lease.ttl_ms:
+                        self.keep_alive(lease)
+                    else:
+                        self.set_deadline(lease, lease.expiry.deadline + outage_ms)
+                lease = lease.chained
+        return self.count * VISIT_WORK
+
     cdef Py_ssize_t postpone_overdue(self, uint32_t grace_ms) except -1:
         cdef WriteBuffer overdue = WriteBuffer()
         cdef Py_ssize_t at, visited = find_overdue(self, 1, overdue)
@@ -285,6 +312,7 @@ cdef class Leases:
         link[0] = lease.chained
         self.heap_remove(&lease.expiry)
         self.count -= 1
+        self.pausable_count -= lease.is_pausable
         self.digest -= digest_of(lease)
         free(lease)
         return 0
@@ -475,14 +503,18 @@ cdef class Leases:
     def load(self, records):
         """Load leases and the time from (key, record) pairs in any order. Raises ValueError for an invalid record."""
         cdef Lease* lease
+        cdef uint64_t ttl
         for key, record in sorted(records, key=lambda pair: pair[0] != b"T"):    # a later time would start leases
             if key == b"T" and len(record) == 8:
                 self.set_time(int.from_bytes(record, "little"))
                 self.time_changed = False
             elif len(key) == 9 and key[:1] == b"L" and len(record) in (16, 24):
+                ttl = int.from_bytes(record[:8], "little")
                 lease = self.grant(
-                    int.from_bytes(key[1:], "big"), int.from_bytes(record[:8], "little"),
+                    int.from_bytes(key[1:], "big"), ttl & ~PAUSABLE_FLAG,
                     int.from_bytes(record[8:16], "little"), int.from_bytes(record[16:], "little"))
+                if ttl & PAUSABLE_FLAG:
+                    self.make_pausable(lease)
                 lease.changed, lease.saved = False, True
             else:
                 raise ValueError(f"invalid lease record: {len(record)} bytes under a {len(key)}-byte key")
@@ -505,7 +537,7 @@ cdef Py_ssize_t find_overdue(Leases leases, size_t position, WriteBuffer found) 
 
 
 cdef tuple record_of(const Lease* lease):
-    cdef bytes record = lease.ttl_ms.to_bytes(8, "little") + lease.expiry.deadline.to_bytes(8, "little")
+    cdef bytes record = stored_ttl(lease).to_bytes(8, "little") + lease.expiry.deadline.to_bytes(8, "little")
     if lease.owner:
         record += lease.owner.to_bytes(8, "little")
     return b"L" + lease.lease_id.to_bytes(8, "big"), record

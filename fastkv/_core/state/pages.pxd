@@ -9,6 +9,7 @@
 # | `g`, ID | a garbage marker: the first HEAD_BYTES of the head of a collection that has lost its key |
 # | `n` | the last ID, as a u64 |
 # | `q` | the quotas; see `quotas.pyx` |
+# | `t` | the login tokens; see `_core/redis/renew_logins.pyx` |
 #
 # Deleting a collection only leaves a marker. The leader then deletes the pages, a few per entry.
 

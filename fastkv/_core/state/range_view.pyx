@@ -1,12 +1,14 @@
 """A range of keys at a fixed revision, read in chunks while writes continue.
 
 Unlike a `TableView`, it holds no memtable and no store transaction. It collects from the history the records that keys
-had before they changed, and lays them over the current state for each chunk.
+had before they changed, and lays them over the current state for each chunk. If those records would take too much
+memory, the view narrows its range, and the rest needs another view.
 
 A chunk is a sequence of `u32 key length | u32 record length | internal key | record`, in key order.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -15,7 +17,7 @@ from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.history cimport Event, History, HistoryPosition, in_range
 from fastkv._core.state.memtable cimport (
-    Memtable, Record, Slot, TreePosition, compare_keys, record_bytes, slot_key, step_forward,
+    Memtable, Record, Slot, TreePosition, compare_keys, record_bytes, slot_key, step_back, step_forward,
 )
 
 cdef enum:
@@ -26,52 +28,90 @@ cdef enum:
 
 
 cdef class RangeView:
-    """The internal keys [start, end) at `revision`. `end` must not be empty."""
+    """The internal keys [start, end) at `revision`. `end` must not be empty.
+
+    Beyond `limit_bytes`, the view keeps only the first part of its range, or with `reverse` the last.
+    """
 
     cdef Table table
-    cdef Memtable previous          # None until a key changes
+    cdef bint reverse
+    cdef public Py_ssize_t limit_bytes
+    cdef readonly Memtable previous     # None until a key changes
     cdef readonly bytes start
     cdef readonly bytes end
     cdef readonly uint64_t revision
-    cdef readonly uint64_t caught_up    # `previous` covers the changes up to this revision
+    cdef public uint64_t caught_up      # `previous` covers the changes up to this revision
+    cdef readonly uint64_t omitted_at   # a revision that has omitted a value that the view needs, or 0
     cdef readonly Py_ssize_t nbytes
 
-    def __init__(self, Table table not None, bytes start not None, bytes end not None, uint64_t revision):
-        self.table, self.start, self.end = table, start, end
+    def __init__(
+        self, Table table not None, bytes start not None, bytes end not None, uint64_t revision, bint reverse=False,
+    ):
+        self.table, self.start, self.end, self.reverse = table, start, end, reverse
         self.revision = self.caught_up = revision
+        self.limit_bytes = PY_SSIZE_T_MAX
 
-    def catch_up(self):
-        """Process some of the changes after `caught_up`, which the history must have. Return whether none is left."""
-        cdef History history = self.table.history
+    def catch_up(self, History history not None, uint64_t last):
+        """Process some of the changes after `caught_up`. Return whether none is left.
+
+        `history` must have all of them up to revision `last`, and no later one.
+        """
         cdef HistoryPosition position
         cdef Event event
-        cdef Py_ssize_t changes = 0, limit_bytes = self.nbytes + CATCH_UP_BYTES
-        if self.caught_up < history.oldest_readable:
+        cdef Py_ssize_t changes = 0, copied_bytes = 0
+        if self.caught_up < history.compacted:
             raise AssertionError(f"the history no longer has the changes after revision {self.caught_up}")
-        if self.caught_up == self.table.revision:
+        if self.caught_up == last:
             return True
         position = history.seek_after(self.caught_up)
         while history.next(&position, &event):
-            if event.revision > self.caught_up and (changes >= CATCH_UP_CHANGES or self.nbytes >= limit_bytes):
+            if event.revision > self.caught_up and (changes >= CATCH_UP_CHANGES or copied_bytes >= CATCH_UP_BYTES):
                 return False
             self.caught_up = event.revision
             changes += 1
             if in_range(&event, self.start, self.end):
-                self.keep_previous(&event)
-        self.caught_up = self.table.revision
+                copied_bytes += self.keep_previous(&event)
+        self.caught_up = last
         return True
 
-    cdef int keep_previous(self, const Event* event) except -1:
+    cdef Py_ssize_t keep_previous(self, const Event* event) except -1:
+        """Keep the previous record of a key's first change, and return its size."""
+        cdef Py_ssize_t nbytes
         if self.previous is None:
             self.previous = Memtable()
         elif self.previous.find_slot(event.key, event.key_len) != NULL:
             return 0
-        key = (<const char*>event.key)[:event.key_len]
-        if event.prev_len:
-            self.previous.write(key, (<const char*>event.prev)[:event.prev_len], load_u64(event.prev))
-        else:
-            self.previous.write(key, None, self.revision)
-        self.nbytes += KEY_OVERHEAD_BYTES + event.key_len + <Py_ssize_t>event.prev_len
+        if event.prev_omitted:
+            self.omitted_at = event.revision
+        nbytes = self.keep((<const char*>event.key)[:event.key_len], (<const char*>event.prev)[:event.prev_len])
+        if self.nbytes > self.limit_bytes and self.previous.count > 1:
+            self.narrow()
+        return nbytes
+
+    cdef Py_ssize_t keep(self, bytes key, bytes record) except -1:
+        cdef Py_ssize_t nbytes = KEY_OVERHEAD_BYTES + len(key) + len(record)
+        self.previous.write(key, record or None, load_u64(<const uint8_t*>record) if record else self.revision)
+        self.nbytes += nbytes
+        return nbytes
+
+    cdef int narrow(self) except -1:
+        """Give up the part of the range that has the second half of the records, in the direction of reading."""
+        cdef Memtable whole = self.previous
+        cdef TreePosition position = whole.last() if self.reverse else whole.first()
+        cdef Slot* slot
+        cdef bytes key
+        self.previous, self.nbytes = Memtable(), 0
+        while True:
+            slot = position.leaf.slots[position.at]
+            key = key_bytes(Key(slot_key(slot), slot.key_len))
+            self.keep(key, key_bytes(Key(record_bytes(slot.newest), 0 if slot.newest.deleted else slot.newest.nbytes)))
+            if 2 * self.nbytes >= self.limit_bytes or self.previous.count == whole.count - 1:
+                break
+            if self.reverse:
+                step_back(&position)
+            else:
+                step_forward(&position)
+        self.start, self.end = (key, self.end) if self.reverse else (self.start, key + b"\0")
         return 0
 
     def read(self, span, bytes stored not None, bint is_complete, Py_ssize_t max_keys):

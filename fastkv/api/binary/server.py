@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -48,8 +49,8 @@ log = logging.getLogger(__name__)
 
 _TRACE = int(Opcode.TRACE)
 _PUBLISH = int(Opcode.PUBLISH)
-_CLIENTS = int(Opcode.CLIENTS)
-_CLIENTS_REPLY = int(Opcode.CLIENTS_REPLY)
+_PEER_REQUEST = int(Opcode.PEER_REQUEST)
+_PEER_REPLY = int(Opcode.PEER_REPLY)
 
 HELLO_TIMEOUT_S = 5.0
 REFUSAL_WAIT_S = 1.0
@@ -117,6 +118,8 @@ class BinaryServer:
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service, node.ingress.request_wake)
+        self.peer_bytes: defaultdict[str, int] = defaultdict(int)
+        """The size of the frames' bodies that each peer has sent."""
         self.connections: set[BinaryConnection] = set()
 
     async def start(self, host: str, port: int) -> None:
@@ -399,14 +402,15 @@ class BinaryServer:
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
         """Handle a frame from a peer."""
+        self.peer_bytes[node_id] += len(body)
         try:
             if self._tracing is not None:
                 self._tracing.on_peer_frame(node_id, opcode, request_id, body)
             if opcode == _PUBLISH:
                 self._service.receive_published(*decode_publish(body), after_index=request_id)
-            elif opcode == _CLIENTS:
+            elif opcode == _PEER_REQUEST:
                 self._service.peers.receive_request(node_id, code, request_id, body)
-            elif opcode == _CLIENTS_REPLY:
+            elif opcode == _PEER_REPLY:
                 self._service.peers.receive_reply(node_id, code, request_id, body)
             elif opcode != _TRACE:      # TRACE frames are ignored while tracing is off
                 self._node.peer_frame(node_id, opcode, code, request_id, body)

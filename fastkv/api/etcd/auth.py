@@ -1,4 +1,4 @@
-"""etcd's Auth service with fastkv's users, and the authentication of calls over gRPC and the JSON gateway."""
+"""Logins with fastkv's users, and the authentication of calls over gRPC and the JSON gateway."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ from collections.abc import Callable
 from typing import Any
 
 from fastkv._core.codes import Status
+from fastkv._core.frontend.acl import Grants
 from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
-from fastkv.api.etcd.schema import pb
+from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
-from fastkv.service import login_tokens
-from fastkv.service.authentication import RETRYABLE_FAILURES
+from fastkv.service import logins
+from fastkv.service.authentication import RETRYABLE_FAILURES, AuthCallback
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 
@@ -26,6 +27,10 @@ REVOKED = errors.Error(Code.UNAVAILABLE, "fastkv: the stream's token or user is 
 """Ends a stream. With this code, unlike UNAUTHENTICATED, etcd's Go client gets a new token and resumes its watches."""
 OLD_REVISION = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
 RECENT_CHANGE_S = 1.0
+_REJECTED = {error: Caller("", Grants(), frozenset()) for error in (errors.INVALID_TOKEN, errors.USER_EMPTY)}
+REJECTIONS = {caller: error for error, caller in _REJECTED.items()}
+"""The callers of Watch streams whose credentials were rejected. As in etcd, each watch is cancelled with the error."""
+_WATCH_PATH = METHODS["Watch/Watch"].path.encode()
 
 
 def error_of(service: Service, status: int, message: bytes = b"") -> errors.Error:
@@ -35,15 +40,14 @@ def error_of(service: Service, status: int, message: bytes = b"") -> errors.Erro
     after OLD_REVISION.
     """
     is_overloaded = status == Status.OVERLOADED
-    if is_overloaded and service.config.auth.enabled and time.monotonic() - service.auth_changed_at < RECENT_CHANGE_S:
+    if is_overloaded and service.auth_enabled and time.monotonic() - service.auth_changed_at < RECENT_CHANGE_S:
         return OLD_REVISION
     return errors.error_of(status, message)
 
 
 def default_caller(service: Service, get_extra_info: Callable[[str], Any]) -> Caller | None:
     """Return the caller of all calls on a connection, or None if each call must be authenticated."""
-    config = service.config
-    if config.auth.enabled or (config.tls.verify_clients and not get_extra_info("peercert")):
+    if service.auth_enabled or (service.config.tls.verify_clients and not get_extra_info("peercert")):
         return None
     return UNRESTRICTED
 
@@ -60,7 +64,9 @@ def authenticate(
     certificate = get_extra_info("peercert")
 
     def refuse(error: errors.Error) -> None:
-        if call.admit(ANONYMOUS, service.addresses.of(network_of(get_extra_info))):     # failures count too
+        if error in _REJECTED and call.handler is call.endpoint.handlers[_WATCH_PATH]:
+            on_caller(_REJECTED[error])
+        elif call.admit(ANONYMOUS, service.addresses.of(network_of(get_extra_info))):     # failures count too
             call.finish(*error)
 
     def on_result(caller: Caller | None, reason: str) -> None:
@@ -75,13 +81,20 @@ def authenticate(
 
     if service.config.tls.verify_clients and not certificate:
         refuse(CERTIFICATE_REQUIRED)
-    elif call.handler.is_public and service.config.auth.enabled:
+    elif call.handler.is_public and service.auth_enabled:
         on_caller(ANONYMOUS)
     else:
-        text = (token or b"").decode("latin-1")
-        credentials = f"Bearer {text}" if text and " " not in text else text
-        name = common_name(certificate) if certificate else ""
-        service.authenticate(credentials, name, on_result, is_local=is_local_client(get_extra_info))
+        identify(service, token, get_extra_info, on_result)
+
+
+def identify(
+    service: Service, token: bytes | None, get_extra_info: Callable[[str], Any], on_result: AuthCallback
+) -> None:
+    """Check a token or, without one, the connection's certificate; see `Service.authenticate`."""
+    text, certificate = (token or b"").decode("latin-1"), get_extra_info("peercert")
+    credentials = f"Bearer {text}" if text and " " not in text else text
+    name = common_name(certificate) if certificate else ""
+    service.authenticate(credentials, name, on_result, is_local=is_local_client(get_extra_info))
 
 
 def handlers(context: Context) -> dict[str, Handler]:
@@ -91,10 +104,12 @@ def handlers(context: Context) -> dict[str, Handler]:
     def log_in(call: Call, request: Any) -> None:
         name, password = request.name, request.password
 
-        def finish(caller: Caller | None, reason: str, token: str = "") -> None:
+        def respond(token: str) -> None:
+            call.respond(pb.AuthenticateResponse(header=context.header(), token=token).SerializeToString())
+
+        def finish(caller: Caller | None, reason: str) -> None:
             if caller is not None and caller.name == name:
-                token = token or service.issue_login_token(name, password)
-                call.respond(pb.AuthenticateResponse(header=context.header(), token=token).SerializeToString())
+                service.issue_login_token(name, password, respond)
             elif reason in RETRYABLE_FAILURES:
                 call.fail(RETRYABLE_FAILURES[reason])
             else:
@@ -102,23 +117,23 @@ def handlers(context: Context) -> dict[str, Handler]:
 
         def on_token_result(caller: Caller | None, reason: str) -> None:
             if caller is not None and caller.name == name:
-                finish(caller, reason, password)
+                respond(password)
             else:
                 check_password()
 
         def check_password() -> None:
             service.authenticate(f"Basic {b64encode(f'{name}:{password}'.encode()).decode()}", "", finish)
 
-        if not service.config.auth.enabled:
+        if not service.auth_enabled:
             call.finish(*NOT_ENABLED)
-        elif "." in password and not password.startswith(login_tokens.PREFIX):      # it may be a stored token
+        elif "." in password and not password.startswith(logins.PREFIX):      # it may be a stored token
             service.authenticate(f"Bearer {password}", "", on_token_result)
         else:
             check_password()
 
     def status(call: Call, request: Any) -> None:
         response = pb.AuthStatusResponse(
-            header=context.header(), enabled=service.config.auth.enabled,
+            header=context.header(), enabled=service.auth_enabled,
             authRevision=context.endpoint.ingress.table.auth.version,
         )  # fmt: skip
         call.respond(response.SerializeToString())

@@ -1,7 +1,8 @@
-"""etcd's Cluster service. Each node sends its etcd URL to the others in its status reports."""
+"""etcd's member list. Each node sends its etcd URL to the others in its status reports."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from fastkv._core.grpc.call import Call, Handler
@@ -10,6 +11,7 @@ from fastkv.api.etcd.schema import pb
 from fastkv.config import NodeConfig
 from fastkv.config.settings import AUTO
 from fastkv.node import NodeStatus
+from fastkv.node.members import describe_member
 
 
 def client_url(context: Context, node: NodeStatus) -> str:
@@ -29,24 +31,31 @@ def _scheme(config: NodeConfig) -> str:
     return "https" if config.tls.enabled else "http"
 
 
+def list_members(context: Context, members: Iterable[Mapping[str, Any]]) -> list[Any]:
+    """Convert members from fastkv's description to etcd's."""
+    config, node = context.service.config, context.service.status()
+    converted = []
+    for member in members:
+        name = member["id"]
+        url = client_url(context, node) if name == config.node_id else node.reports.get(name, {}).get("etcd_url")
+        converted.append(pb.Member(
+            ID=numeric_id(config.cluster.name, name),
+            name=name,
+            peerURLs=[f"{_scheme(config)}://{member['raft']}"],
+            clientURLs=[url] if url and isinstance(url, str) else [],
+            isLearner=member["role"] == "learner",
+        ))  # fmt: skip
+    return converted
+
+
 def handlers(context: Context) -> dict[str, Handler]:
     """Return the handlers by method."""
-    service, config = context.service, context.service.config
+    service = context.service
 
     def respond(call: Call) -> None:
-        node = service.status()
-        response = pb.MemberListResponse(header=context.header(0))
-        for member in node.membership.members:
-            name = member.node_id
-            url = client_url(context, node) if name == config.node_id else node.reports.get(name, {}).get("etcd_url")
-            response.members.add(
-                ID=numeric_id(config.cluster.name, name),
-                name=name,
-                peerURLs=[f"{_scheme(config)}://{member.raft}"],
-                clientURLs=[url] if url and isinstance(url, str) else [],
-                isLearner=name in node.membership.learners,
-            )
-        call.respond(response.SerializeToString())
+        membership = service.status().membership
+        members = list_members(context, (describe_member(member, membership) for member in membership.members))
+        call.respond(pb.MemberListResponse(header=context.header(0), members=members).SerializeToString())
 
     def member_list(call: Call, request: Any) -> None:
         if request.linearizable:

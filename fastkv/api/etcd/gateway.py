@@ -1,21 +1,26 @@
-"""HTTP/1.1 on the etcd port: routes the JSON gateway's requests to the same handlers as gRPC's."""
+"""Plain HTTP on the etcd port: routes the JSON gateway's requests to the same handlers as gRPC's."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from weakref import WeakSet
 
-from fastkv._core.grpc.call import Code
-from fastkv._core.grpc.connection import MAX_UNTRUSTED_BYTES
+from fastkv._core.grpc.call import Call, Code, Handler
+from fastkv._core.grpc.connection import MAX_UNTRUSTED_BYTES, GrpcCall
 from fastkv.api.etcd import auth, errors, probes, unimplemented
 from fastkv.api.etcd.context import Context
+from fastkv.api.etcd.http2_request import GatewayRequest, Http2Request
 from fastkv.api.etcd.json_call import HTTP_STATUSES, JsonCall, error_body
+from fastkv.api.etcd.metrics import UNCOUNTED
 from fastkv.api.etcd.schema import METHODS
+from fastkv.api.http.auth import AUTH_CHALLENGE
 from fastkv.api.http.protocol import HttpProtocol
-from fastkv.api.http.request import SERIAL_OP, Request
-from fastkv.api.http.responses import JSON, HttpError, head
+from fastkv.api.http.request import SERIAL_OP
+from fastkv.api.http.responses import JSON, METRICS, HttpError, head
 from fastkv.api.http.routes import reject_cross_origin
 from fastkv.api.http.server import HttpServer
+from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS, Caller
 
 PREFIXES = (b"/v3/", b"/v3beta/")
@@ -40,7 +45,10 @@ class Gateway(HttpServer):
         super().__init__(context.service, context.service.config.limits)
         self._etcd = context
         self._is_stopping = False
-        self._streams: WeakSet[JsonCall] = WeakSet()
+        self.render_metrics: Callable[[], bytes] = bytes
+        self.streams: WeakSet[JsonCall] = WeakSet()
+        self.http2_requests: WeakSet[Http2Request] = WeakSet()
+        context.service.hold_logins(lambda: (call.caller for call in self.streams if not call.is_finished))
         context.service.on_revoked(self._end_streams_of)
 
     def create_protocol(self, *, probes_only: bool = False) -> asyncio.Protocol:
@@ -52,9 +60,12 @@ class Gateway(HttpServer):
         self._is_stopping = True
         for connection in list(self.connections):
             connection.shutdown()
+        for request in list(self.http2_requests):
+            if request.long_lived is not None:
+                request.long_lived.finish_now()
 
     def _end_streams_of(self, caller: Caller) -> None:
-        for call in list(self._streams):
+        for call in list(self.streams):
             if call.caller is caller:
                 call.finish(*auth.REVOKED)
 
@@ -63,7 +74,7 @@ class Gateway(HttpServer):
         body = error_body(*errors.TOO_MANY_REQUESTS)
         return head(429, JSON, len(body), date=self.date_line, keep_alive=False) + body
 
-    def handle(self, request: Request) -> None:
+    def handle(self, request: GatewayRequest) -> None:
         """Dispatch a request."""
         request.op = SERIAL_OP
         try:
@@ -77,7 +88,7 @@ class Gateway(HttpServer):
         except Exception:
             request.fail_internal()
 
-    def _route(self, request: Request) -> None:
+    def _route(self, request: GatewayRequest) -> None:
         if request.failure is not None:
             raise request.failure
         if (probe := probes.ROUTES.get(request.path)) is not None:
@@ -86,6 +97,10 @@ class Gateway(HttpServer):
             return
         if request.connection.probes_only:
             raise HttpError(400, "INVALID_REQUEST", "this port requires TLS: use https://")
+        if request.path == b"/metrics":
+            _require_method(request, b"GET", b"HEAD")
+            self._serve_metrics(request)
+            return
         route = request.path.split(b"/", 2)[2].decode("latin-1") if request.path.startswith(PREFIXES) else ""
         if (method := ROUTES.get(route)) is None:
             if (path := unimplemented.PATHS_BY_ROUTE.get(route)) is None:
@@ -95,20 +110,20 @@ class Gateway(HttpServer):
             return
         _require_method(request, b"POST")
         if b"origin" in request.headers:
-            reject_cross_origin(request)
+            reject_cross_origin(request.headers)
         endpoint = self._etcd.endpoint
         if (handler := endpoint.handlers.get(method.path.encode())) is None:
             raise HttpError(501, "UNSUPPORTED", f"{method.path} is not implemented")
         call = JsonCall(endpoint, handler, method, request, lambda: self._is_stopping)
         if method.streams_responses:
-            self._streams.add(call)
+            self.streams.add(call)
         service, connection = self._etcd.service, request.connection
 
         def on_caller(caller: Caller) -> None:
             address = service.addresses.of(connection.network)
             if not call.admit(caller, address):
                 return
-            if caller is ANONYMOUS and len(request.body) > MAX_UNTRUSTED_BYTES:
+            if (caller is ANONYMOUS or caller in auth.REJECTIONS) and len(request.body) > MAX_UNTRUSTED_BYTES:
                 call.finish(*errors.REQUEST_TOO_LARGE)      # a login holds its password until that is checked
             else:
                 call.begin(address)
@@ -121,8 +136,40 @@ class Gateway(HttpServer):
             token = request.headers.get(b"authorization", b"").strip()
             auth.authenticate(service, call, token, connection.get_extra_info, on_caller)
 
+    def _serve_metrics(self, request: GatewayRequest) -> None:
+        service, get_extra_info = self._etcd.service, request.connection.get_extra_info
 
-def _require_method(request: Request, *allowed: bytes) -> None:
+        def on_result(caller: Caller | None, reason: str) -> None:
+            if caller is None:
+                status = 503 if reason in RETRYABLE_FAILURES else 401
+                request.respond(status, error_body(Code.GRPC_UNAUTHENTICATED, reason), headers=AUTH_CHALLENGE)
+            elif not caller.has_permission("status"):
+                request.respond(403, error_body(*errors.PERMISSION_DENIED))
+            else:
+                request.respond(200, self.render_metrics(), content_type=METRICS)
+
+        if service.config.tls.verify_clients and not get_extra_info("peercert"):
+            on_result(None, auth.CERTIFICATE_REQUIRED.text)
+        else:
+            auth.identify(service, request.headers.get(b"authorization", b"").strip(), get_extra_info, on_result)
+
+
+class Http2Handler(Handler):
+    """Passes the plain HTTP requests of HTTP/2 connections to the gateway."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self.number = UNCOUNTED     # the gateway counts its own call
+
+    def on_message(self, call: Call, message: bytes) -> None:
+        """Handle a request with its body."""
+        assert isinstance(call, GrpcCall)
+        request = Http2Request(call, message)
+        self._gateway.http2_requests.add(request)
+        self._gateway.handle(request)
+
+
+def _require_method(request: GatewayRequest, *allowed: bytes) -> None:
     if request.method not in allowed:
         allow = b"Allow: %b\r\n" % b", ".join(allowed)
         raise HttpError(405, "METHOD_NOT_ALLOWED", f"method not allowed; use {allowed[0].decode()}", headers=allow)

@@ -10,9 +10,9 @@ from http import HTTPStatus
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.etcd import errors
+from fastkv.api.etcd.http2_request import GatewayRequest
 from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
 from fastkv.api.etcd.schema import Method
-from fastkv.api.http.request import Request
 from fastkv.api.http.responses import JSON, json_body
 from fastkv.service.slices import is_over
 
@@ -52,8 +52,9 @@ class JsonCall(Call):
     """
 
     def __init__(
-        self, endpoint: Endpoint, handler: Handler, method: Method, request: Request, is_stopping: Callable[[], bool]
-    ) -> None:
+        self, endpoint: Endpoint, handler: Handler, method: Method, request: GatewayRequest,
+        is_stopping: Callable[[], bool],
+    ) -> None:  # fmt: skip
         super().__init__(endpoint, handler)
         self.requires_leader = request.headers.get(b"grpc-metadata-hasleader") == b"true"
         self._method = method

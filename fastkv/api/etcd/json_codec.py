@@ -10,6 +10,7 @@ import binascii
 import json
 import re
 from collections.abc import Iterator
+from decimal import Decimal
 from functools import cache
 from typing import Any
 
@@ -22,10 +23,21 @@ MAX_DEPTH = 90
 """Below the depth to which the `protobuf` package decodes."""
 
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
+_SHORT_NUMBER = re.compile(r"[-.0-9]{1,40}([eE][-+]?[0-9]{1,2})?")
 _NOT_SPACE = re.compile(r"[^ \t\r\n]")
-_DECODER = json.JSONDecoder(parse_int=lambda text: int(text[:22]), parse_float=lambda text: 0.0)
-"""No field accepts a longer integer or a fraction, and converting a body full of them takes a second."""
 _URL_SAFE = bytes.maketrans(b"-_", b"+/")
+
+
+def _parse_float(text: str) -> int | float:
+    """Return a number such as 5.0 or 1e3 as an integer. No field accepts any other."""
+    if not _SHORT_NUMBER.fullmatch(text):
+        return 0.5
+    number = Decimal(text)
+    return int(number) if number == number.to_integral_value() else 0.5
+
+
+_DECODER = json.JSONDecoder(parse_int=lambda text: int(text[:22]), parse_float=_parse_float)
+"""No field accepts a longer integer, and converting a body full of them takes a second."""
 
 
 def split_documents(body: bytes) -> Iterator[Any]:
@@ -142,7 +154,7 @@ def encode_message(message: Any) -> Iterator[bytes]:
 def _encode_scalar(field: Any, value: Any) -> bytes:
     if isinstance(value, bytes):
         return b'"%b"' % binascii.b2a_base64(value, newline=False)
-    if isinstance(value, str | bool):
+    if isinstance(value, str | bool) or field.type == Field.TYPE_UINT32:
         return orjson.dumps(value)
     if field.enum_type is not None:
         return orjson.dumps(field.enum_type.values_by_number[value].name)

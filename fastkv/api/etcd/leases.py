@@ -1,4 +1,4 @@
-"""etcd's Lease service. Its leases are those of fastkv, with TTLs in whole seconds."""
+"""etcd's Lease service. Its leases are those of fastkv, with TTLs in whole seconds that pause during outages."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def _grant(requests: Requests, message: Any) -> None:
         raise CallError(errors.Error(Code.INVALID_ARGUMENT, text))
     election_s = requests.context.service.config.raft.election_timeout_ms / 1000
     ttl_s = min(max(message.TTL, MIN_TTL_S, math.ceil(1.5 * election_s)), LONGEST_TTL_MS // 1000)
-    grant = GrantLease(ttl_s * 1000, lease_id=message.ID)
+    grant = GrantLease(ttl_s * 1000, lease_id=message.ID, is_pausable=True)
     result = checked(await requests.once(partial(requests.kv.write_lease, requests.caller, grant)))
     header = requests.context.header(result.revision)
     requests.call.respond(pb.LeaseGrantResponse(header=header, ID=result.number, TTL=ttl_s).SerializeToString())
@@ -156,5 +156,5 @@ class KeepAliveStream:
     async def _renew(self, lease_id: int) -> Any:
         if lease_id <= 0:
             return None
-        requests = self._requests
-        return await requests.repeat(partial(requests.kv.write_lease, requests.caller, KeepLeaseAlive(lease_id)))
+        requests, renewal = self._requests, KeepLeaseAlive(lease_id, is_pausable=True)
+        return await requests.repeat(partial(requests.kv.write_lease, requests.caller, renewal))

@@ -1,4 +1,4 @@
-"""etcd's Maintenance service, except Snapshot."""
+"""etcd's Maintenance service: Status, Alarm and Defragment."""
 
 from __future__ import annotations
 
@@ -12,9 +12,13 @@ from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
 from fastkv.api.etcd.schema import pb
 from fastkv.node import NodeStatus
 
-VERSION = "3.5.16"
-"""The etcd release whose API is served. Kubernetes needs 3.5.13 for all its features, and Patroni allows no suffix."""
+VERSION = "3.5.26"
+"""The etcd release whose API is served. kubeadm 1.34 requires 3.5.24, and Patroni allows no suffix."""
 CLUSTER_VERSION = "3.5.0"
+_STILL_RAISED = {
+    pb.AlarmType.NOSPACE: "a disk is still full, or a quota is reached: delete keys, or add space",
+    pb.AlarmType.CORRUPT: "a member's state is still corrupt: run `fastkv inspect`, and repair that member",
+}
 
 
 def local_alarms(context: Context, node: NodeStatus) -> list[str]:
@@ -60,12 +64,16 @@ def handlers(context: Context) -> dict[str, Handler]:
         call.respond(response.SerializeToString())
 
     def alarm(call: Call, request: Any) -> None:
-        if request.action != pb.AlarmAction.GET:
-            call.finish(*unimplemented.CHANGE_ALARM)
-            return
         alarms = list_alarms(context, context.service.status())
         wanted = [each for each in alarms if request.alarm in (pb.AlarmType.NONE, each.alarm)]
-        call.respond(pb.AlarmResponse(header=context.header(), alarms=wanted).SerializeToString())
+        if request.action == pb.AlarmAction.GET:
+            call.respond(pb.AlarmResponse(header=context.header(), alarms=wanted).SerializeToString())
+        elif request.action != pb.AlarmAction.DEACTIVATE:
+            call.finish(*unimplemented.RAISE_ALARM)
+        elif raised := [each.alarm for each in wanted if request.memberID in (0, each.memberID)]:
+            call.finish(Code.FAILED_PRECONDITION, f"fastkv: {_STILL_RAISED[raised[0]]}; the alarm then ends by itself")
+        else:
+            call.respond(pb.AlarmResponse(header=context.header()).SerializeToString())
 
     def defragment(call: Call, request: Any) -> None:
         def done(status: int, response: dict[str, Any]) -> None:

@@ -15,6 +15,8 @@ WRITE_OPS = frozenset({"etcd_put", "etcd_delete_range", "etcd_txn", "etcd_lease_
 FAULTS = frozenset({"UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "DATA_LOSS"})
 """The codes of errors caused by the cluster and not by the client."""
 OTHER = "etcd_other"
+UNCOUNTED = 255
+"""The number of a handler whose calls are left out."""
 _CODES = {int(code): code.name.removeprefix("GRPC_") for code in Code}
 
 
@@ -31,14 +33,15 @@ class EtcdRequestMetrics:
     def __init__(self, stats: RequestStats, handlers: Mapping[bytes, Handler]) -> None:
         self._stats = stats
         self._ops = {handler.number: op_of(path.decode()) for path, handler in handlers.items()} | {0: OTHER}
-        self._streams = {handler.number for handler in handlers.values() if handler.streams_responses}
+        self._streams = {handler.number for handler in handlers.values() if handler.streams_responses} | {UNCOUNTED}
 
     @property
     def totals(self) -> Counter[tuple[str, str]]:
         """Call counts by operation and code. The writes' faults are present from the start, for alerts."""
         totals = Counter({(op, code): 0 for op in WRITE_OPS for code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED")})
         for (number, code), count in self._stats.totals().items():
-            totals[self._ops[number], _CODES.get(code, "UNKNOWN")] += count
+            if number != UNCOUNTED:
+                totals[self._ops[number], _CODES.get(code, "UNKNOWN")] += count
         return totals
 
     @property

@@ -5,18 +5,20 @@ from __future__ import annotations
 from urllib.parse import parse_qsl
 
 from fastkv.api.etcd.context import Context
+from fastkv.api.etcd.http2_request import GatewayRequest
 from fastkv.api.etcd.maintenance import CLUSTER_VERSION, VERSION, local_alarms
-from fastkv.api.http.request import Request
 
 TEXT = b"text/plain; charset=utf-8"
+READY_CHECKS = {"data_corruption": "state", "serializable_read": "state", "linearizable_read": "leader"}
+"""The check of the HTTP port for each of etcd's."""
 
 
-def version(context: Context, request: Request) -> None:
+def version(context: Context, request: GatewayRequest) -> None:
     """Handle `GET /version`, by which clients choose their routes."""
     request.respond_json(200, {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION})
 
 
-def health(context: Context, request: Request) -> None:
+def health(context: Context, request: GatewayRequest) -> None:
     """Handle `GET /health`. `exclude` ignores an alarm, and `serializable=true` ignores the lack of a leader."""
     query = parse_qsl(request.query.decode("latin-1"))
     node = context.service.status()
@@ -29,15 +31,37 @@ def health(context: Context, request: Request) -> None:
         request.respond_json(200, {"health": "true", "reason": ""})
 
 
-def livez(context: Context, request: Request) -> None:
-    """Handle `GET /livez`. The response itself is the check, as on the HTTP port."""
-    request.respond(200, b"ok\n", content_type=TEXT)
+def _report(checks: dict[str, bool], request: GatewayRequest) -> None:
+    """Respond as etcd does: `exclude` ignores a check, and `verbose` lists those that have passed."""
+    query = parse_qsl(request.query.decode("latin-1"), keep_blank_values=True)
+    checks = {name: passed for name, passed in checks.items() if ("exclude", name) not in query}
+    lines = [f"[+]{name} ok\n" if passed else f"[-]{name} failed\n" for name, passed in checks.items()]
+    if not all(checks.values()):
+        request.respond(503, "".join(lines).encode(), content_type=TEXT)
+    else:
+        request.respond(200, "".join(lines if "verbose" in dict(query) else ()).encode() + b"ok\n", content_type=TEXT)
 
 
-def readyz(context: Context, request: Request) -> None:
-    """Handle `GET /readyz`, with the checks of the HTTP port."""
-    failed = [f"[-]{name} failed\n" for name, passed in context.service.health()["checks"].items() if not passed]
-    request.respond(503 if failed else 200, "".join(failed).encode() or b"ok\n", content_type=TEXT)
+def livez(context: Context, request: GatewayRequest) -> None:
+    """Handle `GET /livez`. The response itself is the check, as on the HTTP port: a restart would fix no other."""
+    _report({"serializable_read": True}, request)
 
 
-ROUTES = {b"/version": version, b"/health": health, b"/livez": livez, b"/readyz": readyz}
+def readyz(context: Context, request: GatewayRequest) -> None:
+    """Handle `GET /readyz` with the checks of the HTTP port, and `GET /readyz/CHECK` with one of etcd's."""
+    checks = context.service.health()["checks"]
+    etcd_checks = {name: checks[source] for name, source in READY_CHECKS.items()}
+    if name := request.path.decode().removeprefix("/readyz").removeprefix("/"):
+        _report({name: etcd_checks[name]}, request)
+    else:
+        _report(etcd_checks | {name: checks[name] for name in checks if name not in READY_CHECKS.values()}, request)
+
+
+ROUTES = {
+    b"/version": version,
+    b"/health": health,
+    b"/livez": livez,
+    b"/livez/serializable_read": livez,
+    b"/readyz": readyz,
+    **{f"/readyz/{name}".encode(): readyz for name in READY_CHECKS},
+}

@@ -23,6 +23,7 @@ ENUMS = {
     "FilterType": "NOPUT NODELETE",
     "AlarmType": "NONE NOSPACE CORRUPT",
     "AlarmAction": "GET ACTIVATE DEACTIVATE",
+    "PermissionType": "READ WRITE READWRITE",
     "ServingStatus": "UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN",
 }
 
@@ -87,6 +88,14 @@ MESSAGES = {
     "Member": "ID:uint64 name:string *peerURLs:string *clientURLs:string isLearner:bool",
     "MemberListRequest": "linearizable:bool",
     "MemberListResponse": f"{_HEADER} *members:Member",
+    "MemberAddRequest": "*peerURLs:string isLearner:bool",
+    "MemberAddResponse": f"{_HEADER} member:Member *members:Member",
+    "MemberID": "ID:uint64",
+    "MemberUpdateRequest": "ID:uint64 *peerURLs:string",
+    "MoveLeaderRequest": "targetID:uint64",
+    "HashResponse": f"{_HEADER} hash:uint32",
+    "HashKVRequest": "revision:int64",
+    "HashKVResponse": f"{_HEADER} hash:uint32 compact_revision:int64 hash_revision:int64",
     "StatusResponse": f"""
         {_HEADER} version:string dbSize:int64 leader:uint64 raftIndex:uint64 raftTerm:uint64 raftAppliedIndex:uint64
         *errors:string dbSizeInUse:int64 isLearner:bool""",
@@ -97,39 +106,73 @@ MESSAGES = {
     "AuthenticateRequest": "name:string password:string",
     "AuthenticateResponse": f"{_HEADER} token:string",
     "AuthStatusResponse": f"{_HEADER} enabled:bool authRevision:uint64",
+    "Permission": "permType:PermissionType key:bytes range_end:bytes",
+    "UserAddOptions": "no_password:bool",
+    "AuthName": "name:string",
+    "AuthRole": "role:string",
+    "AuthUserAddRequest": "name:string password:string options:UserAddOptions",
+    "AuthUserGrantRoleRequest": "user:string role:string",
+    "AuthUserRevokeRoleRequest": "name:string role:string",
+    "AuthUserListResponse": f"{_HEADER} *users:string",
+    "AuthRolesResponse": f"{_HEADER} *roles:string",
+    "AuthRoleGetResponse": f"{_HEADER} *perm:Permission",
+    "AuthRoleGrantRequest": "name:string perm:Permission",
+    "AuthRoleRevokeRequest": "role:string key:bytes range_end:bytes",
     # gRPC's health service
     "HealthCheckRequest": "service:string",
     "HealthCheckResponse": "status:ServingStatus",
 }
 
 _METHODS = """
-    etcdserverpb.KV/Range                RangeRequest            RangeResponse            kv/range
-    etcdserverpb.KV/Put                  PutRequest              PutResponse              kv/put
-    etcdserverpb.KV/DeleteRange          DeleteRangeRequest      DeleteRangeResponse      kv/deleterange
-    etcdserverpb.KV/Txn                  TxnRequest              TxnResponse              kv/txn
-    etcdserverpb.KV/Compact              CompactionRequest       HeaderResponse           kv/compaction
-    etcdserverpb.Watch/Watch             *WatchRequest           *WatchResponse           watch
-    etcdserverpb.Lease/LeaseGrant        LeaseGrantRequest       LeaseGrantResponse       lease/grant
-    etcdserverpb.Lease/LeaseRevoke       LeaseID                 HeaderResponse           lease/revoke
-    etcdserverpb.Lease/LeaseKeepAlive    *LeaseID                *LeaseKeepAliveResponse  lease/keepalive
-    etcdserverpb.Lease/LeaseTimeToLive   LeaseTimeToLiveRequest  LeaseTimeToLiveResponse  lease/timetolive
-    etcdserverpb.Lease/LeaseLeases       Empty                   LeaseLeasesResponse      lease/leases
-    v3lockpb.Lock/Lock                   LockRequest             LockResponse             lock/lock
-    v3lockpb.Lock/Unlock                 UnlockRequest           HeaderResponse           lock/unlock
-    v3electionpb.Election/Campaign       CampaignRequest         CampaignResponse         election/campaign
-    v3electionpb.Election/Proclaim       ProclaimRequest         HeaderResponse           election/proclaim
-    v3electionpb.Election/Leader         LeaderRequest           LeaderResponse           election/leader
-    v3electionpb.Election/Observe        LeaderRequest           *LeaderResponse          election/observe
-    v3electionpb.Election/Resign         ResignRequest           HeaderResponse           election/resign
-    etcdserverpb.Cluster/MemberList      MemberListRequest       MemberListResponse       cluster/member/list
-    etcdserverpb.Maintenance/Status      Empty                   StatusResponse           maintenance/status
-    etcdserverpb.Maintenance/Alarm       AlarmRequest            AlarmResponse            maintenance/alarm
-    etcdserverpb.Maintenance/Defragment  Empty                   HeaderResponse           maintenance/defragment
-    etcdserverpb.Maintenance/Snapshot    Empty                   *SnapshotResponse        maintenance/snapshot
-    etcdserverpb.Auth/Authenticate       AuthenticateRequest     AuthenticateResponse     auth/authenticate
-    etcdserverpb.Auth/AuthStatus         Empty                   AuthStatusResponse       auth/status
-    grpc.health.v1.Health/Check          HealthCheckRequest      HealthCheckResponse      -
-    grpc.health.v1.Health/Watch          HealthCheckRequest      *HealthCheckResponse     -
+    etcdserverpb.KV/Range                  RangeRequest              RangeResponse           kv/range
+    etcdserverpb.KV/Put                    PutRequest                PutResponse             kv/put
+    etcdserverpb.KV/DeleteRange            DeleteRangeRequest        DeleteRangeResponse     kv/deleterange
+    etcdserverpb.KV/Txn                    TxnRequest                TxnResponse             kv/txn
+    etcdserverpb.KV/Compact                CompactionRequest         HeaderResponse          kv/compaction
+    etcdserverpb.Watch/Watch               *WatchRequest             *WatchResponse          watch
+    etcdserverpb.Lease/LeaseGrant          LeaseGrantRequest         LeaseGrantResponse      lease/grant
+    etcdserverpb.Lease/LeaseRevoke         LeaseID                   HeaderResponse          lease/revoke
+    etcdserverpb.Lease/LeaseKeepAlive      *LeaseID                  *LeaseKeepAliveResponse lease/keepalive
+    etcdserverpb.Lease/LeaseTimeToLive     LeaseTimeToLiveRequest    LeaseTimeToLiveResponse lease/timetolive
+    etcdserverpb.Lease/LeaseLeases         Empty                     LeaseLeasesResponse     lease/leases
+    v3lockpb.Lock/Lock                     LockRequest               LockResponse            lock/lock
+    v3lockpb.Lock/Unlock                   UnlockRequest             HeaderResponse          lock/unlock
+    v3electionpb.Election/Campaign         CampaignRequest           CampaignResponse        election/campaign
+    v3electionpb.Election/Proclaim         ProclaimRequest           HeaderResponse          election/proclaim
+    v3electionpb.Election/Leader           LeaderRequest             LeaderResponse          election/leader
+    v3electionpb.Election/Observe          LeaderRequest             *LeaderResponse         election/observe
+    v3electionpb.Election/Resign           ResignRequest             HeaderResponse          election/resign
+    etcdserverpb.Cluster/MemberList        MemberListRequest         MemberListResponse      cluster/member/list
+    etcdserverpb.Cluster/MemberAdd         MemberAddRequest          MemberAddResponse       cluster/member/add
+    etcdserverpb.Cluster/MemberRemove      MemberID                  MemberListResponse      cluster/member/remove
+    etcdserverpb.Cluster/MemberUpdate      MemberUpdateRequest       MemberListResponse      cluster/member/update
+    etcdserverpb.Cluster/MemberPromote     MemberID                  MemberListResponse      cluster/member/promote
+    etcdserverpb.Maintenance/Status        Empty                     StatusResponse          maintenance/status
+    etcdserverpb.Maintenance/Alarm         AlarmRequest              AlarmResponse           maintenance/alarm
+    etcdserverpb.Maintenance/Defragment    Empty                     HeaderResponse          maintenance/defragment
+    etcdserverpb.Maintenance/Snapshot      Empty                     *SnapshotResponse       maintenance/snapshot
+    etcdserverpb.Maintenance/Hash          Empty                     HashResponse            maintenance/hash
+    etcdserverpb.Maintenance/HashKV        HashKVRequest             HashKVResponse          maintenance/hashkv
+    etcdserverpb.Maintenance/MoveLeader    MoveLeaderRequest         HeaderResponse maintenance/transfer-leadership
+    etcdserverpb.Auth/Authenticate         AuthenticateRequest       AuthenticateResponse    auth/authenticate
+    etcdserverpb.Auth/AuthStatus           Empty                     AuthStatusResponse      auth/status
+    etcdserverpb.Auth/AuthEnable           Empty                     HeaderResponse          auth/enable
+    etcdserverpb.Auth/AuthDisable          Empty                     HeaderResponse          auth/disable
+    etcdserverpb.Auth/UserAdd              AuthUserAddRequest        HeaderResponse          auth/user/add
+    etcdserverpb.Auth/UserGet              AuthName                  AuthRolesResponse       auth/user/get
+    etcdserverpb.Auth/UserList             Empty                     AuthUserListResponse    auth/user/list
+    etcdserverpb.Auth/UserDelete           AuthName                  HeaderResponse          auth/user/delete
+    etcdserverpb.Auth/UserChangePassword   AuthenticateRequest       HeaderResponse          auth/user/changepw
+    etcdserverpb.Auth/UserGrantRole        AuthUserGrantRoleRequest  HeaderResponse          auth/user/grant
+    etcdserverpb.Auth/UserRevokeRole       AuthUserRevokeRoleRequest HeaderResponse          auth/user/revoke
+    etcdserverpb.Auth/RoleAdd              AuthName                  HeaderResponse          auth/role/add
+    etcdserverpb.Auth/RoleGet              AuthRole                  AuthRoleGetResponse     auth/role/get
+    etcdserverpb.Auth/RoleList             Empty                     AuthRolesResponse       auth/role/list
+    etcdserverpb.Auth/RoleDelete           AuthRole                  HeaderResponse          auth/role/delete
+    etcdserverpb.Auth/RoleGrantPermission  AuthRoleGrantRequest      HeaderResponse          auth/role/grant
+    etcdserverpb.Auth/RoleRevokePermission AuthRoleRevokeRequest     HeaderResponse          auth/role/revoke
+    grpc.health.v1.Health/Check            HealthCheckRequest        HealthCheckResponse     -
+    grpc.health.v1.Health/Watch            HealthCheckRequest        *HealthCheckResponse    -
 """
 """The service and method, its request and response (`*` for a stream), and its route in the JSON gateway."""
 

@@ -1,10 +1,11 @@
-"""The etcd port: accepts connections, tells gRPC from HTTP/1.1, and authenticates and expires calls."""
+"""The etcd port: accepts connections, tells HTTP/2 from HTTP/1.1, and authenticates and expires calls."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import time
+from collections import Counter
 from functools import partial
 from typing import Any, cast
 
@@ -18,37 +19,45 @@ from fastkv.api.etcd import (
     auth,
     cluster,
     errors,
+    hashes,
     health,
     kv,
     leases,
     locks,
     maintenance,
+    members,
     snapshot,
     unimplemented,
+    users,
     watch,
 )
 from fastkv.api.etcd.context import Context, numeric_id
 from fastkv.api.etcd.first_revision import FirstRevision
-from fastkv.api.etcd.gateway import Gateway
+from fastkv.api.etcd.gateway import Gateway, Http2Handler
+from fastkv.api.etcd.json_call import HTTP_STATUSES, error_body
 from fastkv.api.etcd.metrics import EtcdRequestMetrics
 from fastkv.api.etcd.schema import METHODS
+from fastkv.api.http.responses import JSON
 from fastkv.config import bind_addresses
 from fastkv.errors import ConfigError
 from fastkv.net.listener import MAX_PENDING_CONNECTIONS, Listener, listen
 from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Service
-from fastkv.service.principal import Caller
+from fastkv.service.principal import ANONYMOUS, Caller
 
 SERVICES = (
     auth,
     cluster,
+    hashes,
     health,
     kv,
     leases,
     locks,
     maintenance,
+    members,
     snapshot,
+    users,
     watch,
 )
 """The modules that implement etcd's services."""
@@ -130,6 +139,7 @@ class EtcdServer:
         self._first_revision = FirstRevision(service.kv, self.endpoint)
         self.context = Context(service, backups, self.endpoint)
         self.gateway = Gateway(self.context)
+        self.http_handler = Http2Handler(self.gateway)
         for module in SERVICES:
             for name, handler in module.handlers(self.context).items():
                 method = METHODS[name]
@@ -138,6 +148,7 @@ class EtcdServer:
                 self.endpoint.handlers[method.path.encode()] = handler
         self.requests = EtcdRequestMetrics(self.endpoint.stats, self.endpoint.handlers)
         service.on_revoked(self._end_streams_of)
+        service.hold_logins(lambda: (caller for each in self.connections for caller in each.held_callers()))
 
     async def start(self, host: str, port: int) -> None:
         """Start listening. Raise OSError if the port is in use."""
@@ -155,7 +166,7 @@ class EtcdServer:
         self._listener = await listen(
             detector, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=detector if encryption is not None and encryption.allow_plaintext else probes,
-            keepalive_s=self._service.config.server.tcp_keepalive_s,
+            keepalive_s=self._service.config.server.tcp_keepalive_s, prefers_h2=True,
         )  # fmt: skip
 
     def on_leadership_change(self, term: int, *, has_leader: bool) -> None:
@@ -201,6 +212,19 @@ class EtcdServer:
         for call in self._open_calls():
             if call.caller is caller and call.handler.streams_responses:
                 call.finish(*auth.REVOKED)
+
+    def on_auth_switched(self) -> None:
+        """Check every further call by the new rule, and end the streams that began under the old one."""
+        for connection in self.connections:
+            connection.trust(auth.default_caller(self._service, connection.get_extra_info))
+        for call in [*self._open_calls(), *self.gateway.streams]:
+            if call.handler.streams_responses:
+                call.finish(*auth.REVOKED)
+
+    def count_open_calls(self) -> Counter[int]:
+        """Return the number of unfinished calls, by the number of their handler."""
+        calls = [*self._open_calls(), *self.gateway.streams]
+        return Counter(call.handler.number for call in calls if not call.is_finished)
 
     def _open_calls(self) -> list[GrpcCall]:
         return [call for connection in self.connections for call in connection.open_calls()]
@@ -278,6 +302,25 @@ class EtcdServer:
     def unknown_method(self, call: GrpcCall) -> None:
         """Fail a call of a method that has no handler."""
         call.finish(*unimplemented.error_for((call.path or b"").decode("latin-1")))
+
+    def open_http(self, connection: GrpcConnection, call: GrpcCall) -> None:
+        """Continue a plain HTTP request. Valid credentials make the connection trusted, so the body may be large."""
+        certificate, get_extra_info = connection.get_extra_info("peercert"), connection.get_extra_info
+
+        def on_result(caller: Caller | None, reason: str) -> None:
+            connection.authenticated(call, caller or ANONYMOUS)
+
+        if connection.is_trusted or not (certificate or (call.token and not self._service.config.tls.verify_clients)):
+            on_result(None, "")
+        else:
+            auth.identify(self._service, call.token, get_extra_info, on_result)
+
+    def write_http_error(self, call: GrpcCall, code: int, text: str) -> None:
+        """Send the response to a plain HTTP request that has failed before it reached the gateway."""
+        status, body = b"%d" % HTTP_STATUSES.get(code, 500), error_body(code, text)
+        # Without the length, curl waits for ever if it was still sending. After a reset, it discards the response.
+        call.start_http([(b":status", status), (b"content-type", JSON), (b"content-length", b"%d" % len(body))])
+        call.send_part(body)
 
     def authenticate(self, connection: GrpcConnection, call: GrpcCall) -> None:
         """Identify the caller by the call's token or the connection's certificate."""

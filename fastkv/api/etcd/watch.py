@@ -20,7 +20,7 @@ from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv._core.grpc.events import EventEncoder
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.history import Cause
-from fastkv.api.etcd import errors
+from fastkv.api.etcd import auth, errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
 from fastkv.node.watches import Watch, WatchFilter
@@ -44,6 +44,10 @@ NO_WATCH = -1
 """The watch ID of a refusal, and of progress for all watches of a stream."""
 
 PERMISSION_DENIED = f"rpc error: code = PermissionDenied desc = {errors.PERMISSION_DENIED.text}"
+REJECTED = {
+    errors.INVALID_TOKEN: f"rpc error: code = Unauthenticated desc = {errors.INVALID_TOKEN.text}",
+    errors.USER_EMPTY: f"rpc error: code = InvalidArgument desc = {errors.USER_EMPTY.text}",
+}
 EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 TOO_MANY_FILTERS = f"fastkv: too many filters; a watch may have {MAX_FILTERS}"
@@ -126,11 +130,13 @@ class EtcdWatch:
     """One watch of a stream."""
 
     __slots__ = (
-        "attached", "compacted", "filter", "fragment", "id", "id_field", "is_idle", "revision", "stream",
-        "wants_progress", "was_closed",
+        "attached", "compacted", "filter", "fragment", "id", "id_field", "is_idle", "prev_after", "revision",
+        "stream", "wants_progress", "was_closed",
     )  # fmt: skip
 
-    def __init__(self, stream: WatchStream, watch_id: int, request: Any, revision: int) -> None:
+    def __init__(self, stream: WatchStream, watch_id: int, request: Any, revision: int, prev_after: int) -> None:
+        self.prev_after = prev_after
+        """The compaction revision when the watch began. As in etcd, its events have no previous values."""
         self.stream, self.id, self.filter = stream, watch_id, filter_of(request)
         self.id_field: bytes = pb.WatchResponse(watch_id=watch_id).SerializeToString()
         self.fragment: bool = request.fragment
@@ -157,7 +163,7 @@ class EtcdWatch:
             return
         if events:
             call = stream.call
-            for before, response in stream.encode(events, self.revision, revision, self.fragment):
+            for before, response in stream.encode(events, self.revision, revision, self.fragment, self.prev_after):
                 if before is not None and (call.unsent_bytes() > stream.limit_bytes or call.congested):
                     self.revision = before
                     stream.detach(self)
@@ -176,7 +182,7 @@ class WatchStream:
         self.encode = shared.encoder.encode
         self.limit_bytes = shared.context.service.config.limits.watch_bytes
         self._shared, self._context, self._service = shared, shared.context, shared.context.service
-        self._registry = self._service.watches
+        self._registry, self._history = self._service.watches, self._service.history
         self._loop = asyncio.get_running_loop()
         self._requests: deque[Any] = deque()
         self._watches: dict[int, EtcdWatch] = {}
@@ -247,7 +253,7 @@ class WatchStream:
         creates = [request.create_request for request in batch if request.HasField("create_request")]
         needs_revision = any(not create.start_revision for create in creates)
         needs_revision = needs_revision or any(request.HasField("progress_request") for request in batch)
-        needs_permissions = bool(creates) and self._service.config.auth.enabled
+        needs_permissions = bool(creates) and self._service.auth_enabled
 
         def confirmed(failure: Failure | None) -> None:
             # Like etcd, fall back to this node's revision. Stale permissions, however, must not admit a watch.
@@ -291,16 +297,18 @@ class WatchStream:
                 self._next_id += 1
             watch_id, self._next_id = self._next_id, self._next_id + 1
         start = request.start_revision or self._table.revision + 1
-        watch = self._watches[watch_id] = EtcdWatch(self, watch_id, request, start - 1)
+        watch = self._watches[watch_id] = EtcdWatch(self, watch_id, request, start - 1, self._table.compact_revision)
         self._shared.watch_count += 1
         self._send(watch_id=watch_id, created=True)
-        if start < self._oldest_start():
+        if start < self._table.compact_revision or self._history.lacks(start - 1):
             self._cancel_compacted(watch)
         else:
             self._attach(watch)
 
     def _refusal(self, request: Any) -> str:
         """Return why a watch cannot be created, or an empty string."""
+        if (error := auth.REJECTIONS.get(self.call.caller)) is not None:
+            return REJECTED[error]
         if len(request.filters) > MAX_FILTERS:
             return TOO_MANY_FILTERS
         if not self._may_read(filter_of(request)):
@@ -324,10 +332,10 @@ class WatchStream:
         return caller.grants is None or bool(caller.grants.covers(KeyAccess.READS, wanted.start, end, 0))
 
     def _oldest_start(self) -> int:
-        return int(max(self._table.history.compacted + 1, self._table.compact_revision))
+        return int(max(self._history.oldest + 1, self._table.compact_revision))
 
     def _cancel_compacted(self, watch: EtcdWatch) -> None:
-        revision, compacted = self._table.revision, max(self._table.history.compacted, watch.compacted)
+        revision, compacted = self._table.revision, max(self._history.oldest, watch.compacted)
         oldest_start = max(self._oldest_start(), compacted + 1)
         self._cancel(watch, revision=0, compact_revision=oldest_start)      # as in etcd, the header has none
         if compacted >= revision and watch.revision + 1 == revision:
@@ -388,7 +396,7 @@ class WatchStream:
             self._detached.remove(watch)
             if not self._may_read(watch.filter):
                 self._cancel(watch, cancel_reason=PERMISSION_DENIED)
-            elif watch.revision >= max(self._table.history.compacted, watch.compacted):
+            elif watch.revision >= watch.compacted and not self._history.lacks(watch.revision):
                 self._attach(watch)
             elif watch.was_closed:      # a snapshot has skipped changes that other nodes probably have
                 self._interrupt(f"this node lacks the changes after revision {watch.revision}")

@@ -94,7 +94,7 @@ def handle(context: Context, request: Request) -> None:
             raise HttpError(405, "METHOD_NOT_ALLOWED", "method not allowed for this route", headers=route.allow)
         request.op, handler = method
         if request.method not in _SAFE and b"origin" in request.headers:
-            reject_cross_origin(request)
+            reject_cross_origin(request.headers)
         if request.path in PROBES:
             handler(context, request)
             return
@@ -109,13 +109,13 @@ def handle(context: Context, request: Request) -> None:
         request.fail_internal()
 
 
-def reject_cross_origin(request: Request) -> None:
+def reject_cross_origin(headers: dict[bytes, bytes]) -> None:
     """Reject a cross-origin write from a browser (CSRF protection).
 
     A cross-origin PUT or DELETE needs a CORS preflight, which this server never grants. A form-like POST needs none,
     and can reach every address that the user can. The browser does send the page's origin in `Origin`, which is checked
     here. Other clients send no `Origin`.
     """
-    origin = request.headers[b"origin"].partition(b"://")[2]
-    if origin.lower() != request.headers.get(b"host", b"").lower():
+    origin = headers[b"origin"].partition(b"://")[2]
+    if origin.lower() != headers.get(b"host", b"").lower():
         raise HttpError(403, "CROSS_ORIGIN", "cross-origin request rejected; nothing was done")

@@ -16,7 +16,7 @@ from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.connection_commands import user_name, validate_name
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import ClientRegistry, Session
-from fastkv.wire.peer_clients import ClientCommand, PeerReply
+from fastkv.wire.peer_requests import ClientCommand, PeerReply
 
 TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 

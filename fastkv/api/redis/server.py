@@ -27,7 +27,7 @@ from fastkv.node import Node
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER, RequestMetrics
-from fastkv.wire.peer_clients import ClientCommand
+from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)
 

@@ -29,7 +29,7 @@ from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.redis_commands import BlockingRequest
 from fastkv.service.slices import run_in_slices
-from fastkv.wire.peer_clients import DeliverMessages, PeerReply
+from fastkv.wire.peer_requests import DeliverMessages, PeerReply
 
 log = logging.getLogger(__name__)
 

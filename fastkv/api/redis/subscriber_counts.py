@@ -18,7 +18,7 @@ from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_B
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.slices import SMALL_STEPS
-from fastkv.wire.peer_clients import PeerReply, SubscriberCount, SyncCounts, UpdateCounts
+from fastkv.wire.peer_requests import PeerReply, SubscriberCount, SyncCounts, UpdateCounts
 
 log = logging.getLogger(__name__)
 

@@ -62,21 +62,23 @@ def agreed_leader(statuses: Mapping[str, Status | None]) -> str | None:
 
 def find_leader(addresses: Mapping[str, HostPort], secure: SecureFiles | None) -> str | None:
     """Poll the nodes once, and return the leader if every node can serve requests."""
-    if secure is None:
-        return agreed_leader(fetch_all(addresses))
-    probe = partial(_leader_of_secure_node, ssl.create_default_context(cafile=secure.ca))
+    if secure is None and any((statuses := fetch_all(addresses)).values()):
+        return agreed_leader(statuses)
+    # A node without TLS also hides its status after `etcdctl auth enable`.
+    probe = partial(_leader_of_secure_node, ssl.create_default_context(cafile=secure.ca) if secure else None)
     with ThreadPoolExecutor(len(addresses)) as pool:
         leaders = set(pool.map(probe, addresses.values()))
     leader = leaders.pop() if len(leaders) == 1 else None
     return leader if leader in addresses else None
 
 
-def _leader_of_secure_node(context: ssl.SSLContext, address: HostPort) -> str | None:
+def _leader_of_secure_node(context: ssl.SSLContext | None, address: HostPort) -> str | None:
     """Return the leader that a node knows, once the node has users.
 
     The probe sends no password, because the administrator may have changed it since the first start.
     """
-    connection = http.client.HTTPSConnection(address.host, address.port, timeout=PROBE_TIMEOUT_S, context=context)
+    connect = partial(http.client.HTTPSConnection, context=context) if context else http.client.HTTPConnection
+    connection = connect(address.host, address.port, timeout=PROBE_TIMEOUT_S)
     try:
         connection.request("GET", "/health")
         leader: str | None = json.loads(connection.getresponse().read()).get("leader")

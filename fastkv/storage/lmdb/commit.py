@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import os
 import struct
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -48,9 +49,10 @@ _TRANSACTION_OFFSET = META_OFFSET + META_BYTES - 8
 assert UNDO_OFFSET + _UNDO.size <= SECTOR_BYTES
 
 
-def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, urgent: Callable[[], bool]) -> None:
+def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, urgent: Callable[[], bool]) -> float:
     """Durably commit a write transaction of an environment with `sync=False`. `fd` is its data file.
 
+    Return the seconds that the final syncs took, which are not throttled.
     After lmdb.Error or OSError, nothing has changed. After SyncFailed, the outcome is unknown and the process must
     exit.
     """
@@ -67,9 +69,11 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, ur
         raise
     transaction.commit()
     write_back(fd, throttle, urgent)
+    began = time.monotonic()
     sync_file(fd, data_only=True)
     os.pwrite(fd, bytes(_UNDO.size), offset + UNDO_OFFSET)
     sync_file(fd, data_only=True)
+    return time.monotonic() - began
 
 
 def confirmed_sector(sector: bytes) -> bytes:

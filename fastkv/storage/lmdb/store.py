@@ -157,6 +157,8 @@ class LmdbStore:
         """Held while a thread writes to the store, or reads it for its copy."""
         self.used_bytes = self.system_bytes = 0
         """The size of the pages that hold the last checkpoint, and of those with system records among them."""
+        self.last_sync_s = 0.0
+        """The time for the final syncs of the last checkpoint."""
         self.released_bytes = 0
         """The size of a replaced file whose space the file system is about to free."""
         self._copy: CompactCopy | None = None
@@ -387,7 +389,7 @@ class LmdbStore:
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
             transaction.put(META_KEY, encode_meta(meta, is_extended=extended is not None), db=self._meta_db)
-            commit(transaction, self._fd, self._throttle, urgent)
+            self.last_sync_s = commit(transaction, self._fd, self._throttle, urgent)
             self._extended = extended       # only now: an aborted transaction closes a tree that it created
             self._written_meta = meta
         except BaseException:

@@ -44,7 +44,7 @@ class Side:
     def send(self, node_id: str, frame: bytes) -> bool:
         for opcode, _, code, request_id, body in () if self.loses else FrameReader(1 << 20).feed(frame):
             peer = self.other.requests
-            receive = peer.receive_request if opcode == Opcode.CLIENTS else peer.receive_reply
+            receive = peer.receive_request if opcode == Opcode.PEER_REQUEST else peer.receive_reply
             asyncio.get_running_loop().call_soon(receive, "other", code, request_id, body)
         return True
 

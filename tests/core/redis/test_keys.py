@@ -166,13 +166,14 @@ def test_a_pipeline_that_replaces_large_values_takes_several_entries(command):
     redis, value = LocalEngine(), bytes(1 << 20)
     for number in range(60):
         redis("set", f"k{number}", value)
-    before = redis.table.history.oldest_readable
+    before = redis.table.revision
     redis.table.max_prev_bytes = 30 << 20
     for number in range(60):
         redis.submit([words([command.format(f"k{number}")])])
     redis.run()
     assert redis.table.get(b"k59") is None or redis.table.get(b"k59")[32:] == b"small"
-    assert redis.table.history.oldest_readable == before, "an entry has replaced more than 30 MiB"
+    statuses = {redis.table.get_as_of(b"k%d" % number, before)[0] for number in range(60)}
+    assert statuses == {Status.OK}, "an entry has replaced more than 30 MiB"
 
 
 def is_permitted(command, reads, writes):

@@ -1,4 +1,4 @@
-"""Encodes and decodes CLIENTS and CLIENTS_REPLY, the frames between nodes about their Redis clients."""
+"""Encodes and decodes PEER_REQUEST and PEER_REPLY: requests about another node's Redis clients, or for its history."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from typing import NamedTuple
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 
-_UPDATE, _SYNC, _DELIVER, _COMMAND = 1, 2, 3, 4
+_UPDATE, _SYNC, _DELIVER, _COMMAND, _HISTORY = 1, 2, 3, 4, 5
+_HISTORY_REQUEST = struct.Struct("<QQ")
+_HISTORY_PART = struct.Struct("<QQQ")
 _ITEM = struct.Struct("<IIB")
 """The length of the name that follows, a count and a flag."""
 
@@ -46,18 +48,27 @@ class ClientCommand(NamedTuple):
     arguments: list[bytes]
 
 
-PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand
+class ReadHistory(NamedTuple):
+    """Reply with the bytes from `offset` on of the history's segment that has `revision`."""
+
+    revision: int
+    offset: int
+
+
+PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand | ReadHistory
 
 
 class PeerReply(NamedTuple):
-    """The status and the body of a CLIENTS_REPLY."""
+    """The status and the body of a PEER_REPLY."""
 
     status: int = Status.OK
     body: bytes = b""
 
 
 def encode_request(request_id: int, request: PeerRequest) -> bytes:
-    """Encode a CLIENTS frame."""
+    """Encode a PEER_REQUEST frame."""
+    if isinstance(request, ReadHistory):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _HISTORY, request_id, _HISTORY_REQUEST.pack(*request))
     items: Iterable[tuple[bytes, int, bool]] = ()
     if isinstance(request, UpdateCounts):
         kind, flag, items = _UPDATE, request.replace, request.counts
@@ -68,13 +79,15 @@ def encode_request(request_id: int, request: PeerRequest) -> bytes:
     else:
         kind, flag = _DELIVER, False
     parts = (_ITEM.pack(len(name), count, by_pattern) + name for name, count, by_pattern in items)
-    return encode_frame(Opcode.CLIENTS, 0, kind, request_id, b"".join([bytes([flag]), *parts]))
+    return encode_frame(Opcode.PEER_REQUEST, 0, kind, request_id, b"".join([bytes([flag]), *parts]))
 
 
 def decode_request(kind: int, body: bytes) -> PeerRequest:
-    """Decode the `code` and the body of a CLIENTS frame. Raise ValueError if they are invalid."""
+    """Decode the `code` and the body of a PEER_REQUEST frame. Raise ValueError if they are invalid."""
+    if kind == _HISTORY and len(body) == _HISTORY_REQUEST.size:
+        return ReadHistory(*_HISTORY_REQUEST.unpack(body))
     if body[:1] not in (b"\0", b"\1"):
-        raise ValueError("invalid CLIENTS body: the first byte must be 0 or 1")
+        raise ValueError("invalid PEER_REQUEST body: the first byte must be 0 or 1")
     flag, items = bool(body[0]), list(_decode_items(body))
     if kind == _UPDATE:
         return UpdateCounts(flag, items)
@@ -84,21 +97,34 @@ def decode_request(kind: int, body: bytes) -> PeerRequest:
         return DeliverMessages()
     if kind == _COMMAND and len(items) > 1:
         return ClientCommand(items[0].name, [item.name for item in items[1:]])
-    raise ValueError(f"invalid CLIENTS frame: kind {kind} with {len(items)} items")
+    raise ValueError(f"invalid PEER_REQUEST frame: kind {kind} with {len(items)} items")
 
 
 def _decode_items(body: bytes) -> Iterator[SubscriberCount]:
     at = 1
     while at < len(body):
         if at + _ITEM.size > len(body):
-            raise ValueError(f"invalid CLIENTS body of {len(body)} bytes: truncated item")
+            raise ValueError(f"invalid PEER_REQUEST body of {len(body)} bytes: truncated item")
         nbytes, count, by_pattern = _ITEM.unpack_from(body, at)
         at += _ITEM.size + nbytes
         if at > len(body):
-            raise ValueError(f"invalid CLIENTS body of {len(body)} bytes: truncated name")
+            raise ValueError(f"invalid PEER_REQUEST body of {len(body)} bytes: truncated name")
         yield SubscriberCount(body[at - nbytes : at], count, bool(by_pattern))
 
 
 def encode_reply(request_id: int, reply: PeerReply) -> bytes:
-    """Encode a CLIENTS_REPLY frame."""
-    return encode_frame(Opcode.CLIENTS_REPLY, 0, reply.status, request_id, reply.body)
+    """Encode a PEER_REPLY frame."""
+    return encode_frame(Opcode.PEER_REPLY, 0, reply.status, request_id, reply.body)
+
+
+def encode_history_part(after: int, total_bytes: int, age_s: int, data: bytes) -> bytes:
+    """Encode the reply to `ReadHistory`: the revision before the segment, its size, its age and the bytes."""
+    return _HISTORY_PART.pack(after, total_bytes, age_s) + data
+
+
+def decode_history_part(body: bytes) -> tuple[int, int, int, bytes]:
+    """Return the arguments of `encode_history_part`. Raise ValueError if the body is invalid."""
+    if len(body) <= _HISTORY_PART.size:
+        raise ValueError(f"invalid PEER_REPLY body of {len(body)} bytes: a part of the history cannot be empty")
+    after, total_bytes, age_s = _HISTORY_PART.unpack_from(body)
+    return after, total_bytes, age_s, body[_HISTORY_PART.size :]

@@ -1,4 +1,4 @@
-"""CLIENTS frames decode to what was encoded, and invalid ones are rejected."""
+"""PEER_REQUEST frames decode to what was encoded, and invalid ones are rejected."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
-from fastkv.wire import peer_clients as wire
+from fastkv.wire import peer_requests as wire
 
 UPDATE = wire.UpdateCounts(True, [wire.SubscriberCount(b"news", 3, False), wire.SubscriberCount(b"", 0, True)])
 REQUESTS = [UPDATE, wire.SyncCounts(True), wire.DeliverMessages(), wire.ClientCommand(b"", [b"kill", b"id", b"7"])]
@@ -14,7 +14,7 @@ REQUESTS = [UPDATE, wire.SyncCounts(True), wire.DeliverMessages(), wire.ClientCo
 
 def frame_of(request: wire.PeerRequest) -> tuple[int, bytes]:
     ((opcode, _, kind, request_id, body),) = FrameReader(1 << 20).feed(wire.encode_request(5, request))
-    assert (opcode, request_id) == (Opcode.CLIENTS, 5)
+    assert (opcode, request_id) == (Opcode.PEER_REQUEST, 5)
     return kind, body
 
 
@@ -28,5 +28,5 @@ def test_invalid_frames_are_rejected() -> None:
     kind, body = frame_of(UPDATE)
     truncated = [(kind, body[:end]) for end in (0, 5, 12, len(body) - 1)]
     for invalid in [*truncated, (kind, b"\2"), (0, b"\0"), (2, body), (3, body), (4, b"\0")]:
-        with pytest.raises(ValueError, match="invalid CLIENTS"):
+        with pytest.raises(ValueError, match="invalid PEER_REQUEST"):
             wire.decode_request(*invalid)

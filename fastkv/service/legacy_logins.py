@@ -1,8 +1,7 @@
-"""Tokens that a client gets in exchange for its password. Nothing is stored for them, and every node accepts them.
+"""The login tokens of 0.3, which a cluster issues until it reaches protocol version 9, and accepts until they expire.
 
-A token contains its expiry and the password, encrypted with a key that is derived from the password's stored hash. It
-therefore ends with the password or the user. The key alone cannot forge a token, because a node also verifies the
-password inside. That matters because backups contain the hashes.
+A token contains its expiry and the password, encrypted with a key that is derived from the password's stored hash. The
+key alone cannot forge a token, because a node also verifies the password inside.
 """
 
 from __future__ import annotations
@@ -11,8 +10,8 @@ import hmac
 import os
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 
-PREFIX = "_"
-"""The start of a login token, which is `_USER.CIPHERTEXT`. No stored token's name starts with it."""
+from fastkv.service.logins import PREFIX, user_of
+
 PERIOD_MS = 3_600_000
 """A token expires at the end of the next period, so that the tokens of a user have few distinct expiry times."""
 _NONCE_BYTES = 12
@@ -28,11 +27,6 @@ def issue(name: str, password: str, stored: str, now_ms: int) -> str:
     nonce = os.urandom(_NONCE_BYTES)
     encrypted = AESGCM(_key(stored)).encrypt(nonce, content, name.encode())
     return f"{PREFIX}{name}.{urlsafe_b64encode(nonce + encrypted).decode().rstrip('=')}"
-
-
-def user_of(token: str) -> str:
-    """Return the name of the user that a token claims to be for."""
-    return token.removeprefix(PREFIX).rpartition(".")[0]
 
 
 def decrypt(token: str, stored: str) -> tuple[str, int] | None:

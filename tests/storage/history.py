@@ -1,0 +1,68 @@
+"""A state machine with history files, whose thread's callbacks the test runs."""
+
+from __future__ import annotations
+
+import queue
+
+from fastkv.kv.state_machine import StateMachine
+from fastkv.storage.history_files import HistoryFiles
+from tests.kv.machine import NEVER, segment
+from tests.sim.memory_store import MemoryStore, StoredState
+
+
+class HistoryNode:
+    """Keeps nothing in memory that its files have. Entering it again is a restart after a kill."""
+
+    def __init__(self, path, *, limit_bytes=8 << 20, age_s=0, buffer_bytes=64 << 20):
+        path.mkdir(exist_ok=True)
+        self.path, self.disk = path, StoredState()
+        self._options, self._buffer_bytes = {"limit_bytes": limit_bytes, "age_s": age_s}, buffer_bytes
+
+    def __enter__(self):
+        self._posted, self.store = queue.SimpleQueue(), MemoryStore(self.disk)
+        self.files = HistoryFiles(
+            self.path, self.store.meta.revision, **self._options, post_to_loop=lambda *call: self._posted.put(call)
+        )
+        self.machine = StateMachine(
+            self.store, memtable_bytes=NEVER, checkpoint_log_bytes=NEVER, checkpoint_age_ticks=NEVER, retry_ticks=1,
+            max_views=4, view_ttl_ticks=NEVER, first_view_id=1, history_bytes=0, history_files=self.files,
+            buffer_bytes=self._buffer_bytes,
+        )  # fmt: skip
+        self.history = self.machine.history
+        return self
+
+    def __exit__(self, *error):
+        self.files.close()
+
+    def apply(self, *entries):
+        run = segment(self.machine.applied_index + 1, *entries)
+        while self.machine.applied_index < run.last_index:
+            self.machine.apply(run, self.machine.applied_index + 1, run.last_index, None)
+        self.machine.end_iteration()
+        self.machine.tick()
+
+    def wait_for(self, start):
+        """Call `start(done)`, run callbacks until `done` is called, and return its arguments."""
+        results = []
+        start(lambda *result: results.append(result))
+        while not results:
+            callback, *arguments = self._posted.get(timeout=60)
+            callback(*arguments)
+        return results[0]
+
+    def settle(self):
+        """Run the callbacks of everything that the thread has been given."""
+        self.wait_for(self.files.sync)
+
+    def checkpoint(self):
+        self.machine.start_checkpoint()
+        self.settle()
+        self.store.complete()
+        self.machine.tick()
+
+    def pump(self, watches=None):
+        """Do a node's work on the history once, and wait for any load."""
+        if watches is not None:
+            watches.advance()
+        self.history.advance()
+        self.settle()
