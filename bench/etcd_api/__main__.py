@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 
 from bench import etcd_api
 from bench.cluster import common
@@ -25,7 +26,7 @@ GROUPS = (
     ("get-c64", "get-c64x16", "put-c64", "put-c64x16"),     # gets first, because a burst of writes slows etcd's reads
     ("list-quarter", "list"),
     ("watch", "watch-one-key"),
-    ("kubernetes",),
+    ("kubernetes", "pods", "memory"),
 )
 """The loads of a group share their clusters."""
 LOADS = tuple(load for group in GROUPS for load in group)
@@ -36,7 +37,7 @@ KUBERNETES_DURATIONS = 3
 
 @dataclass
 class Result:
-    """The figure of each round, by store."""
+    """The figure of each round, by store. This checkout comes first."""
 
     load: str
     unit: str
@@ -44,7 +45,7 @@ class Result:
 
     def row(self) -> str:
         """Return the medians, and the factor by which fastkv is better, as a table row."""
-        ours, theirs = (statistics.median(self.rounds[name]) for name in ("fastkv", "etcd"))
+        ours, theirs = map(statistics.median, self.rounds.values())
         dividend, divisor = (ours, theirs) if self.unit == RATE else (theirs, ours)
         digits = 0 if self.unit == RATE else 2
         ratio = f"{dividend / divisor:.2f}" if divisor else ""
@@ -57,6 +58,7 @@ def prepare(
     """Prepare the stores for loads of one group. Yield each load's empty result, and the function that measures it."""
     list_sizes = {"list-quarter": options.keys // 4, "list": options.keys}
     filled = 0
+    apis = {each.name: stack.enter_context(apiserver.serving(each)) for each in stores if loads[0] in GROUPS[-1]}
     for load in loads:
         if load in list_sizes:
             count = list_sizes[load]
@@ -68,12 +70,15 @@ def prepare(
             p99 = partial(watches.p99_ms, watchers=options.watchers, seconds=options.seconds, one_key=load != "watch")
             yield Result(load, f"ms at p99, {options.watchers:,} watchers"), p99
         elif load == "kubernetes":
-            apis = {store.name: stack.enter_context(apiserver.serving(store)) for store in stores}
-
-            def cpu(store: Store, apis: dict[str, apiserver.Api] = apis) -> float:
-                return apiserver.cpu_ms_per_request(store, apis[store.name], options.seconds * KUBERNETES_DURATIONS)
-
-            yield Result(load, "CPU ms per API request"), cpu
+            yield Result(load, "CPU ms per API request"), lambda store: apiserver.cpu_ms_per_request(
+                store, apis[store.name], options.seconds * KUBERNETES_DURATIONS
+            )
+        elif load == "pods":
+            yield Result(load, f"CPU ms for each of {options.pods:,}"), lambda store: apiserver.cpu_ms_per_pod(
+                store, apis[store.name], max(1, options.pods // options.rounds)
+            )
+        elif load == "memory":
+            yield Result(load, "MiB per node"), Store.resident_mib
         else:
             if load == loads[0]:
                 for store in stores:
@@ -83,8 +88,9 @@ def prepare(
 
 def measure(loads: Sequence[str], options: argparse.Namespace) -> Iterator[Result]:
     """Start both stores, and measure loads of one group on them in turns."""
+    other = partial(fastkv_store, checkout=options.earlier, name="earlier") if options.earlier else etcd_store
     with ExitStack() as stack:
-        stores = [stack.enter_context(start(options.data_dir)) for start in (fastkv_store, etcd_store)]
+        stores = [stack.enter_context(start(options.data_dir)) for start in (fastkv_store, other)]
         for result, run in prepare(loads, stores, options, stack):
             for number in range(options.rounds):
                 for store in reversed(stores) if number % 2 else stores:
@@ -95,7 +101,7 @@ def measure(loads: Sequence[str], options: argparse.Namespace) -> Iterator[Resul
 def missing(loads: Sequence[str]) -> list[str]:
     """Return the programs that the loads need and that are not installed."""
     found = [Etcd().missing(), h2load.missing() if set(loads) & set(GROUPS[0]) else None]
-    if "kubernetes" in loads and not shutil.which(program("kube-apiserver")):
+    if set(loads) & set(GROUPS[-1]) and not shutil.which(program("kube-apiserver")):
         found.append("kube-apiserver (conda-forge: kubernetes-server; on PATH or in FASTKV_KUBERNETES_BIN)")
     return [each for each in found if each]
 
@@ -108,6 +114,8 @@ def main() -> int:
     parser.add_argument("--seconds", type=int, default=1, help="duration of a round (default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000, help="size of the list (default: %(default)s)")
     parser.add_argument("--watchers", type=int, default=1000, help="(default: %(default)s)")
+    parser.add_argument("--pods", type=int, default=600, help="in all rounds together (default: %(default)s)")
+    parser.add_argument("--earlier", type=Path, metavar="CHECKOUT", help="compare with this fastkv instead of etcd")
     options = parser.parse_args()
     loads = options.loads.split(",")
     if unknown := [load for load in loads if load not in LOADS]:
@@ -118,7 +126,8 @@ def main() -> int:
         parser.error(f"not installed: {'; '.join(programs)}. Install it, or select other --loads")
     with common.record_results(options) as results:
         results |= {"etcd": Etcd().version(), "loads": []}
-        print(f"| Load | Unit | fastkv | etcd {results['etcd']} | Times better |\n|---|---|---:|---:|---:|")
+        other = "earlier" if options.earlier else f"etcd {results['etcd']}"
+        print(f"| Load | Unit | fastkv | {other} | Times better |\n|---|---|---:|---:|---:|")
         try:
             for group in GROUPS:
                 if selected := [load for load in group if load in loads]:

@@ -1,4 +1,4 @@
-"""The CPU time of a store under a real kube-apiserver. Both stores get the same requests at the same pace."""
+"""The CPU time of a store under a real kube-apiserver. Both stores get the same requests."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 OBJECTS_PER_SECOND = 20
 REQUESTS_PER_OBJECT = 6
 CLIENTS = 4
+PODS = "/api/v1/namespaces/default/pods"
+POD_CLIENTS = 16
 
 
 @contextmanager
@@ -46,3 +48,15 @@ def cpu_ms_per_request(store: Store, api: Api, seconds: float) -> float:
     with ThreadPoolExecutor(CLIENTS) as pool:
         list(pool.map(use_object, range(objects)))
     return (store.cpu_seconds() - cpu_seconds) * 1000 / (objects * REQUESTS_PER_OBJECT)
+
+
+def cpu_ms_per_pod(store: Store, api: Api, count: int) -> float:
+    """Create pods as fast as the API server can, and return the CPU time of all nodes for each."""
+    spec, cpu_seconds = {"containers": [{"name": "app", "image": "app"}]}, store.cpu_seconds()
+
+    def create(_: int) -> None:
+        api.create(PODS, {"metadata": {"name": uuid.uuid4().hex, "annotations": {"filler": "v" * 2048}}, "spec": spec})
+
+    with ThreadPoolExecutor(POD_CLIENTS) as pool:
+        list(pool.map(create, range(count)))
+    return (store.cpu_seconds() - cpu_seconds) * 1000 / count

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.cluster.nodes import running
+from bench.cluster.nodes import CHECKOUT, running
 from bench.compare.etcd import Etcd, flush_write_buffer, post
 from bench.compare.system import BenchmarkError
 from bench.processes import Servers
@@ -37,6 +37,10 @@ class Store:
         """Return the CPU time of all nodes so far."""
         return sum(self.servers.cpu_seconds().values())
 
+    def resident_mib(self) -> float:
+        """Return the resident memory of an average node."""
+        return sum(self.servers.resident_bytes().values()) / len(self.urls) / 2**20
+
     def connect(self) -> Any:
         """Return a gRPC client of the leader, as a context manager."""
         return EtcdClient(self.leader_url())
@@ -57,10 +61,13 @@ def _is_leader(url: str) -> bool:
 
 
 @contextmanager
-def fastkv_store(parent: Path) -> Iterator[Store]:
+def fastkv_store(parent: Path, checkout: Path = CHECKOUT, name: str = "fastkv") -> Iterator[Store]:
     """Run fastkv in a temporary directory under `parent`."""
-    with running("fastkv", parent, etcd=True) as nodes, tempfile.TemporaryDirectory(dir=parent.resolve()) as directory:
-        yield Store("fastkv", [nodes.etcd_url(name) for name in nodes.names], nodes.servers, Path(directory))
+    with (
+        running(name, parent, etcd=True, checkout=checkout.resolve()) as nodes,
+        tempfile.TemporaryDirectory(dir=parent.resolve()) as directory,
+    ):
+        yield Store(name, [nodes.etcd_url(each) for each in nodes.names], nodes.servers, Path(directory))
 
 
 @contextmanager
