@@ -75,6 +75,7 @@ def test_offline_commands(shell: Shell) -> None:
     ):
         assert json.loads(shell(f"{run} snapshot restore {source} --data-dir {target} --json"))["keys"] == keys
     assert "etcd snapshot" in shell(f"{run} snapshot status - < etcd.db")
+    assert json.loads(shell(f"{run} snapshot to-etcd {saved['file']} for-etcd.db --json"))["keys"] == 2
     assert "verifying the records" in shell(f"{run.replace(' -i ', ' -t ')} snapshot status {saved['file']}")
     assert "no corruption found" in shell(f"{run} check node-1")
     assert "later" in shell(f"{run} inspect raft --data-dir node-1")

@@ -156,11 +156,21 @@ def test_a_lack_of_memory_is_not_taken_for_corruption(tmp_path: Path, segment_mi
     shutil.rmtree(tmp_path)
 
 
-def test_an_etcd_snapshot(new: Cluster) -> None:
+def test_from_an_etcd_snapshot_and_back(new: Cluster) -> None:
     file = new.directory / "etcd.db"
     write_large_snapshot(file, DATA_MIB, os.urandom(MIB))
     assert "sorting the keys" in run_limited("snapshot", "status", file)[1]
     assert restore(new, file, stage="writing the store")["keys"] == DATA_MIB
+    (node,) = new
+    node.start()
+    try:
+        save(new.directory / "backup", new.leader().endpoint)
+    finally:
+        node.kill()
+    file.unlink()
+    output, _ = run_limited("snapshot", "to-etcd", new.directory / "backup", file, "--json")
+    assert json.loads(output)["keys"] == DATA_MIB
+    assert file.stat().st_size > DATA_MIB * MIB
 
 
 def test_postgresql(server: Server, new: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
