@@ -248,7 +248,7 @@ cdef class GrpcCall(Call):
         self.count_output(-length)
         if length and not self.is_pausable:
             self.connection.stalled_since_ms = 0
-        if 2 * self.output_index >= len(self.output):
+        if not self.is_finished and 2 * self.output_index >= len(self.output):
             del self.output[:self.output_index]
             self.output_index = 0
         if self.output_bytes:
@@ -269,7 +269,8 @@ cdef class GrpcCall(Call):
     cdef int add_header(self, const char* name, size_t name_bytes, const char* value, size_t nbytes) except -1:
         self.metadata_bytes += <Py_ssize_t>(name_bytes + nbytes)
         if equals(name, name_bytes, b":path"):
-            self.path = value[:min(nbytes, <size_t>MAX_PATH_BYTES)]
+            nbytes = min(nbytes, <size_t>MAX_PATH_BYTES)
+            self.path = self.connection.last_path = share(self.connection.last_path, value, nbytes)
             self.handler = self.endpoint.handlers.get(self.path, NO_HANDLER)
         elif equals(name, name_bytes, b"content-type"):
             self.is_grpc = nbytes >= 16 and not memcmp(value, b"application/grpc", 16)
@@ -469,6 +470,7 @@ cdef class GrpcConnection(BaseConnection):
     cdef Endpoint endpoint
     cdef object owner
     cdef object default_caller          # makes all calls, unless it is None
+    cdef bytes last_path
     cdef bytes last_token
     cdef bytes last_authority
     cdef dict callers                   # by token; None stands for the client certificate
