@@ -62,7 +62,7 @@ def with_key(cluster: Cluster, key: str) -> tuple[int, str]:
 
 
 def configurations(cluster: Cluster) -> int:
-    """Count the configuration entries: one for each disk. A restored cluster keeps its version, so none raises it."""
+    """Count the configuration entries: one for each disk, and one for the limits. None raises the version."""
     page = cluster.nodes["node-1"].request("GET", "/cluster/log?limit=1000")[1]
     return sum(entry["kind"] == "config" for entry in page["entries"])
 
@@ -225,7 +225,7 @@ def test_nodes_of_different_restores_do_not_mix(old: Cluster, backup: Path, tmp_
         third.start()
         new.leader()
         assert third.get("written")[0] == 200, "one that was never met is let in, and catches up"
-        eventually(lambda: configurations(new) == 3, within_s=60, what="every member's disk to be noted")
+        eventually(lambda: configurations(new) == 4, within_s=60, what="every member's disk to be noted")
         third.kill()
         shutil.rmtree(third.data_path)
         assert restore(backup, new, "node-3")[0] == 0
