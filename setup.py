@@ -46,9 +46,9 @@ RELEASE_FLAGS = ["-g0", "-w", "-Wno-misleading-indentation"]
 CYTHON_FLAGS = [*RELEASE_FLAGS, "-fno-strict-aliasing", f"-D{COLD}"]
 MYPYC_FLAGS = [*RELEASE_FLAGS, "-fvisibility=hidden"]
 INNER_LOOPS = {
-    "apply", "collection", "command", "command_ingress", "command_table", "connection", "effects", "engine", "history",
-    "keyspace", "lmdb_verify", "memtable", "patch", "plain_strings", "point_read", "redis_connection", "reply",
-    "requests", "resp", "state_hash", "tree", "tree_node", "workspace",
+    "apply", "changes", "collection", "command", "command_ingress", "command_table", "connection", "context",
+    "dispatcher", "effects", "engine", "history", "keyspace", "lmdb_verify", "memtable", "patch", "pipeline",
+    "point_read", "redis_connection", "reply", "requests", "resp", "state_hash", "tree", "tree_node", "workspace",
 }  # fmt: skip
 """The Cython modules that are compiled with -O2. All other code gets -O1, which compiles in about 60 % of the time."""
 SANITIZER = ["-fsanitize=undefined"]

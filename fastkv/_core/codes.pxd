@@ -231,4 +231,5 @@ cpdef enum:
     OUTAGE_MIN_VERSION = 9                # pausable leases, and the outage in ENTRY_TIME
     LOGINS_MIN_VERSION = 9                # recorded login tokens
     QUOTAS_MIN_VERSION = 9                # quotas, eviction and RECENT_READS
+    PIPELINING_MIN_VERSION = 9            # ENTRY_EFFECTS that build on entries in flight, and ClientFlag.RESUMES
     LIMITS_MIN_VERSION = 9                # `RequestLimits`, TXN_WIDE, and the grace period of ENTRY_TIME

@@ -28,7 +28,7 @@ class WriteBatcher:
         self._raft, self._ingress, self._guard = raft, ingress, guard
         self.enabled = False
         """Whether the CPUs are contended. Set by the node's scheduler."""
-        self._awaited_index = self._until = 0
+        self._awaited_index = self._until = self._commands_index = self._commands_until = 0
         self._delaying = False
         self._target_bytes = min(TARGET_BATCH_BYTES, ingress.open_limit_bytes // 4)  # a delay must not cause rejections
 
@@ -43,6 +43,15 @@ class WriteBatcher:
         if not self.enabled or raft.role != LEADER or raft.applied_index >= self._awaited_index or now >= self._until:
             return False
         return self._guard.is_settled and self._ingress.writes_bytes < self._target_bytes
+
+    def executed(self, count: int, now: int) -> None:
+        """Record a proposed entry with `count` Redis requests, for which the next requests may wait."""
+        if count > SMALL_BATCH_WRITES:
+            self._commands_index, self._commands_until = self._raft.log.last_index, now + MAX_DELAY_TICKS
+
+    def should_delay_commands(self, now: int) -> bool:
+        """Return whether Redis requests should wait for the previous ones to commit."""
+        return self.enabled and self._raft.applied_index < self._commands_index and now < self._commands_until
 
     def update_wakeup(self, now: int) -> bool:
         """Keep delayed writes from waking the node, after a pump or a tick. Return True if writes need a pump now."""

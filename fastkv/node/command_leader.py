@@ -1,30 +1,33 @@
 """The leader's side of Redis commands: it executes each batch at most once in its term, and logs the effects.
 
-Commands run only when the whole log is applied, and their entry is appended next. So the entry needs no comparisons,
-and is never retried. While commands wait for that moment, other writes are held back, and they follow the entry.
-If the log stalls, the held writes go first, and the commands keep waiting. A long request pauses, and *pins* the state
-until it ends.
+Commands run on the state at the end of the log, and their entry is appended next. So the entry needs no comparisons,
+and is never retried. `sequencer` decides when that is possible.
 
-A batch gets outcomes through the log, or a *refusal*, which proves that the rest of it will never be executed.
-`command_path` is the other side.
+A batch gets outcomes, or a *refusal*, which proves that the rest of it will never be executed. Outcomes travel in the
+log, unless their requests have changed nothing. Like reads, those need only a read round. If they are lost, the
+requests can be executed again. `command_path` is the other side.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.fiber import Fiber
-from fastkv._core.frontend.command_ingress import CommandIngress
+from fastkv._core.log.entry import EntryBatch
+from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.batching import WriteBatcher
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.sequencer import Sequencer
 from fastkv.node.write_path import WritePath
 from fastkv.raft import LEADER, Raft
 from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
@@ -50,11 +53,15 @@ class _Origin:
         """(executed requests, status) by ID."""
         self.expiring: deque[tuple[int, int]] = deque()
         """(tick, ID) of the refusals for which the origin waits only until a deadline."""
+        self.unlogged: dict[int, tuple[int, bytes]] = {}
+        """For the IDs in `seen` whose outcome is not in the log: its first request and, if that blocked, its payload.
+        """
 
     def admit(self, batch_id: int, floor: int) -> bool:
         """Return whether a batch is new, and remember it."""
         self.floor = max(self.floor, floor)
         while self.arrivals and self.arrivals[0] < self.floor:
+            self.unlogged.pop(self.arrivals[0], None)
             self.seen.remove(self.arrivals.popleft())
         if batch_id < self.floor or batch_id in self.seen:
             return False
@@ -83,13 +90,18 @@ class CommandLeader:
         guard: AuthGuard,
         writes: WritePath,
         gossip: Gossip,
+        sequencer: Sequencer,
+        batcher: WriteBatcher,
     ) -> None:
         self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
         self._commands, self._ingress, self._engine = commands, commands.ingress, commands.engine
         self._time, self._guard, self._writes, self._gossip = time, guard, writes, gossip
         self._table, self._quotas = machine.table, machine.table.quotas
         self._engine.set_clock(time.next_unique_us)
+        self._sequencer, self._batcher = sequencer, batcher
         self._executor = Executor(self._engine, parameters.command_slice_bytes)
+        self._confirmed: deque[tuple[int, bytes]] = deque()
+        """Unlogged outcomes after their read round, each with the last entry on which it was computed."""
         self._paused: Fiber | None = None
         self._origins: dict[int, _Origin] = {}
         self._term = 0
@@ -97,9 +109,9 @@ class CommandLeader:
         self._stamps: set[int] = set()
         """The stamps of the new jobs, whose permissions may be outdated."""
         self._auth_version = self._ticket = self._now = self._ran_at = self._recheck_at = self._entry_index = 0
-        self._held_since = 0
         self._has_foreign_entries = False
         self.on_local_refusal: Callable[[int, int, int], None] = lambda batch_id, executed, status: None
+        self.on_local_outcomes: Callable[[bytes], None] = lambda outcomes: None
 
     @property
     def busy(self) -> bool:
@@ -112,9 +124,17 @@ class CommandLeader:
         return self._table.has_garbage and self._writes.version >= EFFECTS_MIN_VERSION
 
     @property
-    def is_waiting_for_log(self) -> bool:
-        """Whether this node leads, and has entries to apply before it can execute anything."""
-        return self._raft.role == LEADER and self._machine.applied_index < self._raft.log.last_index
+    def is_draining(self) -> bool:
+        """Whether other writes are held back for commands."""
+        return not self._sequencer.is_shared
+
+    def must_wait(self, now: int) -> bool:
+        """Return whether this node leads, and would execute no new command before it has applied more entries."""
+        if not self._term or self._paused is not None or self._sequencer.is_drained:
+            return False
+        if not self._time.can_propose or self._batcher.should_delay_commands(now):
+            return True
+        return not self._sequencer.prepare(self._executor.overlay)
 
     def follow_raft(self) -> None:
         """Refuse all jobs if this node has lost the term in which it accepted them."""
@@ -122,15 +142,17 @@ class CommandLeader:
         if term != self._term:
             self._cancel()
             self._refuse_jobs(lambda job: True, Status.NOT_LEADER)
-            self._origins, self._term, self._ran_at = {}, term, 0
+            self._origins, self._term, self._ran_at, self._entry_index = {}, term, 0, 0
             self._executor = Executor(self._engine, self._parameters.command_slice_bytes)
-            self._writes.held = False
+            self._executor.skips_log = True
+            self._confirmed.clear()
+            self._sequencer.share()
 
     def _cancel(self) -> None:
         """Drop the entry of a paused request. To their nodes, its requests are like any that were not committed."""
         if self._paused is not None:
             self._paused.cancel()
-            self._paused, self._machine.is_pinned = None, False
+            self._paused = None
 
     # -- batches -------------------------------------------------------------------------------------------------------
 
@@ -164,10 +186,16 @@ class CommandLeader:
 
     def _handle_duplicate(self, origin: _Origin, message: Execute, now: int) -> None:
         job, refusal = origin.jobs.get(message.batch_id), origin.refusals.get(message.batch_id)
+        unlogged = origin.unlogged.get(message.batch_id)
         if refusal is not None:
             self._send_refusal(origin, message.origin, message.batch_id, refusal)
-        elif job is not None:
+        elif job is None:
+            if unlogged is not None and not unlogged[1]:        # its node sends it again as a new batch
+                self._send_refusal(origin, message.origin, message.batch_id, (unlogged[0], int(Status.TIMEOUT)))
+        else:
             job.cancelled, job.heard_at = job.cancelled or message.cancel, now
+            if unlogged is not None and job.is_blocked and not job.cancelled:
+                self._transport.send(origin.node_id, encode_outcome(job.origin, job.batch_id, 0, 0, unlogged[1]))
             if job.cancelled and job.is_blocked and job is not self._executor.running:
                 self._executor.unblock(job)
                 self._refuse(job, Status.TIMEOUT)
@@ -176,10 +204,10 @@ class CommandLeader:
         for job in self._executor.remove(predicate):
             self._refuse(job, status)
 
-    def _refuse(self, job: Job, status: int) -> None:
+    def _refuse(self, job: Job, status: int, executed: int | None = None) -> None:
         origin = self._origins[job.origin]
         origin.jobs.pop(job.batch_id, None)
-        refusal = (job.executed, int(status))
+        refusal = (job.executed if executed is None else executed, int(status))
         if origin.node_id != self._raft.node_id:
             if len(origin.refusals) >= MAX_REFUSALS:
                 origin.refusals = dict(list(origin.refusals.items())[MAX_REFUSALS // 2 :])
@@ -194,65 +222,128 @@ class CommandLeader:
         else:
             self._transport.send(origin.node_id, encode_refusal(origin_id, batch_id, refusal[0], refusal[1]))
 
-    def applied(self, outcomes: bytes) -> None:
-        """Send applied outcomes to their nodes, which would otherwise learn of the commit only later."""
+    # -- outcomes ------------------------------------------------------------------------------------------------------
+
+    def applied(self, outcomes: bytes, *, is_logged: bool = True) -> None:
+        """Send final outcomes to their nodes, which would otherwise learn of the commit only later."""
         if not self._origins:
             return
         for origin_id, batch_id, first, count, payload in split_outcomes(outcomes, self._origins):
             origin = self._origins[origin_id]
             job = origin.jobs.get(batch_id)
-            if job is not None and job.finished:
+            if job is not None and job.finished and first + count == job.executed:
                 del origin.jobs[batch_id]
             if origin.node_id != self._raft.node_id:
                 self._transport.send(origin.node_id, encode_outcome(origin_id, batch_id, first, count, payload))
+                if not is_logged and batch_id in origin.seen:
+                    origin.unlogged[batch_id] = (first, b"" if count else payload)
+
+    def _confirm(self, outcomes: bytes) -> None:
+        """Release unlogged outcomes once no other leader can have existed at their time, and what they saw is applied.
+        """
+        term, index = self._term, self._raft.log.last_index
+        self._ingress.add_read_task(
+            partial(self._read_confirmed, term, index, outcomes), partial(self._read_failed, term, outcomes)
+        )
+
+    def _read_confirmed(self, term: int, index: int, outcomes: bytes) -> None:
+        if self._raft.role == LEADER and self._raft.term == term:
+            self._confirmed.append((index, outcomes))
+            self.release_confirmed()
+
+    def release_confirmed(self) -> None:
+        """Send the unlogged outcomes whose entries are applied, after the outcomes in those entries."""
+        while self._confirmed and self._confirmed[0][0] <= self._machine.applied_index:
+            if self._table.effects.outcomes:
+                self._ingress.request_wake()
+                return
+            outcomes = self._confirmed.popleft()[1]
+            self.applied(outcomes, is_logged=False)
+            self.on_local_outcomes(outcomes)
+
+    def _read_failed(self, term: int, outcomes: bytes, status: int) -> None:
+        if term != self._term:
+            return
+        for origin_id, batch_id, first, count, _ in split_outcomes(outcomes, self._origins):
+            job = self._origins[origin_id].jobs.get(batch_id)
+            if job is not None and (count or (job.is_blocked and job is not self._executor.running)):
+                self._executor.unblock(job)
+                self._refuse(job, Status.NOT_LEADER, first)
 
     # -- execution -----------------------------------------------------------------------------------------------------
 
     def run(self, now: int, has_open_batch: bool) -> None:
         """Execute the queued commands and propose their entry, or hold other writes back until that is possible.
 
-        With `has_open_batch`, this node has further commands, which it submits once the log is applied.
+        With `has_open_batch`, this node has further commands, which it submits once they need not wait.
         """
-        if not self.busy and not has_open_batch:
-            if self._writes.held:
-                self._writes.release()
+        raft, sequencer = self._raft, self._sequencer
+        if sequencer.is_shared and not has_open_batch and not self.busy:
             return
-        raft, machine, executor = self._raft, self._machine, self._executor
-        is_fetching = self._ticket > machine.disk_reader.done
+        can_propose = not raft.transferee and self._ticket <= self._machine.disk_reader.done
         if self._paused is not None:
-            if not (raft.transferee or is_fetching):
+            if can_propose:
                 self._resume(self._paused, now)
-                self._writes.release()
-        elif raft.transferee or not self._time.can_propose or self._ingress.refuse_writes or is_fetching:
-            self._writes.release()
-        elif machine.applied_index < raft.log.last_index:
-            # Garbage waits for a pause in the other writes, but not for ever.
-            has_commands = has_open_batch or executor.has_jobs or self._quotas.needs_eviction
-            self._writes.held = has_commands or now - self._ran_at > self._parameters.status_ticks
+        elif not (can_propose and self._time.can_propose and self._is_due(now, has_open_batch)):
+            sequencer.share()
+        elif not sequencer.prepare(self._executor.overlay):
+            sequencer.drain()
+        elif self._writes.is_behind:
+            sequencer.share()
         else:
-            if not self._writes.is_behind:
-                self._execute(now)
-            self._writes.release()
+            self._execute(now)
+
+    def _is_due(self, now: int, has_open_batch: bool) -> bool:
+        if self._ingress.refuse_writes:
+            return False
+        if has_open_batch or self._executor.has_jobs:
+            return self._executor.overlay.needs_drain or not self._batcher.should_delay_commands(now)
+        if self._machine.applied_index < self._entry_index:     # that entry may have done the rest
+            return False
+        # Garbage waits for a pause in the other writes, but not for ever.
+        is_patient = not self._sequencer.is_drained and now - self._ran_at <= self._parameters.status_ticks
+        return self._quotas.needs_eviction or (self._has_garbage and not is_patient)
 
     def _execute(self, now: int) -> None:
         self._check_permissions()
-        self._has_foreign_entries |= self._machine.applied_index != self._entry_index
-        self._resume(Fiber(self._executor.run, self._time.now_ms), now)
+        self._has_foreign_entries |= self._raft.log.last_index != self._entry_index
+        if self._sequencer.is_drained:
+            self._resume(Fiber(self._executor.run, self._time.now_ms), now)
+        else:
+            self._finish(self._executor.run(self._time.now_ms), now)
 
     def _resume(self, fiber: Fiber, now: int) -> None:
+        if self._table.run(fiber):
+            self._executor.overlay.needs_drain |= self._paused is not None      # keep-alives may have passed it
+            self._paused = None
+            self._finish(fiber.result, now)
+        else:
+            self._paused, self._ran_at = fiber, now
+            self._sequencer.pin()
+            self._continue(has_more=True)
+
+    def _finish(self, entry: EntryBatch | None, now: int) -> None:
         executor, self._ran_at = self._executor, now
-        is_paused = self._machine.is_pinned = not self._table.run(fiber)
-        self._paused, entry = fiber if is_paused else None, fiber.result
-        self._writes.held |= is_paused
         if entry is not None:
-            self._entry_index, _ = self._raft.propose(entry)
+            self._entry_index, _ = self._raft.propose(entry, may_exceed=True)
+            executor.overlay.add_own(self._entry_index)
             self._time.proposed_deadlines()
+            self._batcher.executed(executor.request_count, now)
+        elif executor.unlogged is not None:
+            self._confirm(executor.unlogged)
+        if executor.overlay.needs_drain and not executor.request_count and not self._machine.is_pinned:
+            self._sequencer.drain()     # more writes would only keep the first request waiting
+        else:
+            self._sequencer.share()
+        self._continue(has_more=executor.has_jobs or (self.busy and self._sequencer.is_drained))
+        while executor.dropped:
+            self._refuse(executor.dropped.pop(), Status.TIMEOUT)
+
+    def _continue(self, *, has_more: bool) -> None:
         if self._table.fetch_queue:
             self._ticket = self._machine.disk_reader.request_fetch()
-        elif entry is None and self.busy:
+        elif has_more:
             self._ingress.request_wake()
-        while executor.dropped and not is_paused:
-            self._refuse(executor.dropped.pop(), Status.TIMEOUT)
 
     def _check_permissions(self) -> None:
         """Refuse the jobs that were authorized under other permissions; see `auth_guard`."""
@@ -278,7 +369,7 @@ class CommandLeader:
     def tick(self, now: int, node_now: int) -> None:
         """Refuse the jobs that cannot run, and those that their node has abandoned. Statuses age by `node_now`."""
         self._now = now
-        self._limit_hold(now)
+        self._sequencer.tick(now)
         if not self._origins:
             return
         executor, parameters = self._executor, self._parameters
@@ -302,15 +393,6 @@ class CommandLeader:
             self._has_foreign_entries, self._entry_index = False, self._raft.log.last_index
             executor.wake_all()     # FLUSHALL, an expiry or another API may have deleted a stream
 
-    def _limit_hold(self, now: int) -> None:
-        """Let the held writes into a stalled log. They would otherwise fail as if there were no leader."""
-        if not self._writes.held or self._paused is not None:
-            self._held_since = now
-        elif now - max(self._held_since, self._ran_at) > self._parameters.leader_wait_ticks // 2:
-            self._held_since = now
-            self._writes.release()
-            self._ingress.request_wake()
-
     @property
     def _max_wait_ticks(self) -> int:
         """How long queued jobs wait. They are refused before their nodes would report an unknown outcome."""
@@ -328,3 +410,4 @@ class CommandLeader:
         """Refuse all jobs at shutdown."""
         self._cancel()
         self._refuse_jobs(lambda job: True, Status.SHUTTING_DOWN)
+        self._machine.is_pinned = False

@@ -17,44 +17,20 @@ import heapq
 from collections.abc import Callable
 from typing import Final
 
-from fastkv._core.codes import Status
-from fastkv._core.frontend.command_ingress import CommandIngress
-from fastkv._core.redis.requests import CommandBatch, first_command, split_outcomes
+from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
+from fastkv._core.redis.command_ingress import CommandIngress
+from fastkv._core.redis.requests import CommandBatch, first_request, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.command_leader import CommandLeader
 from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.pending_batch import BLOCKED, DONE, SENT, UNSENT, Attempt, BatchState, PendingBatch, Wait
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Raft
 from fastkv.wire.commands import Execute, decode_refusal, encode_execute
 
 _MS: Final = 1_000_000
 _NEVER: Final = 1 << 62
-
-
-class PendingBatch:
-    """A batch with requests that have no reply yet."""
-
-    def __init__(self, batch: CommandBatch, stamp: int, started_ns: int) -> None:
-        self.batch, self.data, self.stamp, self.started_ns = batch, batch.data, stamp, started_ns
-        self.answered = 0
-        self.batch_id = self.term = 0
-        """The ID and term of the current attempt; 0 while there is none."""
-        self.leader = ""
-        self.leader_deadline = self.deadline = self.repeat_at = 0
-        self.refusal: tuple[int, int] | None = None
-        """(executed requests, status), until the replies of those requests have arrived."""
-        self.has_gap = False
-        """Whether this node has skipped entries during the attempt, by installing a snapshot."""
-        self.may_block = self.is_blocked = False
-        self.timeout_ns = 0
-        """When a blocked command stops waiting; 0 for never."""
-        self.cancelled = False
-
-    @property
-    def is_done(self) -> bool:
-        """Whether every request has its reply."""
-        return self.answered == len(self.batch)
 
 
 class BlockingRequest:
@@ -66,12 +42,17 @@ class BlockingRequest:
     @property
     def is_blocked(self) -> bool:
         """Whether the leader has confirmed that it waits."""
-        return self._pending.is_blocked and not self._pending.is_done
+        return self._pending.has_blocked and self._pending.state is not DONE
+
+    @property
+    def has_blocked(self) -> bool:
+        """Whether it has had to wait."""
+        return self._pending.has_blocked
 
     @property
     def arguments(self) -> list[bytes]:
         """The command as it would be executed next. The leader rewrites it when it blocks."""
-        return first_command(self._pending.data)
+        return first_request(self._pending.data)[1]
 
     def cancel(self) -> None:
         """Stop waiting. The leader decides between this and an element, so the real reply may still arrive."""
@@ -102,8 +83,10 @@ class CommandPath:
         self.has_subscribers: Callable[[], bool] = lambda: False
         self._effects = machine.table.effects
         self._effects.collecting = True
-        leader.on_local_refusal = self._refused
-        self._origin = self._last_id = self._now = self._nbytes = 0
+        leader.on_local_refusal, leader.on_local_outcomes = self._refused, self._deliver
+        self.on_old_cluster: Callable[[CommandBatch], None] = lambda batch: batch.waiters.fail(Status.UNSUPPORTED)
+        """Takes the batches that the leader cannot execute, because the cluster is not upgraded yet."""
+        self._origin = self._last_id = self._now = self._nbytes = self._led_since = 0
         self._applied_term = machine.applied_term
         self._unsent: list[PendingBatch] = []
         self._active: dict[int, PendingBatch] = {}
@@ -124,7 +107,7 @@ class CommandPath:
     def pending(self) -> int:
         """The number of requests that wait for their replies, other than blocked ones."""
         batches = [*self._unsent, *self._active.values()]
-        return sum(len(each.batch) - each.answered for each in batches if not each.is_blocked)
+        return sum(len(each.batch) - each.answered for each in batches if not each.has_blocked)
 
     @property
     def largest_sent_bytes(self) -> int:
@@ -135,32 +118,46 @@ class CommandPath:
         """Return the number of ticks until a blocked command needs attention."""
         return self._timers[0][0] - self._now if self._timers else _NEVER
 
+    def submit(self, batch: CommandBatch) -> None:
+        """Submit a closed batch."""
+        self.ingress.ingress.request_wake()
+        self._accept(batch)
+
     def submit_blocking(self, batch: CommandBatch) -> BlockingRequest:
         """Submit a batch of one command with MAY_BLOCK."""
         self.ingress.ingress.request_wake()
-        pending = self._accept(batch)
-        pending.may_block = True
-        return BlockingRequest(self, pending)
+        return BlockingRequest(self, self._accept(batch, Wait()))
 
     def cancel(self, pending: PendingBatch) -> None:
         """Ask the leader to end the wait of a blocking command."""
-        if not pending.is_done and not pending.cancelled:
-            pending.cancelled = True
+        if pending.state is not DONE and pending.wait is not None and not pending.wait.is_cancelled:
+            pending.wait.is_cancelled = True
             self._withdraw(pending)
             self.ingress.ingress.request_wake()
 
     def _withdraw(self, pending: PendingBatch) -> None:
         """Send the cancellation when the node next runs."""
-        if pending.batch_id in self._blocked:
-            heapq.heappush(self._timers, (self._now, pending.batch_id))
-        elif pending.batch_id:
-            pending.repeat_at = self._now
+        if pending.state is BLOCKED:
+            heapq.heappush(self._timers, (self._now, pending.attempt.batch_id))
+        elif pending.state is SENT:
+            pending.attempt.repeat_at = self._now
+
+    def _move(self, pending: PendingBatch, state: BatchState) -> None:
+        """Change a batch's state, and the table that holds it. The caller adds to and takes from `_unsent`."""
+        before = pending.state
+        pending.move(state)
+        if before is not UNSENT:
+            del (self._active if before is SENT else self._blocked)[pending.attempt.batch_id]
+        if state is DONE:
+            self._nbytes -= len(pending.data)
+        elif state is not UNSENT:
+            (self._active if state is SENT else self._blocked)[pending.attempt.batch_id] = pending
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
     def committed(self, now: int) -> None:
         """Continue after entries were applied, or the leader has changed."""
-        if not self.ingress.has_writes:
+        if not self.ingress.has_writes or self._leader.is_draining:
             self.advance(now)
             return
         # The open batch waits for the next pump. It is then larger, which saves more than the wait costs.
@@ -172,28 +169,29 @@ class CommandPath:
         self._leader.follow_raft()
         if self._effects.outcomes or self._effects.messages or self._machine.applied_term != self._applied_term:
             self._handle_applied()
+        self._leader.release_confirmed()
 
     def advance(self, now: int) -> None:
         """Deliver the applied outcomes, send the new batches and, on the leader, execute them."""
         leader = self._leader
         self._follow_log(now)
         # On the leader, the batch stays open until it can be executed.
-        if self.ingress.has_writes and not leader.is_waiting_for_log:
+        if self.ingress.has_writes and not leader.must_wait(now):
             self._accept(self.ingress.take_writes())
         if self._timers and self._timers[0][0] <= now:
             self._run_timers()
         if self._unsent:
             self._send_unsent()
         leader.run(now, self.ingress.has_writes)
-        self.ingress.wakes = not (self.ingress.has_writes and self._writes.held)
+        self.ingress.wakes = not self.ingress.has_writes
 
-    def _accept(self, batch: CommandBatch) -> PendingBatch:
-        pending = PendingBatch(batch, self._guard.stamp, self._clock())
+    def _accept(self, batch: CommandBatch, wait: Wait | None = None) -> PendingBatch:
+        pending = PendingBatch(batch, self._guard.stamp, self._clock(), wait)
         self._nbytes += len(pending.data)
         status = self.ingress.ingress.refuse_writes
         if not status and self._nbytes > max(self._parameters.waiting_limit_bytes, len(pending.data)):
             status = Status.OVERLOADED
-        if status:
+        if status or not len(batch):        # its members may have timed out
             self._fail(pending, status)
         else:
             self._unsent.append(pending)
@@ -208,46 +206,72 @@ class CommandPath:
             if not pending.deadline:
                 pending.deadline = now + parameters.request_timeout_ticks
                 pending.leader_deadline = now + parameters.leader_wait_ticks
-            if pending.cancelled:
+            if pending.is_cancelled:
                 self._fail(pending, Status.TIMEOUT)
             elif pending.stamp != self._guard.stamp:
                 self._fail(pending, Status.OVERLOADED)
+            elif self._is_old_cluster(pending):
+                self._pass_to_old_cluster(pending)
             elif now >= pending.deadline or not self._start_attempt(pending):
                 if now >= pending.deadline or (now >= pending.leader_deadline and not self._is_backing_off(pending)):
                     self._fail(pending, Status.NO_LEADER)
                 else:
                     self._unsent.append(pending)
 
+    def _is_old_cluster(self, pending: PendingBatch) -> bool:
+        """A new cluster starts at version 1 too, but leaves it as soon as its first leader has heard from all nodes."""
+        version = self.ingress.ingress.protocol_version
+        if version >= EFFECTS_MIN_VERSION:
+            return False
+        if version > 1 or self._parameters.protocol_version < EFFECTS_MIN_VERSION:
+            return pending.wait is None or (bool(self._raft.leader) and self._now >= pending.leader_deadline)
+        if not self._raft.leader:
+            return False
+        self._led_since = self._led_since or self._now
+        return self._now >= self._led_since + self._parameters.leader_wait_ticks
+
+    def _pass_to_old_cluster(self, pending: PendingBatch) -> None:
+        if pending.wait is not None:
+            self._fail(pending, Status.UNSUPPORTED)
+            return
+        pending.answered = len(pending.batch)
+        self._move(pending, DONE)
+        self.on_old_cluster(pending.batch)
+
     def _is_backing_off(self, pending: PendingBatch) -> bool:
         """Return whether the current leader has just refused a batch, as it does when this node has been silent."""
-        return self._raft.leader == pending.leader and self._now < pending.repeat_at
+        return self._raft.leader == pending.attempt.leader and self._now < pending.attempt.repeat_at
 
     def _start_attempt(self, pending: PendingBatch) -> bool:
         """Send a batch with a new ID. Return False if it has to wait for a leader."""
         raft = self._raft
         if not raft.leader or self._is_backing_off(pending):
             return False
+        if self.ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
+            return False
         self._origin = self._origin or raft.rng.getrandbits(63) + 1
         self._last_id += 1
-        pending.batch_id, pending.term, pending.leader = self._last_id, raft.term, raft.leader
-        self._active[pending.batch_id] = pending
+        pending.attempt = Attempt(self._last_id, raft.term, raft.leader)
+        self._move(pending, SENT)
         if self._send(pending, is_first=True):
             return True
-        self._end_attempt(pending)
-        pending.repeat_at = 0
+        self._move(pending, UNSENT)
+        pending.attempt.repeat_at = 0
         return False
 
     def _send(self, pending: PendingBatch, *, is_first: bool = False) -> bool:
         """Send or repeat the current attempt. Return False if there is no link."""
         parameters = self._parameters
-        pending.repeat_at = self._now + min(parameters.status_expiry_ticks, parameters.request_timeout_ticks // 2)
+        interval = min(parameters.status_expiry_ticks, parameters.request_timeout_ticks // 2)
+        pending.attempt.repeat_at = self._now + interval
         floor = next(iter(self._active), self._last_id + 1)
+        attempt, skip = pending.attempt, pending.answered if pending.wait is None else 0
+        cancel = pending.is_cancelled or attempt.has_gap
         message = Execute(
-            self._origin, pending.batch_id, pending.term, floor, pending.answered, pending.stamp,
-            pending.cancelled or pending.has_gap, pending.data,
-        )  # fmt: skip
-        if pending.leader == self._raft.node_id:
-            self._leader.receive(pending.leader, message, self._now)
+            self._origin, attempt.batch_id, attempt.term, floor, skip, pending.stamp, cancel, pending.data
+        )
+        if pending.attempt.leader == self._raft.node_id:
+            self._leader.receive(pending.attempt.leader, message, self._now)
             return True
         if pending.batch.scripts:
             message.scripts = self._missing_scripts(pending)
@@ -256,13 +280,13 @@ class CommandPath:
             if is_first:        # a repetition may have more scripts than the frame that the leader has received
                 self._fail(pending, Status.TRANSACTION_TOO_LARGE)
             return True
-        return self._transport.send(pending.leader, frame)
+        return self._transport.send(pending.attempt.leader, frame)
 
     def _missing_scripts(self, pending: PendingBatch) -> list[bytes]:
         """Return the sources that the leader may lack, because it has restarted or evicted them."""
-        if self._scripts_term != pending.term or self._now >= self._scripts_until:
+        if self._scripts_term != pending.attempt.term or self._now >= self._scripts_until:
             self._known_scripts.clear()
-            self._scripts_term, self._scripts_until = pending.term, self._now + self._parameters.status_ticks
+            self._scripts_term, self._scripts_until = pending.attempt.term, self._now + self._parameters.status_ticks
         sources = [self.engine.scripts.source(name) for name in sorted(pending.batch.scripts - self._known_scripts)]
         return [source for source in sources if source is not None]
 
@@ -289,9 +313,9 @@ class CommandPath:
         if self._machine.applied_term != self._applied_term:
             self._applied_term = self._machine.applied_term
             for pending in self._attempts():
-                if pending.term < self._applied_term and pending.has_gap:
+                if pending.attempt.term < self._applied_term and pending.attempt.has_gap:
                     self._fail(pending, Status.OUTCOME_UNKNOWN)
-                elif pending.term < self._applied_term:
+                elif pending.attempt.term < self._applied_term:
                     self._retry(pending, 0)
 
     def _attempts(self) -> list[PendingBatch]:
@@ -307,28 +331,29 @@ class CommandPath:
             pending = self._find(batch_id)
             if pending is None or first != pending.answered:
                 continue        # a copy, or the log has yet to deliver the replies before these
-            if pending.batch.scripts and pending.term == self._scripts_term:
+            if pending.batch.scripts and pending.attempt.term == self._scripts_term:
                 self._known_scripts |= pending.batch.scripts
             if not count:
                 self._block(pending, payload)
                 continue
             pending.batch.deliver(payload, first, count)
             pending.answered += count
-            if pending.is_done:
-                self._finish(pending)
-            elif pending.refusal is not None:
-                self._refused(batch_id, pending.refusal[0], pending.refusal[1])
+            if pending.answered == len(pending.batch):
+                self._move(pending, DONE)
+            elif pending.attempt.refusal is not None:
+                self._refused(batch_id, pending.attempt.refusal[0], pending.attempt.refusal[1])
 
     def _block(self, pending: PendingBatch, payload: bytes) -> None:
-        if self._active.pop(pending.batch_id, None) is None:
+        wait = pending.wait
+        if pending.state is BLOCKED or wait is None:
             return
         timeout_ms = int.from_bytes(payload[:8], "little")
         self._nbytes += len(payload) - 8 - len(pending.data)
-        pending.data, pending.is_blocked = payload[8:], True
-        pending.timeout_ns = pending.started_ns + timeout_ms * _MS if timeout_ms else 0
-        pending.repeat_at = self._now + self._parameters.request_timeout_ticks
+        pending.data, wait.has_blocked = payload[8:], True
+        wait.timeout_ns = pending.started_ns + timeout_ms * _MS if timeout_ms else 0
+        pending.attempt.repeat_at = self._now + self._parameters.request_timeout_ticks
         pending.deadline = 0
-        self._blocked[pending.batch_id] = pending
+        self._move(pending, BLOCKED)
         self._check_blocked(pending)
 
     def _refused(self, batch_id: int, executed: int, status: int) -> None:
@@ -336,7 +361,7 @@ class CommandPath:
         if pending is None:
             return
         if executed > pending.answered:
-            pending.refusal = (executed, status)
+            pending.attempt.refusal = (executed, status)
         elif status == Status.TIMEOUT:      # cancelled, by the client or after a gap
             self._retry(pending, 0)
         elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
@@ -347,28 +372,19 @@ class CommandPath:
 
     def _retry(self, pending: PendingBatch, not_before: int) -> None:
         """Queue the requests that provably were not executed. `not_before` applies to the same leader only."""
-        if pending.batch_id in self._blocked:
+        if pending.state is BLOCKED:
             pending.deadline = 0
-        self._end_attempt(pending)
-        pending.repeat_at = not_before
+        self._move(pending, UNSENT)
+        pending.attempt.repeat_at = not_before
         self._unsent.append(pending)
         self.ingress.ingress.request_wake()
-
-    def _end_attempt(self, pending: PendingBatch) -> None:
-        self._active.pop(pending.batch_id, None)
-        self._blocked.pop(pending.batch_id, None)
-        pending.batch_id, pending.refusal, pending.has_gap = 0, None, False
-
-    def _finish(self, pending: PendingBatch) -> None:
-        self._end_attempt(pending)
-        self._nbytes -= len(pending.data)
 
     def _fail(self, pending: PendingBatch, status: int) -> None:
         if status != Status.TIMEOUT:
             self._writes.failed += len(pending.batch) - pending.answered
         pending.batch.waiters.fail(status, pending.answered)
         pending.answered = len(pending.batch)
-        self._finish(pending)
+        self._move(pending, DONE)
 
     # -- timeouts and failures -----------------------------------------------------------------------------------------
 
@@ -380,24 +396,21 @@ class CommandPath:
         if self.ingress.has_writes:
             self._accept(self.ingress.take_writes())
         for pending in list(self._active.values()):
+            if pending.state is not SENT:       # a local leader answers immediately
+                continue
             if now >= pending.deadline:
                 self._give_up(pending)
-            elif now >= pending.repeat_at and pending.batch_id:
+            elif now >= pending.attempt.repeat_at:
                 self._send(pending)
         self._run_timers()
-        return bool(self._unsent) or (self._leader.busy and not self._leader.is_waiting_for_log)
+        return bool(self._unsent) or (self._leader.busy and not self._leader.must_wait(now))
 
     def _give_up(self, pending: PendingBatch) -> None:
         """Report an unknown outcome. A blocking command is also cancelled, so that it pops no element later."""
-        batch_id = pending.batch_id
         self._fail(pending, Status.OUTCOME_UNKNOWN)
-        if pending.may_block:
-            floor = next(iter(self._active), self._last_id + 1)
-            message = Execute(self._origin, batch_id, pending.term, floor, 0, pending.stamp, True, pending.data)
-            if pending.leader == self._raft.node_id:
-                self._leader.receive(pending.leader, message, self._now)
-            else:
-                self._transport.send(pending.leader, encode_execute(message))
+        if pending.wait is not None:
+            pending.wait.is_cancelled = True
+            self._send(pending)
 
     def _run_timers(self) -> None:
         while self._timers and self._timers[0][0] <= self._now:
@@ -408,27 +421,30 @@ class CommandPath:
     def _check_blocked(self, pending: PendingBatch) -> None:
         """End the wait of a blocked command if that is due, repeat it now and then, and set its next timer."""
         now, parameters = self._now, self._parameters
-        left_ns = pending.timeout_ns - self._clock() if pending.timeout_ns else _NEVER
-        pending.cancelled = pending.cancelled or left_ns <= 0
-        if pending.cancelled or pending.has_gap:
+        wait = pending.wait
+        assert wait is not None, "only such a batch can block"
+        left_ns = wait.timeout_ns - self._clock() if wait.timeout_ns else _NEVER
+        wait.is_cancelled = wait.is_cancelled or left_ns <= 0
+        if pending.is_cancelled or pending.attempt.has_gap:
             if not pending.deadline:
-                pending.deadline, pending.repeat_at = now + parameters.request_timeout_ticks, now
+                pending.deadline, pending.attempt.repeat_at = now + parameters.request_timeout_ticks, now
             elif now >= pending.deadline:
                 self._fail(pending, Status.OUTCOME_UNKNOWN)
                 return
-        if now >= pending.repeat_at:
+        if now >= pending.attempt.repeat_at:
             self._send(pending)
             if not pending.deadline:
-                pending.repeat_at = now + parameters.request_timeout_ticks
-        if pending.batch_id:        # a local leader answers immediately
+                pending.attempt.repeat_at = now + parameters.request_timeout_ticks
+        if pending.state is BLOCKED:        # a local leader answers immediately
             due = pending.deadline or now + 1 + int(min(left_ns, _NEVER) / _MS / parameters.tick_ms)
-            heapq.heappush(self._timers, (max(now + 1, min(due, pending.repeat_at)), pending.batch_id))
+            due = max(now + 1, min(due, pending.attempt.repeat_at))
+            heapq.heappush(self._timers, (due, pending.attempt.batch_id))
 
     def peer_linked(self, node_id: str) -> None:
         """Repeat what may have been lost with the previous link to a node."""
         self._leader.peer_linked(node_id)
         for pending in self._attempts():
-            if pending.leader == node_id:
+            if pending.attempt.leader == node_id:
                 self._send(pending)
 
     def auth_changed(self) -> None:
@@ -439,8 +455,8 @@ class CommandPath:
     def installed(self) -> None:
         """Handle a snapshot, which may have replaced entries with replies. Only the leader can still send these."""
         for pending in self._attempts():
-            pending.has_gap = True
-            if pending.batch_id in self._blocked:
+            pending.attempt.has_gap = True
+            if pending.state is BLOCKED:
                 self._withdraw(pending)
 
     def stop(self) -> None:

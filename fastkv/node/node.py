@@ -17,10 +17,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.command_ingress import CommandIngress
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.limits import RequestLimits
+from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.engine import Engine
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
@@ -47,6 +47,7 @@ from fastkv.node.pop_recovery import PopRecovery
 from fastkv.node.raft_io import RaftReceiver, RaftSender
 from fastkv.node.reads import ReadPath
 from fastkv.node.recent_reads import RecentReads
+from fastkv.node.sequencer import Sequencer
 from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.node.snapshots import SnapshotFetcher, SnapshotServer
 from fastkv.node.staleness import StalenessTracker
@@ -135,7 +136,8 @@ class Node:
         self._reads = ReadPath(parameters, raft, machine, self.ingress, clock, self.time)
         self.guard = guard = AuthGuard(raft, machine)
         self.batcher = WriteBatcher(raft, self.ingress, guard)
-        self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
+        sequencer = Sequencer(parameters, raft, machine, self.ingress)
+        self._writes = WritePath(parameters, raft, machine, transport, self.time, guard, sequencer)
         self._applier = Applier(
             raft, machine, self._writes, self.time, self._membership_committed, self._auth_changed,
             lambda: self._installer.restarting,
@@ -147,7 +149,8 @@ class Node:
         command_ingress = CommandIngress(self.ingress, engine, self._reads.read_time)
         self._command_leader = CommandLeader(
             parameters, raft, machine, transport, command_ingress,
-            time=self.time, guard=guard, writes=self._writes, gossip=self._gossip,
+            time=self.time, guard=guard, writes=self._writes, gossip=self._gossip, sequencer=sequencer,
+            batcher=self.batcher,
         )  # fmt: skip
         self.commands = CommandPath(
             parameters, raft, machine, transport, command_ingress, self._command_leader,
@@ -398,6 +401,7 @@ class Node:
         self.watches.stop()
         while self.outbox.flush():
             continue
+        self.pop_recovery.stop()
         self.transport.flush()
 
     # -- the pump ------------------------------------------------------------------------------------------------------

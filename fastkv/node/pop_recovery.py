@@ -1,4 +1,4 @@
-"""Releases or returns the list elements that are kept for this node's clients, and those of nodes that are gone.
+"""Returns the popped elements that have not reached this node's clients, and those kept for nodes that are gone.
 
 `_core/redis/kept_pops.pyx` has the commands. All are idempotent, so they are simply retried. See docs/adr/0067.
 """
@@ -10,10 +10,11 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
-from fastkv._core.frontend.command_ingress import CommandIngress
+from fastkv._core.codes import EFFECTS_MIN_VERSION, PIPELINING_MIN_VERSION, Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox
+from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.kept_pops import KEEP, RECOVER, RELEASE, RETURN
+from fastkv._core.redis.requests import decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters
@@ -45,7 +46,7 @@ class PopRecovery:
         self._holder = _holder_of(parameters.node_id, run)
         self._last_ticket = self._now = self._retry_at = self._in_flight = self._searched_term = 0
         self._released: list[int] = []
-        self._returned: list[int] = []
+        self._returned: list[list[bytes]] = []
         self._unsent: deque[list[bytes]] = deque()
         self._missed_since: dict[bytes, int] = {}
         """On the leader, the tick since which each holder has had no recent status."""
@@ -72,7 +73,12 @@ class PopRecovery:
 
     def give_back(self, ticket: int) -> None:
         """Undo a pop, or prevent it if it has not been executed yet."""
-        self._returned.append(ticket)
+        self._returned.append([RETURN, self._holder, _encode(ticket)])
+
+    def undo(self, record: list[bytes]) -> None:
+        """Undo a pop that was not kept. `record` comes from `undo_record`."""
+        self._last_ticket += 1
+        self._returned.append([RETURN, self._holder, _encode(self._last_ticket), encode_list(record)])
 
     def tick(self, now: int) -> None:
         """Send what is due and, on the leader, look for holders that are gone."""
@@ -88,19 +94,34 @@ class PopRecovery:
         released, returned, self._released, self._returned = self._released, self._returned, [], []
         for start in range(0, len(released), TICKETS_PER_RELEASE):
             self._unsent.append([RELEASE, self._holder, *map(_encode, released[start : start + TICKETS_PER_RELEASE])])
-        self._unsent.extend([RETURN, self._holder, _encode(ticket)] for ticket in sorted(returned, reverse=True))
+        self._unsent.extend(sorted(returned, reverse=True))
         if self._now < self._retry_at or self._ingress.ingress.protocol_version < EFFECTS_MIN_VERSION:
             return
         while self._unsent and self._in_flight < MAX_IN_FLIGHT and (batch := self._ingress.open_writes()) is not None:
             command = self._unsent.popleft()
             self._in_flight += 1
-            batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
+            if _has_record(command) and self._ingress.ingress.protocol_version < PIPELINING_MIN_VERSION:
+                db, name, key, *popped = decode_list(command[3])        # an older leader would ignore the record
+                request_id = self._sink.expect(partial(self._pushed, command))
+                batch.add(self._sink, request_id, [[name, key, *reversed(popped)]], db=db[0])
+            else:
+                batch.add(self._sink, self._sink.expect(partial(self._answered, command)), [command])
+
+    def _pushed(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status == Status.OUTCOME_UNKNOWN:
+            payload = b"-" + payload        # an ordinary push must not be repeated
+        self._answered(command, status, flags, revision, b":0" if status == Status.OK else payload)
 
     def _answered(self, command: list[bytes], status: int, flags: int, revision: int, payload: bytes) -> None:
         self._in_flight -= 1
+        if _has_record(command) and status == Status.OK:
+            self.release(int.from_bytes(command[2], "big"))
+        elif _has_record(command) and payload.startswith(b"-"):
+            _log_loss(command, payload[1:].decode().strip())
+            return
         if status == Status.OK and (count := int(payload[1:])):
             self.returned_count += count
-            log.warning("returned %d popped list elements that %s may not have delivered", count, command[1].decode())
+            log.warning("returned %d popped elements that %s may not have delivered", count, command[1].decode())
         elif status != Status.OK:
             self._retry_at = self._now + self._parameters.status_ticks
             if payload.startswith(b"-"):
@@ -109,6 +130,11 @@ class PopRecovery:
             self._recovering.discard(command[1])        # the leader continues while the holder has records
         elif status != Status.OK:
             self._unsent.append(command)
+
+    def stop(self) -> None:
+        """Log the elements of which only this process has a copy."""
+        for command in filter(_has_record, (*self._returned, *self._unsent)):
+            _log_loss(command, "the node is stopping")
 
     def _recover_gone_holders(self) -> None:
         if self._searched_term != self._raft.term:
@@ -124,6 +150,18 @@ class PopRecovery:
             if now - since >= self._parameters.status_expiry_ticks and holder not in self._recovering:
                 self._recovering.add(holder)
                 self._unsent.append([RECOVER, holder])
+
+
+def _has_record(command: list[bytes]) -> bool:
+    return command[0] == RETURN and len(command) > 3
+
+
+def _log_loss(command: list[bytes], reason: str) -> None:
+    db, _, key, *_ = decode_list(command[3])
+    log.error(
+        "elements that were popped from key %r in database %d for a disconnected client may be lost, because pushing "
+        "them back failed: %s", key.decode(errors="backslashreplace"), db[0], reason,
+    )  # fmt: skip
 
 
 def _holder_of(node_id: str, run: str) -> bytes:

@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections import deque
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import LIMITS_MIN_VERSION, Opcode, Status
+from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.log.txn_codec import has_only_keep_alives, may_add_data
+from fastkv._core.log.txn_codec import may_add_data
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.cluster_time import ClusterTime
@@ -29,6 +29,7 @@ from fastkv.node.pending_writes import (
     ResultReceiver,
     WaitingBatch,
 )
+from fastkv.node.sequencer import Sequencer
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import encode_forward
@@ -45,6 +46,7 @@ class WritePath:
         transport: Transport,
         time: ClusterTime,
         guard: AuthGuard,
+        sequencer: Sequencer,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -52,6 +54,8 @@ class WritePath:
         self._transport = transport
         self._time = time
         self._guard = guard
+        self._sequencer = sequencer
+        sequencer.on_release = self._route_waiting
         self._proposals = ProposalQueue()
         self._forwards = ForwardTable(raft.rng.getrandbits(62))
         self._waiting: deque[WaitingBatch] = deque()
@@ -59,8 +63,6 @@ class WritePath:
         self._results = WriteBuffer()
         self.version = 0
         """The cluster's protocol version."""
-        self.held = False
-        """Whether the leader holds writes back, because Redis commands wait for the log to be applied."""
         self.refuses_growth = False
         """Whether the leader refuses the batches that may add data, because a disk is full."""
         self.is_paused = False
@@ -97,7 +99,7 @@ class WritePath:
 
     def submit(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
         """Accept a batch from local clients. It waits until the cluster reaches protocol `version`."""
-        if self._waiting and self._raft.leader and not self.is_behind and not self.held:
+        if self._waiting and self._raft.leader and not self.is_behind and self._sequencer.is_shared:
             self._route_waiting()       # queued batches go first
         arrived = self._new_waiting_batch(batch, waiters, now)
         arrived.version, arrived.stamp = version, self._guard.stamp
@@ -109,30 +111,30 @@ class WritePath:
 
     def _route(self, waiting: WaitingBatch) -> None:
         """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
-        raft, behind = self._raft, self.is_behind
+        raft = self._raft
         is_leader = raft.role == LEADER and not raft.transferee
-        full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
-        early = waiting.version > self.version or (is_leader and self._is_held(waiting.batch))
-        early = early or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
-        early = early or (is_leader and waiting.stamp > 0 and not self._guard.is_settled)
+        can_leave = waiting.version <= self.version and not self.is_behind
+        held_bytes = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes
         if is_leader and self.refuses_growth and may_add_data(waiting.batch):
             self._fail(waiting.batch, waiting.waiters, Status.NO_SPACE)     # accepted before its node knew
-        elif is_leader and not behind and not early and not self._guard.accepts(waiting.stamp):
-            self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
-        elif is_leader and not behind and not early:
-            self._propose(waiting.batch, waiting.waiters, waiting.deadline)
+        elif is_leader and can_leave and self._can_propose(waiting):
+            if self._guard.accepts(waiting.stamp):
+                self._propose(waiting.batch, waiting.waiters, waiting.deadline)
+            else:
+                self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
         elif isinstance(waiting.waiters, RemoteReceiver) and not is_leader:
             self._fail(waiting.batch, waiting.waiters, Status.NOT_LEADER)
-        elif full:
+        elif held_bytes > self._parameters.waiting_limit_bytes:
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
-        elif early or behind or raft.role == LEADER or not raft.leader or not self._forward(raft.leader, waiting):
+        elif not can_leave or raft.role == LEADER or not raft.leader or not self._forward(raft.leader, waiting):
             self._enqueue(waiting)
 
-    def _is_held(self, batch: EntryBatch) -> bool:
-        """Return whether a batch waits for Redis commands. Keep-alives pass a long one, because they change no key."""
-        if self._machine.is_pinned:
-            return self.version < LIMITS_MIN_VERSION or not has_only_keep_alives(batch)
-        return self.held
+    def _can_propose(self, waiting: WaitingBatch) -> bool:
+        if waiting.batch.needs_time and not self._time.can_propose:
+            return False
+        if waiting.stamp and not self._guard.is_settled:
+            return False
+        return self._sequencer.is_shared or self._sequencer.admits(waiting.batch)
 
     def _fail(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, status: int) -> None:
         self.failed += batch.count
@@ -241,12 +243,6 @@ class WritePath:
     def peer_lost(self, node_id: str) -> None:
         """Fail the writes forwarded to a node whose link broke, because its replies may never arrive."""
         self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader == node_id)
-
-    def release(self) -> None:
-        """Propose the writes that were `held`."""
-        if self.held and not self._machine.is_pinned:
-            self.held = False
-            self._route_waiting()
 
     def _route_waiting(self) -> None:
         waiting, self._waiting = self._waiting, deque()

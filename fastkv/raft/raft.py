@@ -180,14 +180,17 @@ class Raft:
         if handler is not None:
             handler(self, message)
 
-    def propose(self, batch: EntryBatch) -> tuple[int, int]:
-        """Append a batch to the leader's log and return (first index, term). Raise ProposalRefused on failure."""
+    def propose(self, batch: EntryBatch, *, may_exceed: bool = False) -> tuple[int, int]:
+        """Append a batch to the leader's log and return (first index, term). Raise ProposalRefused on failure.
+
+        With `may_exceed`, the caller has checked `max_uncommitted_bytes` before it knew the batch's size.
+        """
         state = self.leader_state
         if state is None:
             raise NotLeader(self.leader)
         if state.transfer is not None:
             raise Transferring(state.transfer.to)
-        if not state.uncommitted.can_append(batch.nbytes, self.parameters.max_uncommitted_bytes):
+        if not may_exceed and not state.uncommitted.can_append(batch.nbytes, self.parameters.max_uncommitted_bytes):
             raise Overloaded(f"{state.uncommitted.nbytes} bytes are waiting to be committed")
         return leader.append(self, state, batch), self.term
 

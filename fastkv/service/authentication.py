@@ -27,10 +27,10 @@ from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User
 from fastkv.node import Node
-from fastkv.service import legacy_logins
 from fastkv.service.logins import PREFIX, Logins, digest_of, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
+from fastkv.service.upgrade import legacy_logins
 
 log = logging.getLogger(__name__)
 

@@ -43,6 +43,7 @@ from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.results import Failure
 from fastkv.service.scan_forwarding import ScanForwarder, remaining_scan, split_cursor, tag_cursor
 from fastkv.service.slices import map_in_chunks
+from fastkv.service.upgrade.optimistic_commands import OptimisticCommands
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
@@ -87,7 +88,8 @@ class NodeService:
     ) -> None:
         self.config = config
         self.kv = KeyValueService(self)
-        self.commands = RedisCommands(node, self.kv, config.limits, self._sink_of)
+        self.commands = RedisCommands(node, self._sink_of)
+        node.commands.on_old_cluster = OptimisticCommands(node, self.kv, config.limits.request_timeout_ms / 1000).submit
         self._maintenance = Maintenance(config, node, self.kv, self.commands, defragment)
         self.watches = node.watches
         self._node = node

@@ -16,7 +16,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.redis import commands
-from fastkv._core.redis.command_table import COMMANDS
+from fastkv._core.redis.command_table import COMMANDS, EXEC_METRIC, MULTI_METRIC
 
 REQUEST_BOUNDS_S = BOUNDS_S
 """The upper bounds of the histogram buckets, in seconds."""
@@ -27,6 +27,8 @@ commands.load()
 _OPS: dict[int, str] = {
     **{command.metric: f"redis_{name.decode()}" for name, command in COMMANDS.items()},     # opcodes override some
     **{operation.opcode: operation.name for operation in OPERATIONS},
+    MULTI_METRIC: "redis_multi",
+    EXEC_METRIC: "redis_exec",
     Opcode.HELLO: "hello",
     Opcode.PING: "ping",
     Opcode.GET: "get",

@@ -13,7 +13,7 @@ import pytest
 import redis
 
 import fastkv
-from fastkv.api.redis.scans import cursor_for
+from fastkv._core.redis.scan_cursors import cursor_for
 from fastkv.errors import PermissionDenied
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.cluster import Cluster, Node

@@ -16,9 +16,9 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.watch import REJECTED
 from fastkv.config.settings import AuthSettings
 from fastkv.kv.auth import ADMIN, AuthDocument, User
-from fastkv.service import legacy_logins
 from fastkv.service.authentication import Authenticator, hash_password
 from fastkv.service.logins import Logins
+from fastkv.service.upgrade import legacy_logins
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
 from tests.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes

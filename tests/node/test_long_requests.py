@@ -13,6 +13,7 @@ from fastkv.node import cluster_time
 from fastkv.node.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, BUSY, HEARTBEAT, HEARTBEAT_REPLY
+from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
 from tests.node.conftest import Bench
 
@@ -309,6 +310,7 @@ def test_a_large_batch_is_sent_once_and_waits_for_its_transfer_but_not_for_ever(
     nbytes, answers = LARGE_ENTRY_BYTES, []
     follower = Bench(THREE)
     follower.follow()
+    follower.node.ingress.protocol_version = PROTOCOL_VERSION
     request_id = follower.sink.expect(lambda *answer: answers.append(answer[0]))
     follower.node.commands.ingress.open_writes().add(follower.sink, request_id, [[b"set", b"k", bytes(nbytes)]])
 

@@ -12,6 +12,7 @@ OUTCOME = struct.Struct("<QQIII")
 REPLY = struct.Struct("<IB")
 WRITE, DELETE, EXPIRE = 1, 2, 3
 ENDS_REVISION, HAS_LEASE, IS_PATCH = 1, 2, 4
+AT_LEAST = 1 << 63
 PRIVATE = b"\xff\xff"
 
 
@@ -53,6 +54,10 @@ class EffectsEntry(NamedTuple):
     time_ms: int
     effects: list[Effect]
     outcomes: list[Outcome]
+
+    def follows(self, revision: int) -> bool:
+        """Return whether it can be applied at a revision. With the top bit, its own is only a lower bound."""
+        return self.revision == revision or AT_LEAST <= self.revision <= AT_LEAST + revision
 
 
 def decode_effects(body: bytes) -> EffectsEntry:

@@ -228,7 +228,7 @@ class State:
     # -- effects of Redis commands -------------------------------------------------------------------------------------
 
     def apply_effects(self, entry: EffectsEntry) -> Status:
-        if entry.revision != self.revision:
+        if not entry.follows(self.revision):
             return Status.INVALID_REQUEST
         if entry.time_ms:
             self.set_time(entry.time_ms)
@@ -246,6 +246,8 @@ class State:
                     self.change(Cause.CHANGED, db, key, value, effect.lease, effect.key_type)
                 elif old is not None:
                     self.change(Cause.DELETED if effect.kind == DELETE else Cause.EXPIRED, db, key)
+                elif effect.kind == EXPIRE:     # a time entry in flight has deleted it
+                    continue
             if effect.flags & ENDS_REVISION:
                 self.finish_revision(self.events[before:], True)        # even if it only created and deleted a key
                 before = len(self.events)

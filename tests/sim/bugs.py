@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest import mock
@@ -18,16 +18,19 @@ from fastkv._core.log.command import decode_command, encode_command, encode_sess
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.executor import Job
 from fastkv._core.redis.kept_pops import RECOVER
+from fastkv._core.redis.overlay import Overlay
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.command_leader import CommandLeader, _Origin
-from fastkv.node.command_path import CommandPath, PendingBatch
+from fastkv.node.command_path import CommandPath
 from fastkv.node.peer_clocks import Age, PeerClocks
+from fastkv.node.pending_batch import DONE, PendingBatch
 from fastkv.node.pending_writes import ProposalQueue
 from fastkv.node.pop_recovery import PopRecovery
 from fastkv.node.reads import ReadPath
+from fastkv.node.sequencer import Sequencer
 from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
-from fastkv.raft import Message, NotLeader, Overloaded, Raft, conf_change, election, follower, leader
+from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.leader_state import LeaderState
@@ -348,7 +351,7 @@ def _() -> AbstractContextManager[Any]:
 
     def resend(self: CommandPath, now: int) -> None:
         for pending in self._attempts():
-            if pending.term < self._raft.term:
+            if pending.attempt.term < self._raft.term:
                 self._retry(pending, 0)
         advance(self, now)
 
@@ -377,14 +380,87 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(_Origin, "admit", admit_again)
 
 
-@bug("redis-unapplied-log", "the leader executes commands before it has applied its whole log")
-def _() -> AbstractContextManager[Any]:
-    def run(self: CommandLeader, now: int, has_open_batch: bool) -> None:
-        if self.busy and self._time.can_propose and not self._raft.transferee:
-            with suppress(Overloaded):
-                self._execute(now)
+IN_FLIGHT = {"wire_us": 3 * MS, "think_us": 20 * MS, "redis_clients": 8, "clients": 1, "watchers": 0, "changes": ()}
+SHARING = IN_FLIGHT | {"workers": 3, "shared_share": 1, "watching_share": 0}
 
-    return mock.patch.object(CommandLeader, "run", run)
+
+def _overlooking(kinds: set[Kind]) -> AbstractContextManager[Any]:
+    """Treat the batches in flight that have only these kinds of entries as if they changed nothing."""
+    prepare = Sequencer.prepare
+
+    def overlook(self: Sequencer, overlay: Overlay) -> bool:
+        overlay.applied(self._machine.applied_index)
+        for segment in self._raft.log.slice(overlay.last_index + 1, 1 << 30, 1 << 30):
+            if {entry.kind for entry in segment.batch.entries()} <= kinds:
+                overlay.add_own(segment.last_index)
+            else:
+                overlay.add_other(segment.batch, segment.last_index)
+        return prepare(self, overlay)
+
+    return mock.patch.object(Sequencer, "prepare", overlook)
+
+
+@bug("redis-unapplied-log", "commands do not see the changes of earlier commands that are in flight")
+def _() -> AbstractContextManager[Any]:
+    finish = CommandLeader._finish
+
+    def forget(self: CommandLeader, entry: Any, now: int) -> None:
+        self._executor.overlay.applied(self._machine.applied_index)
+        finish(self, entry, now)
+
+    return mock.patch.object(CommandLeader, "_finish", forget)
+
+
+@bug("redis-overlooks-writes", "commands do not wait for other APIs' writes to their keys", **SHARING)
+def _() -> AbstractContextManager[Any]:
+    return _overlooking({Kind.ENTRY_PUT, Kind.ENTRY_DELETE, Kind.ENTRY_TXN})
+
+
+@bug("redis-overlooks-leases", "commands use a key whose lease an entry in flight ends", **SHARING)
+def _() -> AbstractContextManager[Any]:
+    return _overlooking({Kind.ENTRY_LEASE, Kind.ENTRY_TIME})
+
+
+@bug("redis-overlooks-expiry", "commands use the applied time, and a key that an entry in flight expires", **SHARING)
+def _() -> AbstractContextManager[Any]:
+    execute = CommandLeader._execute
+
+    def at_applied_time(self: CommandLeader, now: int) -> None:
+        if self._sequencer.is_drained or not self._table.leases.time_ms:
+            execute(self, now)
+        else:
+            self._finish(self._executor.run(self._table.leases.time_ms), now)
+
+    return mock.patch.object(CommandLeader, "_execute", at_applied_time)
+
+
+@bug(
+    "redis-overlooks-watched",
+    "EXEC succeeds although an entry in flight changes a key that it watches",
+    **SHARING | {"watching_share": 1},
+)
+def _() -> AbstractContextManager[Any]:
+    return BUGS["redis-unapplied-log"].switch()     # these transactions read nothing else
+
+
+@bug("redis-old-overlay", "a leader keeps the changes that it had in flight in an earlier term", **IN_FLIGHT)
+def _() -> AbstractContextManager[Any]:
+    follow = CommandLeader.follow_raft
+
+    def keep_overlay(self: CommandLeader) -> None:
+        if self._term != (self._raft.term if self._raft.leader_state else 0):
+            with mock.patch("fastkv.node.command_leader.Executor", return_value=self._executor):
+                follow(self)
+
+    return mock.patch.object(CommandLeader, "follow_raft", keep_overlay)
+
+
+@bug("redis-unconfirmed-poll", "a command without effects is answered without a read round", **IN_FLIGHT)
+def _() -> AbstractContextManager[Any]:
+    def release(self: CommandLeader, outcomes: bytes) -> None:
+        self._read_confirmed(self._term, 0, outcomes)
+
+    return mock.patch.object(CommandLeader, "_confirm", release)
 
 
 @bug("redis-reply-before-commit", "the leader sends the replies when it appends their entry")
@@ -395,7 +471,7 @@ def _() -> AbstractContextManager[Any]:
         log = self._raft.log
         first = log.last_index + 1
         execute(self, now)
-        if log.last_index == first:
+        if self._entry_index == first:
             body = bytes(log.slice(first, 1 << 30, 1)[0].batch.entries()[0].body)
             self.applied(body[HEADER.size + HEADER.unpack_from(body)[2] :])
 
@@ -423,7 +499,7 @@ def _() -> AbstractContextManager[Any]:
 
     def send_and_fail(self: CommandPath, pending: PendingBatch, *, is_first: bool = False) -> bool:
         is_sent = send(self, pending, is_first=is_first)
-        if pending.cancelled and pending.batch_id:
+        if pending.is_cancelled and pending.state is not DONE:
             self._fail(pending, Status.TIMEOUT)
         return is_sent
 

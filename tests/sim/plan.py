@@ -148,6 +148,9 @@ class Plan:
     """The share of the Redis clients' requests that may block."""
     pop_recovery: bool = False
     """Whether the Redis clients are those of `kept_pops`."""
+    shared_share: float = 0
+    """The share of Redis requests on the workers' keys."""
+    watching_share: float = 0.3
     command_slice_bytes: int = 4 << 20
     patience: int = 1
     """A factor for the time that a request may take, and that it may wait for a leader."""
@@ -206,6 +209,7 @@ def draw(seed: int) -> Plan:
         plan, clients=rng.choice([5, 20]), workers=plan.workers // 10, watchers=plan.watchers // 5,
         redis_clients=rng.choice([8, 30]), command_slice_bytes=rng.choice([100, 3000, 4 << 20]),
         snapshot_chunk_bytes=20 * plan.snapshot_chunk_bytes, patience=rng.choice([1, 1, 1, 3]),
+        shared_share=rng.choice([0, 0.05, 0.3]),
     )  # fmt: skip
 
 

@@ -4,10 +4,15 @@ The log has the replies, and so orders all executed requests. Each must appear a
 return, with the reply that a model of lists gives. A read must match the model at some moment between its call and its
 return. The history is then linearizable: no acknowledged push is lost, and elements leave a list once and in order. An
 element can thus be missing only if it was popped for a request whose outcome is unknown, or whose node died.
+
+A request that has changed nothing may be answered without an entry, and is then checked as a read. The workers' keys
+come from the reference state before each entry, so the model knows nothing of entries in flight.
 """
 
 from __future__ import annotations
 
+import copy
+import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from typing import TYPE_CHECKING
@@ -21,13 +26,14 @@ from tests.sim.clients import NOT_DONE
 from tests.sim.final_checks import members
 from tests.sim.oracle import Violation
 from tests.sim.redis_clients import PAGED, QUEUES, Command, RedisRequest
+from tests.sim.workers import KEYS
 
 if TYPE_CHECKING:
     from tests.sim.world import World
 
 Attempt = tuple[int, int]
 
-GROWING = (b"RPUSH", b"INCR", b"LMOVE", b"BLMOVE")
+GROWING = (b"SET", b"RPUSH", b"INCR", b"LMOVE", b"BLMOVE")
 """The commands that the leader may refuse on a full disk."""
 
 
@@ -49,6 +55,30 @@ class Lists:
         self.counter = 0
         self.popped: list[bytes] = []
         """The keys from which the last request has taken an element."""
+        self.strings: dict[bytes, bytes] = {}
+        self.changed_at: dict[bytes, float] = {}
+        """The revision of each key's last change; infinite if that is in the current entry."""
+
+    def load(self, state: State, known_events: int) -> None:
+        """Take the workers' keys from the state."""
+        self.strings = {key: record.value for key in KEYS if (record := state.databases[0].get(key))}
+        self.changed_at |= {event.key: event.revision for event in state.events[known_events:] if not event.db}
+
+    def remove(self, key: bytes) -> None:
+        """Delete a key that a command has found expired."""
+        self.lists.pop(key, None)
+        if self.strings.pop(key, None) is not None:
+            self.changed_at[key] = math.inf
+
+    def explains(self, request: RedisRequest) -> bool:
+        """Return whether a request would get its reply now, and change nothing."""
+        trial = copy.copy(self)
+        trial.lists = defaultdict(list, {key: list(each) for key, each in self.lists.items()})
+        trial.strings, trial.changed_at = dict(self.strings), dict(self.changed_at)
+        return trial.reply_to(request) == request.payload and trial._contents() == self._contents()
+
+    def _contents(self) -> tuple[object, ...]:
+        return {key: each for key, each in self.lists.items() if each}, self.counter, self.strings
 
     def reply_to(self, request: RedisRequest, woken_by: bytes | None = None) -> bytes:
         """Execute a request. A BLPOP that has waited pops from the key that woke it."""
@@ -80,6 +110,11 @@ class Lists:
                 return b":%d\r\n" % bool(self.lists.pop(key))
             case b"PEXPIRE":
                 return b":%d\r\n" % bool(elements)
+            case b"SET":
+                self.strings[key], self.changed_at[key] = rest[0], math.inf
+                return b"+OK\r\n"
+            case b"GET" if key in KEYS:
+                return bulk(self.strings.get(key))
             case b"INCR":
                 self.counter += 1
                 return b":%d\r\n" % self.counter
@@ -103,6 +138,14 @@ class Replay:
         self._waiting: dict[Attempt, RedisRequest] = {}
         """The attempts that have blocked, in that order. Some have been refused since, which the log does not show."""
         self._overtaken: dict[Attempt, RedisRequest] = {}
+        self._blocked_at: dict[Attempt, int] = {}
+        self._logged: set[Attempt] = set()
+
+    def note_unlogged(self, index: int) -> None:
+        """Add the attempts that are known to wait after an entry. They have started to wait some time before."""
+        for attempt, time in self._world.batches.blocked.get(index, ()):
+            if (requests := self._world.batches.attempts.get(attempt)) and requests[0] not in self.executed:
+                self._waiting[attempt], self._blocked_at[attempt] = requests[0], time
 
     def apply(self, index: int, outcome: Outcome) -> None:
         """Check one outcome."""
@@ -111,6 +154,8 @@ class Replay:
         if not outcome.replies:
             if requests is not None:        # otherwise it was refused in the iteration that sent it
                 self._waiting[attempt] = requests[0]
+                self._blocked_at[attempt] = self._world.oracle.applied_at[index - 1]
+                self._logged.add(attempt)
                 if any(self.model.lists[key] for key in requests[0].awaited):
                     raise Violation(f"{requests[0]} blocks in entry {index}, although there is an element")
             return
@@ -127,7 +172,13 @@ class Replay:
             return
         if attempt in self._overtaken:
             raise Violation(f"{self._overtaken[attempt]} got an element before {request}, which was waiting for it")
-        has_waited = attempt in self._waiting or attempt in self._overtaken
+        for _, key, revision in request.watches:
+            has_changed = self.model.changed_at.get(key, 0) > revision
+            if reply[0] == Status.PRECONDITION_FAILED and (has_changed or key not in self.model.strings):
+                return      # the history of a missing key may be too short
+            if has_changed:
+                raise Violation(f"entry {index} executes {request}, although it watches {key!r}, which has changed")
+        has_waited = request.may_block      # the log need not show it
         keys = [key for key in request.awaited if reply[1].startswith(b"*2\r\n" + bulk(key))] if has_waited else []
         wanted = self.model.reply_to(request, keys[0] if keys else None)
         if reply != (Status.OK, wanted):
@@ -141,7 +192,8 @@ class Replay:
         for other, waiting in list(self._waiting.items()):
             if other == attempt:
                 break
-            if self.model.popped[0] in waiting.awaited:
+            is_later = not request.may_block or attempt in self._logged or request.called > self._blocked_at[other]
+            if is_later and self.model.popped[0] in waiting.awaited:
                 self._overtaken[other] = request
                 del self._waiting[other]
 
@@ -150,7 +202,8 @@ def check_redis(world: World) -> None:
     """Check every reply that a Redis client has received."""
     requests = [request for client in world.redis_clients for request in client.requests]
     applied_at, replay, state = world.oracle.applied_at, Replay(world), State()
-    reads = [request for request in requests if request.is_read and request.status == Status.OK]
+    logged = _logged_requests(world)
+    reads = [request for request in requests if request not in logged and request.status == Status.OK]
     later, open_reads = sorted(reads, key=lambda read: -read.called), []
     for index, (_, entry) in enumerate(world.oracle.applied, 1):
         known = len(state.events)
@@ -158,27 +211,40 @@ def check_redis(world: World) -> None:
         state.apply_one(entry.kind, bytes(entry.body))
         if entry.kind == Kind.ENTRY_EFFECTS:
             decoded = decode_effects(bytes(entry.body))
-            if decoded.revision != revision:
+            if not decoded.follows(revision):
                 raise Violation(f"entry {index} was computed at revision {decoded.revision}, and applied at {revision}")
             gone, outcomes = [effect.key for effect in decoded.effects if effect.kind == EXPIRE], decoded.outcomes
         else:
             gone, outcomes = [event.key for event in state.events[known:] if not event.db], []
         for key in gone:
-            replay.model.lists.pop(key, None)
+            replay.model.remove(key)
         for outcome in outcomes:
             replay.apply(index, outcome)
+        replay.model.load(state, known)
+        replay.note_unlogged(index)
         while later and bisect_left(applied_at, later[-1].called) <= index:
             open_reads.append(later.pop())
-        open_reads = [read for read in open_reads if replay.model.reply_to(read) != read.payload]
+        open_reads = [read for read in open_reads if not replay.model.explains(read)]
         for read in open_reads:
             if bisect_right(applied_at, read.returned) <= index:
                 raise Violation(f"{read} matches no state between its call and its reply")
     for request in requests:
-        _check_reply(world, request, replay.executed.get(request))
+        if request in logged or request.status != Status.OK:
+            _check_reply(world, request, replay.executed.get(request))
+
+
+def _logged_requests(world: World) -> set[RedisRequest]:
+    entries = [decode_effects(bytes(each.body)) for _, each in world.oracle.applied if each.kind == Kind.ENTRY_EFFECTS]
+    return {
+        request
+        for entry in entries
+        for origin, batch_id, first, replies in entry.outcomes
+        for request in world.batches.attempts.get((origin, batch_id), [])[first : first + len(replies)]
+    }
 
 
 def _check_reply(world: World, request: RedisRequest, executed: tuple[int, bytes] | None) -> None:
-    if request.status in NOT_DONE:
+    if request.status in (*NOT_DONE, Status.PRECONDITION_FAILED):
         if executed is not None:
             raise Violation(f"{request} was reported as not done, and entry {executed[0]} executes it")
         if request.may_block and request.status == Status.TIMEOUT and not request.cancelled:

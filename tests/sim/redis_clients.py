@@ -1,4 +1,4 @@
-"""Simulated Redis clients: producers and consumers of a few queues. `redis_checks` compares their replies with the log.
+"""Simulated Redis clients: they use a few queues, and the workers' keys. `redis_checks` compares replies with the log.
 
 A client submits to `node.commands` as a connection does: one pipeline, transaction or blocking command at a time. It
 has no timeout and never retries, so a node that fails to reply prevents the run from ending.
@@ -7,6 +7,7 @@ has no timeout and never retries, so a node that fails to reply prevents the run
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -14,8 +15,10 @@ from typing import TYPE_CHECKING
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
 from fastkv.node.command_path import BlockingRequest
+from tests.reference.effects import HEADER, decode_effects
 from tests.sim.events import MS
 from tests.sim.oracle import Violation
+from tests.sim.workers import KEYS
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -43,6 +46,7 @@ class RedisRequest:
     status: int | None = None
     payload: bytes = b""
     cancelled: bool = False
+    watches: tuple[tuple[int, bytes, int], ...] = ()
 
     @property
     def may_block(self) -> bool:
@@ -67,11 +71,24 @@ class Batches:
     def __init__(self) -> None:
         self.requests: dict[CommandBatch, list[RedisRequest]] = {}
         self.attempts: dict[tuple[int, int], list[RedisRequest]] = {}
+        self.blocked: dict[int, list[tuple[tuple[int, int], int]]] = {}
+        """By applied index: the batches that were then reported as blocked without an entry, and the time."""
+        self._observed: set[Process] = set()
+
+    def _note_unlogged(self, process: Process, deliver: Callable[[bytes], None], outcomes: bytes) -> None:
+        for outcome in decode_effects(bytes(HEADER.size) + outcomes).outcomes:
+            if not outcome.replies:
+                found = (outcome.origin, outcome.batch_id), process.world.events.now
+                self.blocked.setdefault(process.state.applied_index, []).append(found)
+        deliver(outcomes)
 
     def observe(self, process: Process) -> None:
         """Record the batches that a node has sent in its last iteration."""
         path = process.node.commands
-        for batch_id, pending in path._active.items():
+        if process not in self._observed:
+            self._observed.add(process)
+            path._leader.on_local_outcomes = partial(self._note_unlogged, process, path._leader.on_local_outcomes)
+        for batch_id, pending in (path._active | path._blocked).items():
             self.attempts[path._origin, batch_id] = self.requests.get(pending.batch, [])    # or the node's own
 
 
@@ -135,6 +152,8 @@ class RedisClient:
         machine, what = rng.choice(self._world.endpoints), rng.random()
         if machine.process is None or machine.version < EFFECTS_MIN_VERSION:
             self._pause(self._world.plan.election_us // 4)
+        elif rng.random() < self._world.plan.shared_share:
+            self._use_shared_keys(machine.process)
         elif rng.random() < self._world.plan.blocking_share:
             self.send(machine.process, [self._blocking_pop()])
         elif what < 0.15:
@@ -143,6 +162,17 @@ class RedisClient:
             self.send(machine.process, [self._write() for _ in range(rng.randint(1, 4))], is_transaction=True)
         else:
             self.send(machine.process, [self._write() for _ in range(rng.choice((1, 1, 1, 2, 6)))])
+
+    def _use_shared_keys(self, process: Process) -> None:
+        """Read and write keys that other APIs also write, attach to leases, and let expire."""
+        rng, value = self._rng, self._element()
+        key, other = rng.choices(KEYS[:4], k=2)
+        write = [b"SET", key, value, *rng.choice(([], [b"KEEPTTL"], [b"PX", b"%d" % rng.randint(1, 30)]))]
+        if rng.random() < self._world.plan.watching_share:
+            self.send(process, [write], is_transaction=True)
+            self._open[0].watches = ((0, other, process.state.revision),)
+        else:
+            self.send(process, [[b"GET", other], rng.choice((write, [b"INCR", COUNTER]))], is_transaction=True)
 
     def _blocking_pop(self) -> Command:
         rng = self._rng
@@ -202,7 +232,7 @@ class RedisClient:
                 process.sink, process.sink.expect(partial(self._on_reply, request)),
                 self._commands_for(process, request), client_id=self._number,
                 flags=ClientFlag.MAY_BLOCK if request.may_block else 0,
-                watches=() if request.is_transaction else None,
+                watches=request.watches if request.is_transaction else None,
             )  # fmt: skip
         self._world.batches.requests.setdefault(batch, []).extend(requests)
         if first.may_block:

@@ -15,6 +15,8 @@ pytestmark = pytest.mark.interpreted
 OF_TIME = ("restart-drops-lag", "stale-status-as-current")
 OF_REDIS = (
     "redis-no-gap", "redis-no-resend", "redis-no-recovery", "redis-releases-undelivered", "redis-hasty-recovery",
+    "redis-overlooks-writes", "redis-overlooks-leases", "redis-overlooks-expiry", "redis-overlooks-watched",
+    "redis-old-overlay", "redis-unconfirmed-poll",
 )  # fmt: skip
 RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice", *OF_TIME, *OF_REDIS}
 """They need several things to come together: they are hunted in plans that are made for them."""

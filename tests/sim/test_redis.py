@@ -38,7 +38,8 @@ def errors_of(world: World) -> list[RedisRequest]:
     return [
         request
         for request in requests_of(world)
-        if request.status not in (None, Status.OK) and not (request.may_block and request.status == Status.TIMEOUT)
+        if request.status not in (None, Status.OK, Status.PRECONDITION_FAILED)
+        and not (request.may_block and request.status == Status.TIMEOUT)
     ]
 
 
@@ -93,6 +94,7 @@ def test_neither_native_writes_nor_redis_commands_starve(number: int) -> None:
     )  # fmt: skip
     began = min(request.called for request in requests_of(world))
     writes = [request for request in requests_of(world) if not request.may_block and not request.is_read]
+    writes.remove(world.redis_clients[0].requests[-1])      # the final check, which reads whole lists from disk
     assert errors_of(world) == []
     assert len(writes) > 20
     assert max(request.returned - request.called for request in writes) < 500 * MS
@@ -117,6 +119,8 @@ def test_a_blocking_command_with_an_unknown_outcome_takes_no_later_element(is_lo
 
     for machine in lab.all:
         machine.stall_until = lab.events.now + 7 * lab.plan.election_us
+    lab.put(leader)     # the outcome of the next command waits for this entry
+    lab.pass_time(0.2)
     assert execute("BLPOP jobs 0").status == Status.OUTCOME_UNKNOWN
     lab.wait(lambda: converged(lab), "the disks")
     assert execute("RPUSH jobs first").payload == b":1\r\n"

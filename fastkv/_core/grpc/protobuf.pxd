@@ -4,13 +4,13 @@
 # `*_bytes` functions, then call the matching `write_*` functions, each of which returns the position after its output.
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport UINT32_MAX, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport Cursor, cursor_left, load_u64, read_span
+from fastkv._core.cursor cimport Cursor, cursor_left, read_span
 from fastkv._core.grpc.call cimport Endpoint
-from fastkv._core.record cimport record_type, record_version
+from fastkv._core.record cimport record_create_revision, record_lease, record_mod_revision, record_type, record_version
 
 
 cdef enum:
@@ -203,10 +203,10 @@ cdef inline KeyValue key_value_of_parts(
     const uint8_t* key, Py_ssize_t key_bytes, const uint8_t* header, const uint8_t* value, Py_ssize_t value_bytes,
 ) noexcept nogil:
     """Describe a key for etcd's clients, which see neither a key's own TTL nor a value that is not a string."""
-    cdef uint64_t lease = load_u64(header + 24)
+    cdef uint64_t lease = record_lease(header)
     return KeyValue(
-        key, key_bytes, value, 0 if record_type(header) else value_bytes, load_u64(header + 8), load_u64(header),
-        record_version(header), 0 if lease >> 63 else lease)
+        key, key_bytes, value, 0 if record_type(header) else value_bytes, record_create_revision(header),
+        record_mod_revision(header), record_version(header), 0 if lease >> 63 else lease)
 
 
 cdef inline KeyValue key_value_of(

@@ -1,8 +1,9 @@
 # Parsing of transactions, and validation of commands before they are proposed. See txn_codec.pyx.
 
-from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport uint16_t, uint32_t, uint8_t
 
 from fastkv._core.cursor cimport Cursor
+from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
 
 
@@ -66,6 +67,8 @@ cdef int read_get_step(const Step* step, const uint8_t** key, uint16_t* key_len)
 cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil
 # Parse the command of a valid step, and return its operation. Returns NULL for a GET or a SCAN.
 cdef const Operation* read_command_step(const Step* step, Command* out) noexcept nogil
+# Parse an entry, and return its operation; NULL unless it is a client's command.
+cdef const Operation* read_entry(EntryBatch batch, Py_ssize_t index, Command* command) except? NULL
 
 # Return the protocol version that a command needs, not counting the steps of a transaction.
 cdef uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil

@@ -503,7 +503,6 @@ cdef bint is_keep_alive(const Operation* operation, const Command* command) noex
 
 
 cdef const Operation* read_entry(EntryBatch batch, Py_ssize_t index, Command* command) except? NULL:
-    """Parse an entry, and return its operation; NULL unless it is a client's command."""
     cdef const Operation* operation
     cdef const uint8_t* at
     cdef const uint8_t* body

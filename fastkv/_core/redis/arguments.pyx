@@ -2,31 +2,30 @@
 
 from libc cimport errno
 from libc.math cimport isfinite, isinf, isnan
-from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint64_t
+from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint64_t, uint8_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod, strtold
-from libc.string cimport strlen
+from libc.string cimport memcpy
 
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 
 from fastkv._core.redis.errors import NOT_AN_INTEGER, NOT_A_FLOAT, ReplyError
-
-cdef extern from "<strings.h>" nogil:
-    int strncasecmp(const char* a, const char* b, size_t nbytes)
 
 cdef enum:
     MAX_FLOAT_BYTES = 5 * 1024
 
 
-cdef int64_t to_integer(bytes text, bytes message=None) except? -1:
+cdef int64_t to_integer(Key text, bytes message=None) except? -1:
     cdef int64_t number = 0
-    if not read_strict_decimal(text, len(text), &number):
+    if not read_strict_decimal(text.at, text.nbytes, &number):
         raise ReplyError(message or NOT_AN_INTEGER)
     return number
 
 
-cdef int64_t to_count(bytes text, bytes message=None) except? -1:
+cdef int64_t to_count(Key text, bytes message=None) except? -1:
     message = message or b"ERR value is out of range, must be positive"
     cdef int64_t number = to_integer(text, message)
     if number < 0:
@@ -34,27 +33,34 @@ cdef int64_t to_count(bytes text, bytes message=None) except? -1:
     return number
 
 
-cdef bint is_whole_number(bytes text, const char* end, long double number) noexcept:
-    """Return whether `strtod` or `strtold` has read all of `text`, and its result is in range."""
-    cdef const char* start = text
-    if not text or start[0] in b" \t\n\v\f\r" or end != start + len(text) or isnan(number):
+cdef bint is_whole_number(const char* start, Py_ssize_t nbytes, const char* end, long double number) noexcept:
+    """Return whether `strtod` or `strtold` has read all of a text, and its result is in range."""
+    if not nbytes or start[0] in b" \t\n\v\f\r" or end != start + nbytes or isnan(number):
         return False
     return errno.errno != errno.ERANGE or not (isinf(number) or number == 0)
 
 
-cdef double to_double(bytes text, bytes message=None) except? -1:
+cdef double to_double(Key text, bytes message=None) except? -1:
     cdef char* end = NULL
     cdef double number
     cdef int64_t integer = 0
-    cdef const uint8_t* at = text
+    cdef char[64] buffer
+    cdef char* start = buffer
     cdef Py_ssize_t zeros = 0
-    while at[zeros] == c"0" and c"0" <= at[zeros + 1] <= c"9":
+    cdef bytes copy
+    while zeros + 1 < text.nbytes and text.at[zeros] == c"0" and c"0" <= text.at[zeros + 1] <= c"9":
         zeros += 1
-    if read_strict_decimal(at + zeros, len(text) - zeros, &integer):        # much faster than strtod
+    if read_strict_decimal(text.at + zeros, text.nbytes - zeros, &integer):     # much faster than strtod
         return <double>integer
+    if text.nbytes < <Py_ssize_t>sizeof(buffer):        # strtod needs a terminator
+        memcpy(buffer, text.at, text.nbytes)
+        buffer[text.nbytes] = 0
+    else:
+        copy = key_bytes(text)
+        start = copy
     errno.errno = 0
-    number = strtod(text, &end)
-    if not is_whole_number(text, end, number):
+    number = strtod(start, &end)
+    if not is_whole_number(start, text.nbytes, end, number):
         raise ReplyError(message or NOT_A_FLOAT)
     return number
 
@@ -65,7 +71,7 @@ cdef long double to_long_double(bytes text, bytes message=None) except? -1:
     errno.errno = 0
     if len(text) < MAX_FLOAT_BYTES:
         number = strtold(text, &end)
-    if not is_whole_number(text, end, number):
+    if not is_whole_number(text, len(text), end, number):
         raise ReplyError(message or NOT_A_FLOAT)
     return number
 
@@ -84,10 +90,13 @@ cdef bytes format_integer(int64_t number):
     return (<const char*>text)[:write_decimal(number, text)]
 
 
-cdef int64_t to_timeout_ms(Context c, bytes text, bint in_seconds=True) except -1:
+cdef int64_t to_timeout_ms(Context c, Key text, bint in_seconds) except -1:
     cdef long double timeout_ms
-    if in_seconds:
-        timeout_ms = to_long_double(text, b"ERR timeout is not a float or out of range") * 1000
+    cdef int64_t seconds = 0
+    if in_seconds and read_strict_decimal(text.at, text.nbytes, &seconds):
+        timeout_ms = <long double>seconds * 1000
+    elif in_seconds:
+        timeout_ms = to_long_double(key_bytes(text), b"ERR timeout is not a float or out of range") * 1000
     else:
         timeout_ms = to_integer(text, b"ERR timeout is not an integer or out of range")
     if timeout_ms <= -1:
@@ -97,8 +106,9 @@ cdef int64_t to_timeout_ms(Context c, bytes text, bint in_seconds=True) except -
     return 1 if 0 < timeout_ms < 1 else <int64_t>timeout_ms
 
 
-cdef bint is_option(bytes argument, const char* option) noexcept:
-    return <size_t>len(argument) == strlen(option) and not strncasecmp(argument, option, len(argument))
+cdef int64_t timeout_of(Context c, Arguments arguments) except -2:
+    cdef Py_ssize_t at = c.command.find_timeout(arguments)
+    return to_timeout_ms(c, arguments.at(at), True) if at else NO_WAIT
 
 
 cdef bint clamp_range(int64_t* start, int64_t* stop, int64_t length) noexcept:

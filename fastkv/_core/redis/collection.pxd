@@ -11,6 +11,7 @@
 cimport cython
 from libc.stdint cimport uint8_t, uint64_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport PageStore
@@ -20,14 +21,16 @@ cdef enum:
     MAX_TREES = 4
     HASH_BYTES = 6                  # so that a cursor is exact as a double
     SCORE_BYTES = 8
+    MAX_META_BYTES = 48
 
 
 @cython.final
 cdef class Collection:
-    cdef readonly bytes key
-    cdef readonly uint8_t key_type
-    cdef readonly Tree items        # tree 0
-    cdef readonly bytes meta        # a few bytes of the type's own state, stored in the head; initially empty
+    cdef Key key                    # borrowed from the caller that has opened it
+    cdef uint8_t key_type
+    cdef Tree items                 # tree 0
+    cdef uint8_t[MAX_META_BYTES] meta   # the type's own state, which is stored in the head
+    cdef Py_ssize_t meta_len        # initially 0
     cdef uint64_t lease             # the key's lease field, which `save` keeps
     cdef Context context
     cdef PageStore store
@@ -35,7 +38,7 @@ cdef class Collection:
     cdef Tree third
     cdef Tree fourth
     cdef int tree_count             # the trees up to the highest that was used
-    cdef bytes head                 # as it is stored at the key; None for a new collection
+    cdef bint is_stored             # its key holds it
 
     cdef Tree tree(self, int number)
     # Write the head. A command that has changed the collection must call this, and may not have opened it twice.
@@ -45,23 +48,27 @@ cdef class Collection:
 
 
 # Return the collection at a key, or None. Raises WRONGTYPE if the key holds something else.
-cdef Collection open_collection(Context c, bytes key, uint8_t key_type)
+cdef Collection open_collection(Context c, Key key, uint8_t key_type)
 # Like `open_collection`, but return a new, empty collection instead of None.
-cdef Collection open_or_create(Context c, bytes key, uint8_t key_type)
+cdef Collection open_or_create(Context c, Key key, uint8_t key_type)
 # Return a new, empty collection without an expiry. Saving it replaces whatever the key holds.
-cdef Collection create_collection(Context c, bytes key, uint8_t key_type)
+cdef Collection create_collection(Context c, Key key, uint8_t key_type)
 # Return a copy of a collection, with its own pages and the same expiry, for a key of the selected database.
-cdef Collection copy_collection(Context c, Collection source, bytes key)
+cdef Collection copy_collection(Context c, Collection source, Key key)
 
-# Return the value of a hashed name in a tree of the collection at a key, or None. It is faster than opening the tree.
-cdef bytes read_hashed(Context c, bytes key, uint8_t key_type, uint8_t number, bytes name)
+# Return the value of a hashed name in a tree of the collection at a key. It is valid until the workspace is used again,
+# and has no address if it is missing. This is faster than opening the tree.
+cdef Key read_hashed(Context c, Key key, uint8_t key_type, uint8_t number, Key name) except *
 
 # Write the key of the page with the root of a head's last tree, to prefetch it. Return False if there is none.
 cdef bint root_page_key(const uint8_t* head, Py_ssize_t nbytes, uint8_t* key) noexcept
 # Return a name prefixed with HASH_BYTES of its hash. `key[HASH_BYTES:]` is the name again.
 cpdef bytes hashed(bytes name)
+# The same, as a result of `Context.join`.
+cdef Key with_hash(Context c, Key name) except *
 # Return the flat items of a tree with hashed keys, about `count` from `cursor`, and advance that. It is 0 at both ends.
 cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count)
 # Encode a score in SCORE_BYTES that sort as the numbers do. Negative zero becomes zero.
 cpdef bytes encode_score(double score)
+cdef Key store_score(uint8_t* out, double score) noexcept
 cdef double decode_score(const uint8_t* encoded) noexcept

@@ -1,18 +1,9 @@
 from typing import final
 
-from fastkv._core.redis.tree import Tree
 from fastkv._core.redis.workspace import Pages
 
 @final
-class Collection:
-    @property
-    def key(self) -> bytes: ...
-    @property
-    def key_type(self) -> int: ...
-    @property
-    def items(self) -> Tree: ...
-    @property
-    def meta(self) -> bytes: ...
+class Collection: ...
 
 class MemoryPages(Pages):
     def __init__(self, records: dict[bytes, bytes]) -> None: ...

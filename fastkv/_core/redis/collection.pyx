@@ -7,8 +7,7 @@ A root is empty for an empty tree, a whole node (`tree_node.pyx`) if that is sma
 """
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint16_t, uint64_t
+from libc.stdint cimport uint16_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport KeyType
@@ -17,17 +16,17 @@ from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.events cimport EVENT_DEL
 from fastkv._core.redis.point_read cimport find_in_place
+from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.tree cimport Tree, copy_pages, open_root
 from fastkv._core.redis.tree_node cimport LINK_BYTES, PAGED_ROOT, PageStore, corrupt, load_number, new_store
-from fastkv._core.redis.workspace cimport Pages, Value
+from fastkv._core.redis.workspace cimport Pages, Value, id_of
 from fastkv._core.state.pages cimport (
     HEAD_BYTES, HEAD_FORMAT, collection_id, last_page, load_big_endian, store_big_endian, store_page_key,
 )
 
 cdef enum:
     INLINE_BYTES = 640              # of all the roots in a head, which each command that changes the collection copies
-    MAX_META_BYTES = 1024
-    MAX_HEAD_BYTES = 2048           # these two, the fixed fields, and the links to paged roots
+    MAX_HEAD_BYTES = 1024           # these, the meta, the fixed fields, and the links to paged roots
 
 cdef struct Head:
     Key meta
@@ -52,46 +51,48 @@ cdef class Collection:
         return self.third if number == 2 else self.fourth
 
     cdef int save(self) except -1:
-        cdef bytes head
+        cdef uint8_t[MAX_HEAD_BYTES] buffer
+        cdef Context c = self.context
+        cdef Key head = encode_head(self, buffer)
         if not self.items.count and self.key_type != KeyType.TYPE_STREAM:
-            return delete_emptied(self)
-        head = encode_head(self)
-        if self.store.changed or head != self.head:     # even an equal head gets a new revision, for WATCH
-            self.context.put(self.key, self.key_type, head, self.lease, self.head is not None)
-            self.head, self.store.changed = head, False
+            return delete_emptied(self, head)
+        if not self.is_stored:
+            c.put(self.key, self.key_type, head, self.lease)
+        elif self.store.changed:    # even an equal head gets a new revision, for WATCH
+            c.update(self.key, self.key_type, head, self.lease)
+        self.is_stored, self.store.changed = True, False
         return 0
 
 
-cdef int delete_emptied(Collection collection) except -1:
+cdef int delete_emptied(Collection collection, Key head) except -1:
     cdef Context c = collection.context
-    cdef bytes head = encode_head(collection)
     cdef int number
     for number in range(collection.tree_count):     # usually all are empty, and have freed their pages
         if collection.tree(number).count and collection.store.collection:
             c.workspace.drop_pages(head)
             break
-    if collection.head is not None:
+    if collection.is_stored:
         c.detach(collection.key)
         c.notify(collection.key, EVENT_DEL)
     elif c.delete(collection.key):
         c.notify(collection.key, EVENT_DEL)
-    return load(collection, None)
+    return load(collection, nothing())
 
 
 # -- heads -------------------------------------------------------------------------------------------------------------
 
-cdef int split_head(bytes head, Head* parts) except -1:
+cdef int split_head(Key head, Head* parts) except -1:
     """Find the meta and the roots in a head."""
-    cdef const uint8_t* data = head
+    cdef const uint8_t* data = head.at
     cdef Py_ssize_t at = HEAD_BYTES
     cdef Key* part = &parts.meta
     parts.tree_count = -1
-    while at + 2 <= len(head) and parts.tree_count < MAX_TREES:
+    while at + 2 <= head.nbytes and parts.tree_count < MAX_TREES:
         part[0] = Key(data + at + 2, load_u16(data + at))
         at += 2 + part.nbytes
         parts.tree_count += 1
         part = &parts.roots[0] + parts.tree_count
-    if at != len(head) or parts.tree_count < 1 or data[0] != HEAD_FORMAT:
+    if at != head.nbytes or parts.tree_count < 1 or data[0] != HEAD_FORMAT or parts.meta.nbytes > MAX_META_BYTES:
         raise corrupt(0)
     return 0
 
@@ -109,9 +110,9 @@ cdef bint root_page_key(const uint8_t* head, Py_ssize_t nbytes, uint8_t* key) no
     return True
 
 
-cdef inline PageStore store_of(bytes head, Pages pages):
+cdef inline PageStore store_of(Key head, Pages pages):
     """Return the pages of a head that `split_head` has accepted."""
-    return new_store(pages, collection_id(head, len(head)), last_page(head))
+    return new_store(pages, collection_id(head.at, head.nbytes), last_page(head.at))
 
 
 cdef int add_tree(Collection collection, Key root) except -1:
@@ -129,76 +130,70 @@ cdef int add_tree(Collection collection, Key root) except -1:
     return 0
 
 
-cdef int load(Collection collection, bytes head) except -1:
-    """Set the contents of a collection from a head, or empty it for None."""
+cdef int load(Collection collection, Key head) except -1:
+    """Set the contents of a collection from a head, or empty it if that has no address."""
     cdef Pages pages = collection.context.workspace
     cdef Head parts
     cdef int number
-    collection.head, collection.tree_count = head, 0
-    if head is None:
-        collection.store, collection.meta = new_store(pages, 0, 0), b""
+    collection.is_stored, collection.tree_count = head.at != NULL, 0
+    if head.at == NULL:
+        collection.store, collection.meta_len = new_store(pages, 0, 0), 0
         return add_tree(collection, Key(NULL, 0))
     split_head(head, &parts)
-    collection.store, collection.meta = store_of(head, pages), key_bytes(parts.meta)
+    collection.store, collection.meta_len = store_of(head, pages), parts.meta.nbytes
+    memcpy(collection.meta, parts.meta.at, parts.meta.nbytes)
     for number in range(parts.tree_count):
         add_tree(collection, parts.roots[number])
     return 0
 
 
-cdef inline void append_part(uint8_t* head, Py_ssize_t* nbytes, bytes part) noexcept:
-    store_u16(head + nbytes[0], <uint16_t>len(part))
-    memcpy(head + nbytes[0] + 2, <const char*>part, len(part))
-    nbytes[0] += 2 + len(part)
-
-
-cdef bytes encode_head(Collection collection):
-    """Flush the trees, and return the head."""
-    cdef uint8_t[MAX_HEAD_BYTES] head
-    cdef Py_ssize_t room = INLINE_BYTES, nbytes = HEAD_BYTES, end = 0
-    cdef bytes root
+cdef Key encode_head(Collection collection, uint8_t* head) except *:
+    """Store the roots of the trees, and encode the head in a buffer of MAX_HEAD_BYTES."""
+    cdef Py_ssize_t root_len, room = INLINE_BYTES, nbytes = HEAD_BYTES + 2 + collection.meta_len, end = 0
     cdef int number
-    if len(collection.meta) > MAX_META_BYTES:
-        raise ValueError(f"a collection's meta is limited to {MAX_META_BYTES} bytes, got {len(collection.meta)}")
-    append_part(head, &nbytes, collection.meta)
+    store_u16(head + HEAD_BYTES, <uint16_t>collection.meta_len)
+    memcpy(head + HEAD_BYTES + 2, collection.meta, collection.meta_len)
     for number in range(collection.tree_count):
-        root = collection.tree(number).flush(room)
-        room -= len(root)
-        append_part(head, &nbytes, root)
-        if len(root) or not number:
+        root_len = collection.tree(number).write_root(head + nbytes + 2, room)
+        store_u16(head + nbytes, <uint16_t>root_len)
+        room -= root_len
+        nbytes += 2 + root_len
+        if root_len or not number:
             end = nbytes
     head[0] = HEAD_FORMAT
     store_u64(head + 1, collection.store.collection)
     store_u64(head + 9, collection.store.last_page)
-    return (<const char*>head)[:end]
+    return Key(head, end)
 
 
 # -- opening -----------------------------------------------------------------------------------------------------------
 
-cdef Collection new_collection(Context c, bytes key, uint8_t key_type, bytes head, uint64_t lease):
+cdef Collection new_collection(Context c, Key key, uint8_t key_type, Key head, uint64_t lease):
     cdef Collection collection = Collection.__new__(Collection)
     collection.context, collection.key, collection.key_type, collection.lease = c, key, key_type, lease
     load(collection, head)
     return collection
 
 
-cdef Collection open_collection(Context c, bytes key, uint8_t key_type):
-    cdef Value value = c.get_typed(key, key_type)
-    return None if value is None else new_collection(c, key, key_type, value.data, value.lease)
+cdef Collection open_collection(Context c, Key key, uint8_t key_type):
+    cdef Value value = c.inspect_typed(key, key_type)
+    return None if value is None else new_collection(c, key, key_type, value.stored, value.lease)
 
 
-cdef Collection open_or_create(Context c, bytes key, uint8_t key_type):
+cdef Collection open_or_create(Context c, Key key, uint8_t key_type):
     cdef Collection collection = open_collection(c, key, key_type)
     return create_collection(c, key, key_type) if collection is None else collection
 
 
-cdef Collection create_collection(Context c, bytes key, uint8_t key_type):
-    return new_collection(c, key, key_type, None, 0)
+cdef Collection create_collection(Context c, Key key, uint8_t key_type):
+    return new_collection(c, key, key_type, nothing(), 0)
 
 
-cdef Collection copy_collection(Context c, Collection source, bytes key):
-    cdef Collection copy = new_collection(c, key, source.key_type, encode_head(source), source.lease)
+cdef Collection copy_collection(Context c, Collection source, Key key):
+    cdef uint8_t[MAX_HEAD_BYTES] buffer
+    cdef Collection copy = new_collection(c, key, source.key_type, encode_head(source, buffer), source.lease)
     cdef int number
-    copy.head = None
+    copy.is_stored = False
     if source.store.collection:
         copy.store.collection = c.workspace.new_collection_id()
         for number in range(source.tree_count):
@@ -206,17 +201,18 @@ cdef Collection copy_collection(Context c, Collection source, bytes key):
     return copy
 
 
-cdef bytes read_hashed(Context c, bytes key, uint8_t key_type, uint8_t number, bytes name):
-    cdef Value value = c.get_typed(key, key_type)
+cdef Key read_hashed(Context c, Key key, uint8_t key_type, uint8_t number, Key name) except *:
+    cdef Value value = c.inspect_typed(key, key_type)
     cdef Head parts
     cdef Key found
     if value is None:
-        return None
-    name = hashed(name)
-    split_head(value.data, &parts)
-    if find_in_place(c.workspace, collection_id(value.data, len(value.data)), root_of(&parts, number), name, &found):
-        return None if found.at == NULL else key_bytes(found)
-    return tree_in(value.data, c.workspace, number).get(name)
+        return nothing()
+    name = with_hash(c, name)
+    split_head(value.stored, &parts)
+    if find_in_place(c.workspace, id_of(key_type, value.stored), root_of(&parts, number), name, &found):
+        return found
+    c.workspace.borrowed = open_collection(c, key, key_type).tree(number).get(key_bytes(name))
+    return nothing() if c.workspace.borrowed is None else borrow(c.workspace.borrowed)
 
 
 # -- keys of items -----------------------------------------------------------------------------------------------------
@@ -226,20 +222,26 @@ cdef inline uint64_t mix(uint64_t state) noexcept:
     return state ^ state >> 32
 
 
-cpdef bytes hashed(bytes name):
-    """Return a name prefixed with its hash. The hash is stored, so it must never change. Collisions are harmless."""
-    cdef const uint8_t* data = name
-    cdef Py_ssize_t at = 0, length = len(name)
-    cdef uint64_t state = mix(length + 1), rest = 0
-    cdef bytes key = PyBytes_FromStringAndSize(NULL, HASH_BYTES + length)
-    while at + 8 <= length:
-        state = mix(state ^ load_u64(data + at))
+cdef uint64_t hash_name(Key name) noexcept:
+    """Hash a field or a member. The hash is stored, so it must never change. Collisions are harmless."""
+    cdef uint64_t state = mix(name.nbytes + 1), rest = 0
+    cdef Py_ssize_t at = 0
+    while at + 8 <= name.nbytes:
+        state = mix(state ^ load_u64(name.at + at))
         at += 8
-    memcpy(&rest, data + at, length - at)
-    state = mix(mix(state ^ rest))
-    memcpy(PyBytes_AS_STRING(key), &state, HASH_BYTES)
-    memcpy(PyBytes_AS_STRING(key) + HASH_BYTES, data, length)
-    return key
+    memcpy(&rest, name.at + at, name.nbytes - at)
+    return mix(mix(state ^ rest))
+
+
+cpdef bytes hashed(bytes name):
+    """Return a name prefixed with its hash."""
+    cdef uint64_t prefix = hash_name(borrow(name))
+    return (<const char*>&prefix)[:HASH_BYTES] + name
+
+
+cdef Key with_hash(Context c, Key name) except *:
+    cdef uint64_t prefix = hash_name(name)
+    return c.join(Key(<const uint8_t*>&prefix, HASH_BYTES), name)
 
 
 cdef Py_ssize_t cursor_position(Tree tree, uint64_t cursor) except -1:
@@ -268,11 +270,15 @@ cdef list scan_hashed(Tree tree, uint64_t* cursor, Py_ssize_t count):
 cpdef bytes encode_score(double score):
     """Encode a score so that the bytes sort as the numbers do."""
     cdef uint8_t[SCORE_BYTES] encoded
+    return key_bytes(store_score(encoded, score))
+
+
+cdef Key store_score(uint8_t* out, double score) noexcept:
     cdef uint64_t bits = 0
     if score != 0:
         memcpy(&bits, &score, SCORE_BYTES)
-    store_big_endian(encoded, ~bits if bits & SIGN_BIT else bits | SIGN_BIT)
-    return (<const char*>encoded)[:SCORE_BYTES]
+    store_big_endian(out, ~bits if bits & SIGN_BIT else bits | SIGN_BIT)
+    return Key(out, SCORE_BYTES)
 
 
 cdef double decode_score(const uint8_t* encoded) noexcept:
@@ -298,11 +304,11 @@ cdef class MemoryPages(Pages):
         """Return the value of a private record, or None."""
         return self.records.get(key)
 
-    cdef int write(self, bytes key, bytes data) except -1:
-        if data is None:
-            del self.records[key]
+    cdef int store(self, Key key, Key head, Key tail) except -1:
+        if head.at == NULL:
+            del self.records[key_bytes(key)]
         else:
-            self.records[key] = data
+            self.records[key_bytes(key)] = key_bytes(head) + key_bytes(tail)
         return 0
 
     cdef uint64_t new_collection_id(self) except 0:
@@ -312,8 +318,8 @@ cdef class MemoryPages(Pages):
 
 cdef Tree tree_in(bytes head, Pages pages, uint8_t number):
     cdef Head parts
-    split_head(head, &parts)
-    return open_root(store_of(head, pages), number, root_of(&parts, number))
+    split_head(borrow(head), &parts)
+    return open_root(store_of(borrow(head), pages), number, root_of(&parts, number))
 
 
 def read_tree(bytes head not None, Pages pages not None, uint8_t number=0, Py_ssize_t start=0, stop=None):
@@ -334,7 +340,7 @@ def tree_count(bytes head not None, uint8_t number=0):
 def head_meta(bytes head not None):
     """Return the state that a collection's type keeps in the head."""
     cdef Head parts
-    split_head(head, &parts)
+    split_head(borrow(head), &parts)
     return key_bytes(parts.meta)
 
 

@@ -5,7 +5,19 @@ from libc.stdint cimport uint8_t
 from fastkv._core.redis.context cimport Command, Handler
 
 
-# Add a command. Its name is the first word of `usage`. `key_spec` is (first key, last key, step).
-cdef int register(Handler handler, int arity, int traits, tuple key_spec, str usage) except -1
+# Rows of `RequestStats`. The lower ones belong to opcodes.
+cpdef enum:
+    MULTI_METRIC = 64
+    EXEC_METRIC = 65
+    FIRST_METRIC = 66
+
+
+cdef class CommandGroup:
+    cdef str name
+
+    # Declare a command. Its name is the first word of `usage`. `Command` describes the rest.
+    cdef int add(self, Handler handler, int arity, int traits, keys, str usage, int timeout_at=*) except -1
+
+
 # Return the command with this name, in any case, or None.
 cdef Command find_command(const uint8_t* name, Py_ssize_t nbytes)

@@ -1,7 +1,9 @@
 from fastkv._core.redis.context import Command
 
+MULTI_METRIC: int
+EXEC_METRIC: int
+FIRST_METRIC: int
 COMMANDS: dict[bytes, Command]
-NO_KEYS: tuple[int, int, int]
-ONE_KEY: tuple[int, int, int]
-TWO_KEYS: tuple[int, int, int]
-ALL_KEYS: tuple[int, int, int]
+
+class CommandGroup:
+    def __init__(self, name: str) -> None: ...

@@ -1,7 +1,7 @@
-"""The engine's commands by name. Each module in `commands/` registers its own when it is imported."""
+"""The engine's commands by name. Each module in `commands/` declares its own when it is imported."""
 
 from cpython.object cimport PyObject
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint32_t, uint8_t
 
 from fastkv._core.codes cimport Opcode
 from fastkv._core.redis.context cimport Command, Handler
@@ -9,16 +9,15 @@ from fastkv._core.redis.context cimport Command, Handler
 cdef enum:
     SLOTS = 1024                    # of the hash table; a power of two
     MAX_NAME_BYTES = 32
-    FIRST_METRIC = 64               # the lower rows of `RequestStats` belong to opcodes
 
 COMMANDS = {}
 """Every `Command` by name."""
-NO_KEYS, ONE_KEY, TWO_KEYS, ALL_KEYS = (0, 0, 0), (1, 1, 1), (1, 2, 1), (1, -1, 1)
 
 # These commands are counted with the equivalent requests of the binary protocol.
 cdef dict OPCODES = {
     b"get": Opcode.GET, b"set": Opcode.PUT, b"setex": Opcode.PUT, b"psetex": Opcode.PUT, b"del": Opcode.DELETE,
     b"incr": Opcode.INCR, b"decr": Opcode.INCR, b"incrby": Opcode.INCR, b"decrby": Opcode.INCR, b"mset": Opcode.TXN,
+    b"ping": Opcode.PING,
 }
 cdef PyObject* slots[SLOTS]         # borrowed from COMMANDS
 
@@ -50,14 +49,20 @@ cdef Command find_command(const uint8_t* name, Py_ssize_t nbytes):
     return None if found == NULL else <Command>found
 
 
-cdef int register(Handler handler, int arity, int traits, tuple key_spec, str usage) except -1:
-    cdef Command command = Command.__new__(Command)
-    command.name = usage.split()[0].rstrip(".:").lower().encode()
-    if command.name in COMMANDS:
-        raise AssertionError(f"the command {command.name!r} is registered twice")
-    command.handler, command.arity, command.traits = handler, arity, traits
-    command.key_spec, command.usage = key_spec, usage
-    command.metric = OPCODES.get(command.name, FIRST_METRIC + len(COMMANDS.keys() - OPCODES.keys()))
-    COMMANDS[command.name] = command
-    slots[slot_of(command.name, len(command.name))] = <PyObject*>command
-    return 0
+cdef class CommandGroup:
+    """The commands of one of Redis' groups, such as `hash`."""
+
+    def __init__(self, str name not None):
+        self.name = name
+
+    cdef int add(self, Handler handler, int arity, int traits, keys, str usage, int timeout_at=0) except -1:
+        cdef Command command = Command.__new__(Command)
+        command.name = usage.split()[0].rstrip(".:").lower().encode()
+        if command.name in COMMANDS:
+            raise AssertionError(f"the command {command.name!r} is declared twice")
+        command.handler, command.arity, command.traits, command.keys = handler, arity, traits, keys
+        command.timeout_at, command.group, command.usage = timeout_at, self.name, usage
+        command.metric = OPCODES.get(command.name, FIRST_METRIC + len(COMMANDS.keys() - OPCODES.keys()))
+        COMMANDS[command.name] = command
+        slots[slot_of(command.name, len(command.name))] = <PyObject*>command
+        return 0

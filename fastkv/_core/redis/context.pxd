@@ -1,9 +1,12 @@
 # What a command's handler works with, and the descriptor of a command. See context.pyx.
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.acl cimport Grants
+from fastkv._core.internal_key cimport Key, KeyBuffer
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.workspace cimport Value, Workspace
 
@@ -11,15 +14,28 @@ from fastkv._core.redis.workspace cimport Value, Workspace
 cpdef enum CommandTrait:
     WRITES = 0x01                   # it may change keys, so the leader executes it
     WRITE_ONLY = 0x02               # its reply reveals no value, so it needs only write permission
-    BLOCKS = 0x04                   # it may call `Context.block`
-    NESTED = 0x08                   # only for transactions and scripts; `api/redis` has the direct command
-    NO_SCRIPT = 0x10                # a script may not call it
+    NESTED = 0x04                   # only for transactions and scripts; `api/redis` has the direct command
+    NO_SCRIPT = 0x08                # a script may not call it
+    RUNS_SCRIPT = 0x10
     NAMES_SCRIPT = 0x20             # its first argument is the SHA-1 of a script
+    LOCAL = 0x40                    # it uses no key, so the client's node executes it immediately
+    SCANS = 0x80                    # it reads a whole database: never stale, and not as part of a pipeline's writes
+    # Its reply is the only copy of what it removes. With both sides, the argument after the keys decides.
+    POPS_LEFT = 0x100
+    POPS_RIGHT = 0x200
+    POPS_MEMBERS = 0x400
+    POPS_ELEMENTS = 0x300
 
 
-# `arguments` are bytes and start with the command's name. Their number has been checked. The handler writes one reply
-# or raises ReplyError; it need not undo anything, and must not modify the list.
-ctypedef int (*Handler)(Context c, list arguments) except -1
+# Besides a position, where the timeout of a command that may block can be.
+cdef enum:
+    LAST = -1
+    AFTER_BLOCK = -2                # after that option, without which the command does not block
+
+
+# The number of `arguments` has been checked. The handler writes one reply or raises ReplyError; it need not undo
+# anything.
+ctypedef int (*Handler)(Context c, Arguments arguments) except -1
 
 
 @cython.final
@@ -28,9 +44,14 @@ cdef class Command:
     cdef Handler handler
     cdef readonly int arity         # including the name; if negative, the minimum
     cdef readonly int traits
-    cdef readonly tuple key_spec    # (first, last, step), as COMMAND reports it
+    cdef readonly object keys       # see `key_specs.py`
+    cdef readonly int timeout_at    # 0 if it never blocks
+    cdef readonly str group
     cdef readonly str usage         # `USAGE: summary.` or `USAGE.`, for COMMAND DOCS
     cdef readonly uint8_t metric    # its row in `RequestStats`
+
+    # Return the position of the timeout among the arguments, or 0 if the command cannot block with them.
+    cpdef Py_ssize_t find_timeout(self, Arguments arguments) noexcept
 
     cdef inline bint accepts(self, Py_ssize_t count) noexcept:
         return count == self.arity if self.arity >= 0 else count >= -self.arity
@@ -41,11 +62,13 @@ cdef class Command:
 cdef class Shared:
     cdef object scripts             # the script cache
     cdef object count_subscribers   # returns how many subscribers a channel has on this node
+    cdef object cursors             # the `ScanCursors`
     cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
 
 
 @cython.final
 cdef class Context:
+    cdef Command command            # the one that is running
     cdef Workspace workspace
     cdef Reply reply
     cdef Grants grants              # None if the user is unrestricted
@@ -60,34 +83,42 @@ cdef class Context:
     cdef bint in_script             # the current command comes from a script
     cdef uint64_t random_state
     cdef tuple blocked              # set by `block`: (internal keys, KeyType, timeout in ms, arguments)
+    cdef KeyBuffer key_buffer
+    cdef WriteBuffer scratch
 
-    # Return the internal key for a key of database `db`. Raises Abort if it is too long, or `access` is not granted.
-    cdef bytes authorize(self, bytes key, int access)
+    # Return the internal key for a key of database `db`, until the next call of any method. Raises Abort if it is too
+    # long, or `access` is not granted.
+    cdef Key authorize(self, Key key, int access) except *
     # Raise Abort unless `access` is granted for all keys in [start, end) of a database. An empty `end` is unbounded.
     cdef int authorize_range(self, uint8_t db, bytes start, bytes end, int access) except -1
 
-    # Return what a key holds, or None. With `inspect`, the `data` of a string may be None, which saves a copy.
-    cdef Value get(self, bytes key)
-    cdef Value inspect(self, bytes key)
-    # Like `get`, but raise WRONGTYPE unless the key is missing or has this KeyType.
-    cdef Value get_typed(self, bytes key, uint8_t key_type)
-    # Replace whatever a key holds. `edited` means that `data` resembles the previous value.
-    cdef int put(self, bytes key, uint8_t key_type, bytes data, uint64_t lease, bint edited=*) except -1
+    # Return what a key holds, or None. `inspect` leaves `data` None, which saves a copy.
+    cdef Value get(self, Key key)
+    cdef Value inspect(self, Key key)
+    # The same, but raise WRONGTYPE unless the key is missing or has this KeyType.
+    cdef Value get_typed(self, Key key, uint8_t key_type)
+    cdef Value inspect_typed(self, Key key, uint8_t key_type)
+    # Replace whatever a key holds. `data` must not be borrowed from the workspace.
+    cdef int put(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1
+    # Store the successor of the value that the command has read. It resembles that value, and keeps its pages.
+    cdef int update(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1
     # Delete a key, and return whether it existed. `detach` keeps its pages, for a caller that gives it another name.
-    cdef bint delete(self, bytes key) except -1
-    cdef int detach(self, bytes key) except -1
-    cdef bytes writable(self, bytes key)
+    cdef bint delete(self, Key key) except -1
+    cdef int detach(self, Key key) except -1
+    cdef Key writable(self, Key key) except *
     # Record a KeyEvent for a key. A handler does so for each change, as Redis does.
-    cdef int notify(self, bytes key, int event) except -1
+    cdef int notify(self, Key key, int event) except -1
     # Raise Abort if a string or an element of this length cannot be stored. Call it before building the value.
     cdef int check_length(self, Py_ssize_t nbytes) except -1
 
     # Instead of replying, wait until one of `keys` is changed and then has `key_type`; 0 means any change. The command
     # `arguments` is then executed, and may block again. A timeout of 0 is infinite; its reply is the null array.
     cdef int block(self, list keys, uint8_t key_type, int64_t timeout_ms, list arguments) except -1
+    # Concatenate two slices in `scratch`. The result is valid until the next call.
+    cdef Key join(self, Key head, Key tail) except *
     cdef uint64_t random(self) noexcept
 
     # Execute a command. On ReplyError, roll it back, write the error as its reply and return False.
-    cdef bint run(self, Command command, list arguments) except -1
+    cdef bint run(self, Command command, Arguments arguments) except -1
     # The same within a transaction or script.
-    cdef bint run_nested(self, Command command, list arguments) except -1
+    cdef bint run_nested(self, Command command, Arguments arguments) except -1

@@ -2,24 +2,36 @@ from enum import IntEnum
 from struct import Struct
 from typing import final
 
+from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.key_specs import KeyRange
+
 DENIAL: Struct
 
 class CommandTrait(IntEnum):
     WRITES = 0x01
     WRITE_ONLY = 0x02
-    BLOCKS = 0x04
-    NESTED = 0x08
-    NO_SCRIPT = 0x10
+    NESTED = 0x04
+    NO_SCRIPT = 0x08
+    RUNS_SCRIPT = 0x10
     NAMES_SCRIPT = 0x20
+    LOCAL = 0x40
+    SCANS = 0x80
+    POPS_LEFT = 0x100
+    POPS_RIGHT = 0x200
+    POPS_MEMBERS = 0x400
+    POPS_ELEMENTS = 0x300
 
 @final
 class Command:
     name: bytes
     arity: int
     traits: int
-    key_spec: tuple[int, int, int]
+    keys: KeyRange
+    timeout_at: int
+    group: str
     usage: str
     metric: int
+    def find_timeout(self, arguments: Arguments) -> int: ...
 
 @final
 class Context: ...

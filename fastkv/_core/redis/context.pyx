@@ -1,14 +1,17 @@
 """A handler's access to keys, which checks the database, permissions and limits, so that no handler has to."""
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport MAX_KEY_BYTES, OLD_VALUE_BYTES, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
-from fastkv._core.internal_key cimport ESCAPE, KeyBuffer, key_bytes, to_internal
+from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.workspace cimport Value, new_value
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.workspace cimport Value, id_of
 
 import struct
 
@@ -26,7 +29,17 @@ end follow. The client's node turns it into a message, because only that node kn
 
 @cython.final
 cdef class Command:
-    """A command's descriptor. See `command_table.register`."""
+    """A command's descriptor. See `command_table.CommandGroup`."""
+
+    cpdef Py_ssize_t find_timeout(self, Arguments arguments) noexcept:
+        cdef Py_ssize_t at = 1, found = 0
+        if self.timeout_at != AFTER_BLOCK:
+            return arguments.count - 1 if self.timeout_at == LAST else self.timeout_at
+        while at + 1 < arguments.count and not is_option(arguments.at(at), "streams"):
+            if is_option(arguments.at(at), "block"):
+                found = at + 1
+            at += 3 if is_option(arguments.at(at), "group") else 1 if is_option(arguments.at(at), "noack") else 2
+        return found
 
 
 @cython.final
@@ -34,10 +47,14 @@ cdef class Shared:
     """What the engines of one node have in common."""
 
 
-cdef inline bytes internal(uint8_t db, bytes key):
-    cdef KeyBuffer buffer
-    cdef const uint8_t* at = key
-    return key if not db and at[0] != ESCAPE else key_bytes(to_internal(db, at, len(key), &buffer))
+cdef inline Key internal(Context c, Key key) noexcept:
+    return to_internal(c.db, key.at, key.nbytes, &c.key_buffer)
+
+
+cdef inline Value with_data(Value value):
+    if value is not None:
+        value.data = key_bytes(value.stored)
+    return value
 
 
 cdef object denied(const Denial* denial, bytes start, bytes end):
@@ -46,22 +63,31 @@ cdef object denied(const Denial* denial, bytes start, bytes end):
         DENIAL.pack(denial.missing, denial.db, denial.is_range, len(start)) + start + end, Status.PERMISSION_DENIED)
 
 
-cdef object invalid_key(bytes key):
+cdef object invalid_key(Py_ssize_t nbytes):
     return Abort(
-        b"ERR key length must be 1 to %d bytes, got %d" % (MAX_KEY_BYTES, len(key)),
-        Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
+        b"ERR key length must be 1 to %d bytes, got %d" % (MAX_KEY_BYTES, nbytes),
+        Status.KEY_TOO_LARGE if nbytes else Status.INVALID_KEY)
 
 
-cdef int queue_cold_keys(Context c, Command command, list arguments) except -1:
+cdef int queue_cold_keys(Context c, Command command, Arguments arguments) except -1:
     """Queue all keys of a command such as MGET that are only on disk, so that one wait fetches them together."""
-    cdef bytes key
-    first, last, step = command.key_spec
-    if last >= 0:
+    cdef Key key
+    if command.keys.last >= 0:
         return 0
-    for key in arguments[first:len(arguments) + last + 1:step][:MAX_QUEUED_KEYS]:
-        if 0 < len(key) <= MAX_KEY_BYTES:
-            key = internal(c.db, key)
-            c.workspace.table.queue_if_cold(key, len(key))
+    for i in command.keys.find(range(arguments.count))[:MAX_QUEUED_KEYS]:
+        if 0 < arguments.at(i).nbytes <= MAX_KEY_BYTES:
+            key = internal(c, arguments.at(i))
+            c.workspace.table.queue_if_cold(key.at, key.nbytes)
+    return 0
+
+
+cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:
+    if not key_type:
+        return c.check_length(data.nbytes)
+    if not c.has_collections:
+        raise Abort(
+            b"ERR collections are not supported until all nodes of the cluster are upgraded; nothing was changed",
+            Status.UNSUPPORTED)
     return 0
 
 
@@ -69,13 +95,16 @@ cdef int queue_cold_keys(Context c, Command command, list arguments) except -1:
 cdef class Context:
     """The state of the request that is being executed."""
 
-    cdef bytes authorize(self, bytes key, int access):
+    def __cinit__(self):
+        self.scratch = WriteBuffer()
+
+    cdef Key authorize(self, Key key, int access) except *:
         cdef Denial denial
-        if len(key) > MAX_KEY_BYTES:
-            raise invalid_key(key)
-        if self.grants is not None and not self.grants.allow_key(access, self.db, key, len(key), &denial):
-            raise denied(&denial, key, b"")
-        return internal(self.db, key)
+        if key.nbytes > MAX_KEY_BYTES:
+            raise invalid_key(key.nbytes)
+        if self.grants is not None and not self.grants.allow_key(access, self.db, key.at, key.nbytes, &denial):
+            raise denied(&denial, key_bytes(key), b"")
+        return internal(self, key)
 
     cdef int authorize_range(self, uint8_t db, bytes start, bytes end, int access) except -1:
         cdef Denial denial
@@ -86,46 +115,53 @@ cdef class Context:
 
     # -- keys ----------------------------------------------------------------------------------------------------------
 
-    cdef Value get(self, bytes key):
-        return self.workspace.find(self.authorize(key, self.access), True) if key else None
+    cdef Value inspect(self, Key key):
+        return self.workspace.find(self.authorize(key, self.access)) if key.nbytes else None
 
-    cdef Value inspect(self, bytes key):
-        return self.workspace.find(self.authorize(key, self.access), False) if key else None
-
-    cdef Value get_typed(self, bytes key, uint8_t key_type):
-        cdef Value value = self.workspace.find(self.authorize(key, self.access), not key_type) if key else None
+    cdef Value inspect_typed(self, Key key, uint8_t key_type):
+        cdef Value value = self.inspect(key)
         if value is not None and value.key_type != key_type:
             raise ReplyError(WRONG_TYPE)
         return value
 
-    cdef bytes writable(self, bytes key):
+    cdef Value get(self, Key key):
+        return with_data(self.inspect(key))
+
+    cdef Value get_typed(self, Key key, uint8_t key_type):
+        return with_data(self.inspect_typed(key, key_type))
+
+    cdef Key writable(self, Key key) except *:
         if self.read_only:
             raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
-        if not key:
-            raise invalid_key(key)
+        if not key.nbytes:
+            raise invalid_key(0)
         return self.authorize(key, KeyAccess.WRITES)
 
-    cdef int put(self, bytes key, uint8_t key_type, bytes data, uint64_t lease, bint edited=False) except -1:
-        cdef bytes name = self.writable(key)
-        if not key_type:
-            self.check_length(len(data))
-        elif not self.has_collections:
-            raise Abort(
-                b"ERR collections are not supported until all nodes of the cluster are upgraded; nothing was changed",
-                Status.UNSUPPORTED)
-        return self.workspace.replace(name, new_value(key_type, data, lease, edited))
+    cdef int put(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1:
+        key = self.writable(key)
+        check_value(self, key_type, data)
+        self.workspace.vacate(key, id_of(key_type, data))
+        return self.workspace.set(key, key_type, data, lease, False)
 
-    cdef bint delete(self, bytes key) except -1:
-        if not key or self.workspace.find(self.writable(key), False) is None:
+    cdef int update(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1:
+        key = self.writable(key)
+        check_value(self, key_type, data)
+        return self.workspace.set(key, key_type, data, lease, True)
+
+    cdef bint delete(self, Key key) except -1:
+        cdef Value old = self.workspace.find(self.writable(key)) if key.nbytes else None
+        if old is None:
             return False
-        self.workspace.replace(internal(self.db, key), None)
+        if id_of(old.key_type, old.stored):
+            self.workspace.drop_pages(old.stored)
+        self.detach(key)
         return True
 
-    cdef int detach(self, bytes key) except -1:
-        return self.workspace.set(self.writable(key), None)
+    cdef int detach(self, Key key) except -1:
+        return self.workspace.set(self.writable(key), 0, nothing(), 0, False)
 
-    cdef int notify(self, bytes key, int event) except -1:
-        return self.workspace.notify(internal(self.db, key), event)
+    cdef int notify(self, Key key, int event) except -1:
+        return self.workspace.notify(internal(self, key), event)
 
     cdef int check_length(self, Py_ssize_t nbytes) except -1:
         if nbytes > self.value_limit_bytes:
@@ -140,9 +176,15 @@ cdef class Context:
 
     cdef int block(self, list keys, uint8_t key_type, int64_t timeout_ms, list arguments) except -1:
         cdef bytes key
-        names = dict.fromkeys([self.authorize(key, self.access) for key in keys])
+        names = dict.fromkeys([key_bytes(self.authorize(borrow(key), self.access)) for key in keys])
         self.blocked = list(names), key_type, timeout_ms, arguments
         return 0
+
+    cdef Key join(self, Key head, Key tail) except *:
+        self.scratch.length = 0
+        self.scratch.put(head.at, head.nbytes)
+        self.scratch.put(tail.at, tail.nbytes)
+        return Key(self.scratch.data, self.scratch.length)
 
     cdef uint64_t random(self) noexcept:
         """Return the next number of a splitmix64 sequence."""
@@ -152,11 +194,12 @@ cdef class Context:
         mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EBULL
         return mixed ^ mixed >> 31
 
-    cdef bint run(self, Command command, list arguments) except -1:
+    cdef bint run(self, Command command, Arguments arguments) except -1:
         cdef Py_ssize_t start = self.reply.length
         cdef uint8_t db = self.db
+        self.command = command
         self.access = KeyAccess.WRITES if command.traits & WRITE_ONLY else KeyAccess.READS
-        self.workspace.spend(4 + len(arguments))
+        self.workspace.spend(4 + arguments.count)
         try:
             command.handler(self, arguments)
         except ReplyError as error:
@@ -169,7 +212,7 @@ cdef class Context:
             raise
         return True
 
-    cdef bint run_nested(self, Command command, list arguments) except -1:
+    cdef bint run_nested(self, Command command, Arguments arguments) except -1:
         cdef bint succeeded
         self.may_block = False
         succeeded = self.run(command, arguments)

@@ -4,7 +4,8 @@ cimport cython
 from libc.stdint cimport uint8_t
 
 from fastkv._core.cursor cimport Cursor
-from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.context cimport Command, Context
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport Client
@@ -30,19 +31,26 @@ cdef class Engine:
     cdef Context context
     cdef Workspace workspace
     cdef Reply reply
+    cdef Arguments arguments
     cdef readonly object kept_pops
     cdef readonly GrowthLimiter limiter
     cdef bint is_internal           # the current request comes from a node, not from a client
     cdef Py_ssize_t client_limit_bytes
     cdef dict known_grants
+    cdef bytes last_grants
 
     # Execute the request at `position`, append its reply to `reply`, and advance. Return False instead if the command
-    # has blocked. Raises WouldBlock, TooLong or KeyExpired after rolling the request back.
+    # has blocked. Raises WouldBlock, TooLong, KeyExpired or NeedsDrain after rolling the request back.
     cdef bint execute(self, Position* position) except -1
     cdef int set_client(self, const Client* client) except -1
     cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF
-    cdef bint run_command(self, list arguments, bint nested) except -1
-    cdef bint is_unchanged(self, list watches) except -1
+    cdef bint run_command(self, Cursor* cursor, bint nested) except -1
+    cdef bint run_internal(self) except -1
+    cdef bint is_unchanged(self, Cursor* cursor) except -1
+    # Return whether the next request belongs to a client that has stopped.
+    cdef bint has_stopped(self, const Position* position) except -1
+    # Execute a LOCAL command, which may change the client's database, and leave only its RESP in `reply`.
+    cdef bint execute_local(self, Client* client, Command command, Arguments arguments) except -1
     # Prefetch the first keys of the next requests into the CPU's cache, or queue them if they are only on disk.
     cdef int read_ahead(self, Position position, int count, bint from_disk) except -1
 
@@ -50,3 +58,5 @@ cdef class Engine:
 cdef void start_position(Position* position, const uint8_t* data, Py_ssize_t nbytes) noexcept
 # Advance past a request without executing it.
 cdef int skip_position(Position* position) except -1
+# Return whether there is a next request, and it comes from the same connection as the last.
+cdef bint continues_client(const Position* position) except -1

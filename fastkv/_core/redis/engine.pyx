@@ -2,23 +2,26 @@
 """
 
 cimport cython
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from cpython.pyport cimport PY_SSIZE_T_MAX
+from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32
 from fastkv._core.frontend.acl cimport decode_grants
-from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.changes cimport Change
 from fastkv._core.redis.collection cimport root_page_key
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
-from fastkv._core.redis.plain_strings cimport index_plain_writes, run_plain
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, peek_argument, read_arguments, read_count, read_kind,
-    skip_request,
+    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, peek_argument,
+    read_count, read_kind, skip_request,
 )
+from fastkv._core.redis.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.keyspace cimport Keyspace
@@ -29,9 +32,10 @@ import logging
 
 from fastkv._core.redis import commands
 from fastkv._core.redis.commands.scripting import Scripts
-from fastkv._core.redis.errors import Abort, KeyExpired
+from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain
 from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
 from fastkv._core.redis.renew_logins import RENEW_LOGINS, renew_logins
+from fastkv._core.redis.scan_cursors import ScanCursors
 from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
 from fastkv._core.state.store_lookup import TooLong, WouldBlock
 
@@ -40,13 +44,20 @@ log = logging.getLogger(__name__)
 cdef enum:
     MAX_KNOWN_GRANTS = 1024
     WATCH_HEADER_BYTES = 9
+    EARLY_STOP = 4                  # a client that resumes is stopped at this fraction of the limit
 
 commands.load()
 
 
 cdef void start_position(Position* position, const uint8_t* data, Py_ssize_t nbytes) noexcept:
     cursor_init(&position.cursor, data, nbytes)
-    position.index = position.client_bytes = position.fetches = 0
+    position.index = position.client_bytes = position.fetches = position.client.client_id = 0
+
+
+cdef bint continues_client(const Position* position) except -1:
+    cdef Position after = position[0]
+    cdef bint new_client = False
+    return cursor_left(&after.cursor) and read_kind(&after.cursor, &after.client, &new_client) and not new_client
 
 
 cdef int skip_position(Position* position) except -1:
@@ -69,12 +80,13 @@ cdef class Engine:
         self, Keyspace table not None, *, Py_ssize_t value_limit_bytes, Py_ssize_t client_limit_bytes, int databases,
         uint64_t seed,
     ):
-        self.workspace, self.reply = Workspace(table), Reply()
+        self.workspace, self.reply, self.arguments = Workspace(table), Reply(), Arguments()
         self.known_grants, self.client_limit_bytes = {}, client_limit_bytes
         self.context, self.kept_pops = Context.__new__(Context), KeptPops(table)
         self.context.workspace, self.context.reply, self.context.shared = self.workspace, self.reply, Shared()
         self.context.value_limit_bytes, self.context.databases = value_limit_bytes, databases
         self.context.shared.scripts, self.context.random_state = Scripts(), seed
+        self.context.shared.cursors = ScanCursors()
         self.limiter = GrowthLimiter(self.workspace)
 
     def copy_for(self, Keyspace keys not None):
@@ -91,6 +103,11 @@ cdef class Engine:
         return self.context.shared.scripts
 
     @property
+    def cursors(self):
+        """The positions of recent SCAN cursors."""
+        return self.context.shared.cursors
+
+    @property
     def count_subscribers(self):
         """The function that returns how many subscribers a channel has on this node, or None."""
         return self.context.shared.count_subscribers
@@ -103,6 +120,12 @@ cdef class Engine:
         """Set the function that returns the cluster time in microseconds, for TIME."""
         self.context.shared.clock = clock
 
+    def run_local(self, list arguments not None, uint8_t db):
+        """Execute a LOCAL command. Return its RESP, and the database that is selected afterwards."""
+        cdef Client client = Client(0, NULL, 0, db, 2, 0)
+        self.execute_local(&client, find_command(arguments[0], len(arguments[0])), Arguments(arguments))
+        return self.reply.take(), client.db
+
     cdef bint execute(self, Position* position) except -1:
         cdef Position after = position[0]
         cdef Py_ssize_t start = self.reply.length
@@ -114,7 +137,7 @@ cdef class Engine:
             after.client_bytes = 0
         self.reply.extend(REPLY_HEADER_BYTES)
         self.reply.start = self.reply.length
-        if after.client_bytes > self.client_limit_bytes:
+        if is_stopped(self, &after):
             skip_request(&after.cursor, kind)
         else:
             self.set_client(&after.client)
@@ -130,27 +153,43 @@ cdef class Engine:
                 raise
             finally:
                 table.blocking = blocking
-        if self.context.blocked is not None:
-            self.reply.length = start
-            return False
+            if self.context.blocked is not None and after.client.flags & MAY_BLOCK:
+                self.reply.length = start
+                return False
+            if self.context.blocked is not None:
+                status, after.client_bytes = Status.TIMEOUT, self.client_limit_bytes
         store_u32(self.reply.data + start, <uint32_t>(self.reply.length - start - REPLY_HEADER_BYTES))
         self.reply.data[start + 4] = status
         position[0] = Position(
             after.cursor, after.client, after.index + 1, after.client_bytes + self.reply.length - start, 0)
         return True
 
+    cdef bint has_stopped(self, const Position* position) except -1:
+        return is_stopped(self, position) and continues_client(position)
+
+    cdef bint execute_local(self, Client* client, Command command, Arguments arguments) except -1:
+        self.set_client(client)
+        self.reply.length, self.reply.start, self.reply.limit_bytes = 0, 0, PY_SSIZE_T_MAX
+        self.workspace.begin_request()
+        self.workspace.next_check = PY_SSIZE_T_MAX
+        cdef bint succeeded = self.context.run(command, arguments)
+        client.db = self.context.db
+        return succeeded
+
     cdef int set_client(self, const Client* client) except -1:
         cdef Context c = self.context
-        cdef bytes encoded
-        c.db, c.may_block, c.grants, c.blocked = client.db, client.flags & MAY_BLOCK, None, None
+        cdef Key grants = Key(client.grants, client.grants_len)
+        c.db, c.may_block, c.blocked = client.db, client.flags & (MAY_BLOCK | RESUMES) != 0, None
         self.reply.protocol = client.protocol
-        if client.grants_len:
-            encoded = (<const char*>client.grants)[:client.grants_len]
-            c.grants = self.known_grants.get(encoded)
+        if not grants.nbytes:
+            c.grants = None
+        elif c.grants is None or not are_equal(grants, borrow(self.last_grants)):
+            self.last_grants = key_bytes(grants)
+            c.grants = self.known_grants.get(self.last_grants)
             if c.grants is None:
                 if len(self.known_grants) >= MAX_KNOWN_GRANTS:
                     self.known_grants.clear()
-                c.grants = self.known_grants[encoded] = decode_grants(encoded)
+                c.grants = self.known_grants[self.last_grants] = decode_grants(self.last_grants)
         return 0
 
     cdef uint8_t run_request(self, Cursor* cursor, int kind) except? 0xFF:
@@ -166,19 +205,15 @@ cdef class Engine:
         reply.limit = Limit.REPLY_SIZE if self.context.read_only else Limit.ENTRY_SIZE
         reply.limit_bytes = allowed(&self.workspace.limits, reply.limit)
         try:
-            if kind == RECORD_COMMAND and run_plain(self.context, self.limiter, cursor):
-                return Status.OK
-            if self.workspace.plain_writes_at:
-                index_plain_writes(self.workspace)
             if kind == RECORD_COMMAND:
-                status = Status.OK if self.run_command(read_arguments(cursor), False) else Status.INVALID_REQUEST
-            elif self.is_unchanged(read_arguments(cursor)):
+                status = Status.OK if self.run_command(cursor, False) else Status.INVALID_REQUEST
+            elif self.is_unchanged(cursor):
                 count = read_count(cursor)
                 reply.put_u32(count)
                 for _ in range(count):
                     begin = reply.length
                     reply.extend(4)
-                    self.run_command(read_arguments(cursor), True)
+                    self.run_command(cursor, True)
                     store_u32(reply.data + begin, <uint32_t>(reply.length - begin - 4))
             else:
                 cursor[0] = whole
@@ -188,7 +223,7 @@ cdef class Engine:
                 self.limiter.admit_request(self.is_internal)
             self.workspace.finish_request(reply.length - start)
             return status
-        except (WouldBlock, TooLong, KeyExpired):
+        except (WouldBlock, TooLong, KeyExpired, NeedsDrain):
             raise
         except Abort as abort:
             status, text = abort.status, abort.text
@@ -206,41 +241,54 @@ cdef class Engine:
         skip_request(cursor, kind)
         return status
 
-    cdef bint run_command(self, list arguments, bint nested) except -1:
-        cdef bytes name = arguments[0]
-        cdef Command command = find_command(name, len(name))
+    cdef bint run_command(self, Cursor* cursor, bint nested) except -1:
+        cdef Arguments arguments = self.arguments
+        borrow_arguments(cursor, arguments)
+        cdef Command command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
         if self.context.db >= self.context.databases:
             raise Abort(b"ERR DB index is out of range", Status.INVALID_DATABASE)
-        if command is None and name in INTERNAL_COMMANDS:
-            self.is_internal = name != KEEP     # a popped element must be returned even to a full database
-            return self.kept_pops.run(self.context, arguments)
-        if command is None and name == SET_QUOTA:
-            return set_quota(self.context, arguments)
-        if command is None and name == RENEW_LOGINS:
-            self.is_internal = True             # an operator must be able to log in to a full cluster
-            return renew_logins(self.context, arguments)
-        if command is None or not command.accepts(len(arguments)):      # the client's node has a newer release
-            raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
+        if command is None or not command.accepts(arguments.count):
+            return self.run_internal()
         return self.context.run_nested(command, arguments) if nested else self.context.run(command, arguments)
 
-    cdef bint is_unchanged(self, list watches) except -1:
+    cdef bint run_internal(self) except -1:
+        """Execute a command that only nodes send."""
+        cdef list arguments = self.arguments[:]
+        cdef bytes name = arguments[0]
+        if name in INTERNAL_COMMANDS:
+            self.is_internal = name != KEEP     # a popped element must be returned even to a full database
+            return self.kept_pops.run(self.context, arguments)
+        if name == SET_QUOTA:
+            return set_quota(self.context, arguments)
+        if name == RENEW_LOGINS:
+            self.is_internal = True             # an operator must be able to log in to a full cluster
+            return renew_logins(self.context, arguments)
+        raise Abort(b"ERR the leader does not support this command yet; upgrade all nodes", Status.UNSUPPORTED)
+
+    cdef bint is_unchanged(self, Cursor* cursor) except -1:
         """Return whether no watched key has changed. Only the history knows whether a missing key has existed."""
-        cdef Keyspace table = self.workspace.table
-        cdef dict missing = {}
-        cdef const uint8_t* at
-        cdef bytes watch, key
+        cdef Workspace workspace = self.workspace
+        cdef Change* change
+        cdef Key watch, key
+        cdef Py_ssize_t i
         cdef Value value
-        for watch in watches:
-            if len(watch) <= WATCH_HEADER_BYTES:
+        borrow_arguments(cursor, self.arguments)
+        cdef dict missing = {} if self.arguments.count else None
+        for i in range(self.arguments.count):
+            watch = self.arguments.at(i)
+            if watch.nbytes <= WATCH_HEADER_BYTES:
                 continue            # the empty key never exists
-            at = watch
-            key = key_bytes(table.internal(at[8], at + WATCH_HEADER_BYTES, len(watch) - WATCH_HEADER_BYTES))
-            value = self.workspace.find(key, False)
-            if key in self.workspace.changes or value is not None and value.revision > load_u64(at):
+            key = skip(watch, WATCH_HEADER_BYTES)
+            key = to_internal(watch.at[8], key.at, key.nbytes, &self.context.key_buffer)
+            value = workspace.find(key)
+            change = workspace.changes.find(key)
+            if change != NULL and workspace.changes.is_in_flight(change):
+                raise NeedsDrain()  # its revision is not known, and a follower may have applied it before the WATCH
+            if change != NULL or value is not None and value.revision > load_u64(watch.at):
                 return False
             if value is None:
-                missing[key] = load_u64(at)
-        return not missing or not table.history.may_have_changed(missing)
+                missing[key_bytes(key)] = load_u64(watch.at)
+        return not missing or not workspace.table.history.may_have_changed(missing)
 
     cdef int read_ahead(self, Position position, int count, bint from_disk) except -1:
         cdef Keyspace table = self.workspace.table
@@ -269,6 +317,10 @@ cdef class Engine:
                 self.workspace.has_found_pages = False
                 prefetch_roots(table, position.client.db, arguments, found)
         return 0
+
+
+cdef inline bint is_stopped(Engine engine, const Position* position) noexcept:
+    return position.client_bytes * (EARLY_STOP if position.client.flags & RESUMES else 1) > engine.client_limit_bytes
 
 
 cdef void prefetch_roots(Keyspace table, uint8_t db, const Key* keys, int count) noexcept:

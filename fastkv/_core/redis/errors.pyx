@@ -36,3 +36,7 @@ def over_limit(limit, measured, maximum, status=Status.TRANSACTION_TOO_LARGE):
 
 class KeyExpired(Exception):
     """A linearizable read found an expired key. It must wait until the log has deleted the key."""
+
+
+class NeedsDrain(Exception):
+    """A request depends on the outcome of an entry in flight. It runs again once the whole log is applied."""

@@ -7,17 +7,16 @@ order. A new leader starts with a lap that only samples.
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport to_user
-from fastkv._core.record cimport record_type
+from fastkv._core.record cimport record_lease, record_mod_revision, record_type
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.events cimport EVENT_EVICTED
 from fastkv._core.redis.growth cimport GrowthLimiter
-from fastkv._core.redis.plain_strings cimport index_plain_writes
-from fastkv._core.redis.workspace cimport Value
+from fastkv._core.redis.slices cimport borrow, nothing
+from fastkv._core.redis.workspace cimport Value, id_of
 from fastkv._core.state.digest cimport digest_bytes
 from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.pages cimport collection_id
@@ -83,8 +82,6 @@ cdef class Evictor:
             quotas.excess(scope) + self.limiter.pending[scope] > 0 and quotas.evictable(db) and fruitless_laps < 3
             and self.workspace.work < self.work_limit and self.workspace.held_bytes < self.bytes_limit
         ):
-            if self.workspace.plain_writes_at:
-                index_plain_writes(self.workspace)
             if sweep.candidates:
                 nbytes, fruitless_laps = sweep.candidates.pop(), 0
                 self.evict_key(sweep, sweep.candidates.pop(), nbytes)
@@ -96,16 +93,18 @@ cdef class Evictor:
         """Evict a candidate as a request of its own, unless it has been used or changed since the scan."""
         cdef Value value
         cdef uint64_t score
-        if key in self.workspace.changes:
+        if self.workspace.changes.find(borrow(key)) != NULL:
             return 0
         self.workspace.begin_request()
-        value = self.workspace.find(key, False)
+        value = self.workspace.find(borrow(key))
         if value is None:
             return 0
         score = self.score(sweep, key, value.revision, value.lease)
         if NOT_EVICTABLE < score <= sweep.threshold:
-            self.workspace.replace(key, None)
-            self.workspace.notify(key, EVENT_EVICTED)
+            if id_of(value.key_type, value.stored):
+                self.workspace.drop_pages(value.stored)
+            self.workspace.set(borrow(key), 0, nothing(), 0, False)
+            self.workspace.notify(borrow(key), EVENT_EVICTED)
             self.workspace.finish_request(0)
             self.limiter.count(sweep.db, -nbytes)
         return 0
@@ -133,8 +132,8 @@ cdef class Evictor:
                     end_lap(sweep)
                     return True
                 record, nbytes = keys.record.at, keys.record.nbytes
-                score = self.score(sweep, keys.key, load_u64(record), load_u64(record + 24))
-                if score == NOT_EVICTABLE or keys.key in self.workspace.changes:
+                score = self.score(sweep, keys.key, record_mod_revision(record), record_lease(record))
+                if score == NOT_EVICTABLE or self.workspace.changes.find(borrow(keys.key)) != NULL:
                     continue
                 if score > sweep.threshold:
                     self.keep(sweep, score)

@@ -3,6 +3,7 @@ from typing import final
 
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.redis.engine import Engine
+from fastkv._core.redis.overlay import Overlay
 
 @final
 class Job:
@@ -23,7 +24,11 @@ class Job:
 class Executor:
     queued_bytes: int
     blocked_count: int
+    request_count: int
     running: Job | None
+    overlay: Overlay
+    skips_log: bool
+    unlogged: bytes | None
     dropped: list[Job]
     def __init__(self, engine: Engine, slice_bytes: int = ...) -> None: ...
     @property

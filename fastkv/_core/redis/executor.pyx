@@ -5,7 +5,8 @@ before the next one, as in Redis. They exist only in the leader's memory; after 
 """
 
 cimport cython
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t, uint8_t
+from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport KeyType, Kind
@@ -14,14 +15,18 @@ from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, skip_position, start_position
 from fastkv._core.redis.eviction cimport Evictor
 from fastkv._core.redis.garbage cimport GarbageCollector
+from fastkv._core.redis.overlay cimport Overlay
 from fastkv._core.redis.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
-from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
+from fastkv._core.redis.slices cimport borrow
+from fastkv._core.redis.workspace cimport DELETE_EXPIRED, NO_ENTRIES, Value, Workspace
 from fastkv._core.state.effects cimport EFFECTS_HEADER_BYTES
+from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memtable cimport PREFETCH_BATCH
 
 from collections import deque
 
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.redis.errors import NeedsDrain
+from fastkv._core.state.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     ENTRY_WORK = 40_000             # about 4 ms; no further request joins an entry after this much
@@ -62,28 +67,32 @@ cdef class Job:
 
 @cython.final
 cdef class Executor:
-    """Executes jobs in order. The state must not change between `run` and the application of its entry.
-
-    It serves one term, because it assumes that all its entries are applied.
+    """Executes jobs in order, for one term. Each entry must be added to `overlay`, or be applied before the next `run`.
     """
 
+    cdef readonly Overlay overlay
     cdef Engine engine
     cdef Workspace workspace
     cdef GarbageCollector collector
     cdef Evictor evictor
     cdef object queue
     cdef object woken               # blocked jobs to retry, in order
+    cdef bint has_answered_woken    # in the current entry
     cdef Py_ssize_t slice_bytes
     cdef uint64_t pauses            # of the table, when the entry began
     cdef readonly Py_ssize_t queued_bytes
     cdef readonly Py_ssize_t blocked_count
+    cdef readonly Py_ssize_t request_count      # of the last run
     cdef readonly Job running       # the job whose request has paused, or None; it must not be ended
     cdef readonly list dropped      # cancelled jobs that would have blocked; the owner empties it
+    cdef public bint skips_log      # whether outcomes without effects go to `unlogged` instead of an entry
+    cdef readonly bytes unlogged    # those of the last run, or None
 
     def __init__(self, Engine engine not None, Py_ssize_t slice_bytes=SLICE_BYTES):
         self.engine, self.workspace, self.collector = engine, engine.workspace, GarbageCollector(engine.workspace)
         self.queue, self.woken, self.dropped = deque(), deque(), []
         self.slice_bytes, self.evictor = slice_bytes, Evictor(engine.context, engine.limiter)
+        self.overlay = Overlay(engine.workspace, engine.limiter)
         self.workspace.ready.clear()
 
     @property
@@ -127,42 +136,75 @@ cdef class Executor:
     def run(self, uint64_t now_ms):
         """Execute jobs for a few milliseconds, evict keys and collect garbage. Return a batch with the entry, or None.
 
-        In a fiber, a long request pauses. If a record is only on disk, the table's `fetch_queue` is not empty
-        afterwards. Fetch it before the next call.
+        While no entry is in flight, call it in a fiber, so that a long request can pause. If a record is only on disk,
+        the table's `fetch_queue` is not empty afterwards. Fetch it before the next call.
         """
-        cdef BatchBuilder builder = BatchBuilder()
-        cdef WriteBuffer effects, outcomes = self.engine.reply
-        cdef Job job
-        cdef bint is_behind = self.collector.is_behind()
-        self.pauses = self.workspace.table.pauses
+        cdef Keyspace table = self.workspace.table
+        cdef bint blocking = table.blocking
+        self.pauses, self.unlogged, self.request_count, self.has_answered_woken = table.pauses, None, 0, False
         self.workspace.reset(now_ms, DELETE_EXPIRED)
         self.workspace.begin_request()
         self.engine.limiter.begin_entry()
         self.engine.context.has_collections = True
-        outcomes.clear()
+        self.engine.reply.clear()
+        table.blocking = blocking and self.workspace.in_flight == NO_ENTRIES
         try:
-            if not is_behind:       # otherwise the writers wait for the garbage collector
-                self.serve_woken()
-            while self.queue and not is_behind and not self.is_full():
-                job = self.queue[0]
-                self.advance(job)
-                if job.finished or job.keys is not None:
-                    self.queued_bytes -= len((<Job>self.queue.popleft()).data)
-                self.serve_woken()
-            self.evictor.evict(ENTRY_WORK, self.slice_bytes // 2)
+            self.fill_entry()
+            return self.take_entry()
+        finally:
+            table.blocking = blocking
+            self.workspace.effects.clear()
+            self.engine.context.scratch.clear()
+
+    cdef int fill_entry(self) except -1:
+        cdef bint is_behind = self.collector.is_behind()
+        cdef Job job
+        try:
+            try:
+                if not is_behind:   # otherwise the writers wait for the garbage collector
+                    self.serve_woken()
+                while self.queue and not is_behind and not self.is_full():
+                    job = self.queue[0]
+                    self.advance(job)
+                    if job.finished or job.keys is not None:
+                        self.queued_bytes -= len((<Job>self.queue.popleft()).data)
+                    self.serve_woken()
+                self.evictor.evict(ENTRY_WORK, self.slice_bytes // 2)
+            finally:
+                self.collector.note_writes()
             self.collector.collect(self.slice_bytes // 2)
         except WouldBlock as cold:
             self.workspace.table.fetch_queue.append(cold.args[0])
-            self.collector.note_writes()
-        effects = self.workspace.finish_entry()
-        if effects.length == EFFECTS_HEADER_BYTES and not outcomes.length:
+        except (NeedsDrain, TooLong):
+            self.overlay.needs_drain = True
+        return 0
+
+    cdef object take_entry(self):
+        cdef WriteBuffer effects = self.workspace.finish_entry(), outcomes = self.engine.reply
+        cdef BatchBuilder builder
+        if effects.length == EFFECTS_HEADER_BYTES and (not outcomes.length or self.may_skip_log()):
+            self.unlogged = outcomes.take() or None
             return None
-        effects.put(outcomes.data, outcomes.length)
+        if self.workspace.held_bytes > 2 * self.slice_bytes:        # before the next copy, which takes much memory
+            self.workspace.changes.rollback_entry()
+            self.overlay.needs_drain = True
+        builder = BatchBuilder()
+        cdef uint8_t* at = builder.reserve_entry(Kind.ENTRY_EFFECTS, effects.length + outcomes.length)
+        memcpy(at, effects.data, effects.length)
+        if outcomes.length:
+            memcpy(at + effects.length, outcomes.data, outcomes.length)
+        effects.clear()
         outcomes.clear()
-        self.workspace.changes.clear()      # before the next copy, because a large request takes much memory
-        builder.add(Kind.ENTRY_EFFECTS, effects.data, effects.length)
-        self.workspace.reset(now_ms, DELETE_EXPIRED)
         return builder.take()
+
+    cdef bint may_skip_log(self) except -1:
+        """Return whether outcomes without effects could be computed again if they were lost.
+
+        That is not so for a command that has waited, or for a part of a batch whose later requests may have effects.
+        """
+        if self.workspace.uses_time or self.has_answered_woken or self.queue and self.queue[0].executed:
+            return False
+        return self.skips_log
 
     cdef inline bint is_full(self) noexcept:
         """Return whether the entry must end. After a pause, its time is too old for a request that has just arrived."""
@@ -182,15 +224,19 @@ cdef class Executor:
             while not job.finished:
                 if not (job.position.index - first) % PREFETCH_BATCH:
                     self.engine.read_ahead(job.position, PREFETCH_BATCH, False)
+                self.workspace.table.may_restart = self.workspace.in_flight != NO_ENTRIES
                 if not self.engine.execute(&job.position):
                     blocked = job.position.index == first and self.block(job)
                     break
                 if not cursor_left(&job.position.cursor):
                     self.unblock(job)
+                elif self.engine.has_stopped(&job.position):
+                    continue        # the next leader would not know that the client has stopped
                 elif self.workspace.ready or self.is_full():
                     break
         finally:
-            self.running = None
+            self.running, self.workspace.table.may_restart = None, False
+            self.request_count += job.position.index - first
             if blocked or job.position.index > first:
                 store_u64(out.data + start, job.origin)
                 store_u64(out.data + start + 8, job.batch_id)
@@ -206,7 +252,7 @@ cdef class Executor:
         cdef WriteBuffer out = self.engine.reply
         cdef Py_ssize_t start
         cdef Cursor cursor
-        cdef Client client
+        cdef Client client = job.position.client
         cdef bint new_client = False
         keys, key_type, timeout_ms, arguments = self.engine.context.blocked
         if job.keys is not None:
@@ -241,6 +287,7 @@ cdef class Executor:
             job = self.woken[0]
             if job.keys is not None:
                 self.advance(job)
+                self.has_answered_woken |= job.finished
             self.woken.popleft()
         return 0
 
@@ -252,7 +299,7 @@ cdef class Executor:
         """
         cdef Job job
         self.workspace.begin_request()
-        cdef Value value = self.workspace.find(key, False)
+        cdef Value value = self.workspace.find(borrow(key))
         del self.workspace.ready[0]     # only now, because the key may have been on disk
         for job in self.workspace.awaited.get(key, ()):
             self.workspace.work += 1

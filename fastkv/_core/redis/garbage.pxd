@@ -1,7 +1,5 @@
 # The deletion of the pages of deleted collections. See garbage.pyx.
 
-from libc.stdint cimport uint64_t
-
 from fastkv._core.redis.workspace cimport Workspace
 
 
@@ -11,13 +9,13 @@ cdef class GarbageCollector:
     cdef bytes next_page            # where the deletion of the current collection continues; empty at its start
     cdef bint waited                # the last scan raised WouldBlock
     cdef Py_ssize_t owed            # pages to delete for what the entries so far have written
-    cdef uint64_t noted_epoch       # of the last entry whose writes are in `owed`
 
     # Delete some pages in the workspace, if there is garbage. The entry grows by `limit_bytes` at most, or by a small
     # minimum. May raise WouldBlock.
     cdef int collect(self, Py_ssize_t limit_bytes) except -1
-    # Count the writes of an entry in which `collect` may not have run.
+    # Count the writes of the entry. Call it once, before `collect`.
     cdef void note_writes(self) noexcept
     # Return whether the next entry should only collect.
     cdef bint is_behind(self) noexcept
     cdef list scan(self, bytes start, bytes end, Py_ssize_t limit)
+    cdef int delete(self, bytes key) except -1

@@ -7,8 +7,11 @@ The collector remembers its position, so that it does not scan its own tombstone
 a marker is deleted only after a scan has found no more pages, so a new leader simply starts again.
 """
 
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint64_t
 
+from fastkv._core.redis.changes cimport DELETED, new_change
+from fastkv._core.redis.slices cimport borrow, empty
 from fastkv._core.redis.workspace cimport Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, PRIVATE_PREFIX_BYTES, last_page, load_big_endian, page_key
@@ -32,9 +35,7 @@ cdef class GarbageCollector:
         self.workspace, self.next_marker, self.next_page = workspace, FIRST_MARKER, b""
 
     cdef void note_writes(self) noexcept:
-        if self.noted_epoch != self.workspace.epoch:
-            self.noted_epoch = self.workspace.epoch
-            self.owed += self.workspace.held_bytes // BYTES_PER_OWED_PAGE
+        self.owed += self.workspace.held_bytes // BYTES_PER_OWED_PAGE
 
     cdef bint is_behind(self) noexcept:
         if not self.workspace.table.has_garbage:
@@ -49,9 +50,9 @@ cdef class GarbageCollector:
         cdef bytes marker, head
         if not table.has_garbage:
             return 0
-        self.note_writes()
         left = PAGES_PER_ENTRY + min(self.owed, limit_bytes // DELETION_BYTES)
         self.workspace.begin_request()
+        self.workspace.next_check = PY_SSIZE_T_MAX      # its work is bounded, and must not time out
         if self.next_page and self.workspace.read(self.next_page[:len(self.next_page) - 1]) is not None:
             self.next_page = b""    # another leader has overwritten the entry that deleted this page
         while left > 0:
@@ -64,18 +65,26 @@ cdef class GarbageCollector:
             if marker != self.next_marker:
                 self.next_marker, self.next_page = marker, b""
             head = self.workspace.read(marker)
+            if head is None:        # an entry in flight deletes it
+                self.next_marker, self.next_page, left = marker + b"\0", b"", left - 1
+                continue
             collection = load_big_endian(<const unsigned char*>marker + PRIVATE_PREFIX_BYTES)
-            if head is not None and len(head) >= HEAD_BYTES and last_page(head) <= FEW_PAGES:
+            if len(head) >= HEAD_BYTES and last_page(head) <= FEW_PAGES:
                 pages = [page_key(collection, number) for number in range(1, last_page(head) + 1)]
             else:
                 pages = self.scan(self.next_page or page_key(collection, 0), page_key(collection + 1, 0), left)
                 self.next_page = pages[len(pages) - 1] + b"\0" if len(pages) == left else b""
-            self.workspace.changes.update(dict.fromkeys(pages))
+            for page in pages:
+                self.delete(page)
             left -= len(pages) + 1
             self.owed = max(0, self.owed - len(pages) - 1)
             if not self.next_page:
-                self.workspace.changes[marker], self.next_marker = None, marker + b"\0"
+                self.delete(marker)
+                self.next_marker = marker + b"\0"
         return 0
+
+    cdef int delete(self, bytes key) except -1:
+        return self.workspace.changes.settle(new_change(DELETED, borrow(key), empty(), empty()))
 
     cdef list scan(self, bytes start, bytes end, Py_ssize_t limit):
         """Return the first internal keys of a range of the private key space."""

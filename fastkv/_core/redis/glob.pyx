@@ -108,3 +108,12 @@ def match_within(bytes pattern not None, bytes text not None, Py_ssize_t max_ste
     cdef Match m = new_match(pattern, text)
     cdef int outcome = advance(&m, max_steps)
     return None if outcome == UNDECIDED else outcome != 0
+
+
+def literal_prefix(bytes pattern not None):
+    """Return the text with which every match of a pattern starts."""
+    cdef const char* at = pattern
+    cdef Py_ssize_t end = 0
+    while end < len(pattern) and at[end] not in b"*?[\\":
+        end += 1
+    return pattern[:end]

@@ -8,14 +8,16 @@ request that only appends to a list or a stream without an expiry, which is what
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.string cimport memset
+from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.string cimport memchr, memcpy, memset
 
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES, Status
-from fastkv._core.internal_key cimport ESCAPE_BYTES, db_of, to_user
-from fastkv._core.record cimport record_type
-from fastkv._core.redis.workspace cimport UNCHANGED, Value, Workspace, id_of, stored_value
-from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian
+from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
+from fastkv._core.internal_key cimport ESCAPE_BYTES, Key, db_of, to_user
+from fastkv._core.redis.changes cimport Change, DELETED, data_of, key_of
+from fastkv._core.redis.workspace cimport NO_ENTRIES, Workspace, id_of
+from fastkv._core.state.effects cimport Effect, read_effect
+from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, is_private, load_big_endian
 from fastkv._core.state.quotas cimport CLUSTER
 
 from fastkv._core.redis.errors import Abort
@@ -57,8 +59,22 @@ cdef class GrowthLimiter:
             self.credit[db] = STARTING_CREDIT
 
     cdef void begin_entry(self) noexcept:
-        if self.is_active():
-            memset(self.pending, 0, sizeof(self.pending))
+        if self.workspace.in_flight == NO_ENTRIES:
+            memset(self.in_flight, 0, sizeof(self.in_flight))
+        memcpy(self.pending, self.in_flight, sizeof(self.pending))
+
+    cdef bytes finish_entry(self):
+        cdef int db
+        if not self.is_active():
+            return None
+        for db in range(256):
+            self.growth[db], self.in_flight[db] = self.pending[db] - self.in_flight[db], self.pending[db]
+        return (<const char*>self.growth)[:sizeof(self.growth)]
+
+    cdef void retire(self, bytes growth) noexcept:
+        cdef int db
+        for db in range(0 if growth is None else 256):
+            self.in_flight[db] -= <int64_t>load_u64(<const uint8_t*>growth + 8 * db)
 
     cdef void count(self, uint8_t db, int64_t nbytes) noexcept:
         self.pending[db] += nbytes
@@ -98,68 +114,64 @@ cdef class GrowthLimiter:
         """Return whether credit has added too much. An older excess, as under a lowered quota, does not count."""
         return min(self.spent[scope], -self.room(db, scope)) > self.quotas.limits[scope] // CREDIT_SHARE
 
-    cdef bint admit_simple(self, uint8_t db, int64_t nbytes) noexcept:
-        if self.is_nearly_full(db):
-            return False
-        self.reset_credit(db)
-        self.count(db, nbytes)
-        return True
-
     cdef int admit_request(self, bint forced) except -1:
-        cdef Workspace workspace = self.workspace
-        cdef dict databases
+        cdef uint8_t[256] databases
         cdef uint8_t db
-        if workspace.outer_undo:
-            workspace.finish_command()
-        if not (workspace.outer_undo or workspace.undo):
-            return 0
-        databases = self.measure(workspace.outer_undo or workspace.undo)
-        for db, lasting_types in databases.items():
+        self.workspace.finish_command()
+        cdef int count = self.measure(databases)
+        for db in databases[:count]:
             if not self.is_nearly_full(db):
                 self.reset_credit(db)
             elif not forced:
-                self.admit(db, lasting_types)
-        for db in databases:
+                self.admit(db, self.lasting_types[db])
+        for db in databases[:count]:
             self.count(db, self.growth[db])
         return 0
 
-    cdef dict measure(self, dict undo):
-        """Set `growth`. Return, for each changed database, a bit for each KeyType written without an expiry."""
+    cdef int measure(self, uint8_t* databases) except -1:
+        """List the changed databases, set their `growth` and `lasting_types`, and return their number."""
         cdef Workspace workspace = self.workspace
-        cdef dict databases = {}, owners = {}
-        cdef const uint8_t* old
-        cdef Py_ssize_t old_len = 0
-        cdef bytes key
-        cdef Value value
-        cdef uint8_t db
-        for key, before in undo.items():
-            if is_private(key, len(key)):
+        cdef uint8_t db, old_type = 0
+        cdef dict owners = None
+        cdef Change* change
+        cdef int count = 0
+        cdef Key key, old
+        for change in workspace.changes.of_request()[:workspace.changes.request_count()]:
+            key = key_of(change)
+            if is_private(key.at, key.nbytes):
                 continue
             workspace.spend(2)
-            db, value = db_of(key, len(key)), workspace.changes[key]
-            if db not in databases:
-                databases[db], self.growth[db] = 0, 0
-            if value is not None:
-                self.growth[db] += size_of(workspace, key, len(value.data), id_of(value))
-                if id_of(value):
-                    owners[id_of(value)] = db
-                if not value.lease:
-                    databases[db] |= 1 << value.key_type
-            if before is UNCHANGED:
-                old = stored_value(workspace.table, key, &old_len)
-                if old != NULL:
-                    self.growth[db] -= size_of(
-                        workspace, key, old_len,
-                        collection_id(old, old_len) if record_type(old - RECORD_HEADER_BYTES) else 0)
-            elif before is not None:
-                self.growth[db] -= size_of(workspace, key, len((<Value>before).data), id_of(before))
-        for key, before in undo.items() if owners else ():
-            if len(key) == PAGE_KEY_BYTES and is_private(key, len(key)) and key[2] == b"p":
-                owner = owners.get(load_big_endian(<const uint8_t*>key + PRIVATE_PREFIX_BYTES))
-                if owner is not None:       # otherwise the collection has lost its key, and all its pages are counted
+            db = db_of(key.at, key.nbytes)
+            if memchr(databases, db, count) == NULL:
+                databases[count], self.growth[db], self.lasting_types[db] = db, 0, 0
+                count += 1
+            old = workspace.value_before(change, &old_type)
+            if old.at != NULL:
+                self.growth[db] -= size_of(workspace, key, old_type, old)
+            if change.kind == DELETED:
+                continue
+            self.growth[db] += size_of(workspace, key, change.key_type, data_of(change))
+            self.lasting_types[db] |= 0 if change.lease else 1 << change.key_type
+            if id_of(change.key_type, data_of(change)):
+                owners = owners or {}
+                owners[id_of(change.key_type, data_of(change))] = db
+        if owners:
+            self.measure_pages(owners)
+        return count
+
+    cdef int measure_pages(self, dict owners) except -1:
+        """Add the growth of pages to the databases of their collections. One that has lost its key is counted whole."""
+        cdef uint8_t old_type = 0
+        cdef Change* change
+        cdef Key key
+        for change in self.workspace.changes.of_request()[:self.workspace.changes.request_count()]:
+            key = key_of(change)
+            if key.nbytes == PAGE_KEY_BYTES and is_private(key.at, key.nbytes) and key.at[2] == b"p":
+                owner = owners.get(load_big_endian(key.at + PRIVATE_PREFIX_BYTES))
+                if owner is not None:
                     self.growth[<uint8_t>owner] += (
-                        page_size(workspace, key, workspace.changes[key]) - page_size(workspace, key, before))
-        return databases
+                        page_size(data_of(change)) - page_size(self.workspace.value_before(change, &old_type)))
+        return 0
 
     cdef int admit(self, uint8_t db, int lasting_types) except -1:
         """Raise Abort unless the request may change a database that is nearly full, and update its credit."""
@@ -167,10 +179,12 @@ cdef class GrowthLimiter:
         cdef int64_t growth = self.growth[db], credit = min(self.credit[db], <int64_t>MAX_CREDIT)
         cdef int64_t own_room = self.room(db, db), shared_room = self.room(db, CLUSTER)
         cdef uint64_t events = 0
-        cdef Py_ssize_t i
         cdef bint removes
-        for i in range(1, len(workspace.events), 2):
-            events |= <uint64_t>1 << <int>workspace.events[i]
+        cdef Cursor cursor
+        cdef Effect effect
+        cursor_init(&cursor, workspace.events.data, workspace.events.length)
+        while read_effect(&cursor, &effect):
+            events |= <uint64_t>1 << effect.event
         removes = events & REMOVALS or not events
         if removes:
             credit += CREDIT_PER_REMOVAL + max(0, -growth)
@@ -207,15 +221,12 @@ cdef object no_space():
     return Abort(b"MISCONF the disk is full; nothing was written, reads and deletions still work", Status.NO_SPACE)
 
 
-cdef inline int64_t size_of(Workspace workspace, bytes key, Py_ssize_t value_len, uint64_t collection) noexcept:
-    """Return the live bytes of a key, with the pages that its collection had before this entry."""
-    cdef int64_t record_bytes = to_user(key, len(key)).nbytes + RECORD_HEADER_BYTES + value_len
-    return record_bytes + workspace.table.usage.page_bytes(collection)
+cdef inline int64_t size_of(Workspace workspace, Key key, uint8_t key_type, Key value) noexcept:
+    """Return the live bytes of a key, with the applied pages of its collection."""
+    cdef int64_t record_bytes = to_user(key.at, key.nbytes).nbytes + RECORD_HEADER_BYTES + value.nbytes
+    return record_bytes + workspace.table.usage.page_bytes(id_of(key_type, value))
 
 
-cdef int64_t page_size(Workspace workspace, bytes key, object data) except -1:
-    """Return the live bytes of a page with this data. One that is only on disk counts as 0."""
-    cdef Py_ssize_t nbytes = 0
-    if data is None or data is UNCHANGED and stored_value(workspace.table, key, &nbytes) == NULL:
-        return 0
-    return PAGE_KEY_BYTES - ESCAPE_BYTES + RECORD_HEADER_BYTES + (nbytes if data is UNCHANGED else len(<bytes>data))
+cdef inline int64_t page_size(Key page) noexcept:
+    """Return the live bytes of a page. One that is missing or only on disk counts as 0."""
+    return PAGE_KEY_BYTES - ESCAPE_BYTES + RECORD_HEADER_BYTES + page.nbytes if page.nbytes else 0

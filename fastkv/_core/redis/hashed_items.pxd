@@ -2,6 +2,7 @@
 
 from libc.stdint cimport uint8_t
 
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.tree cimport Tree
 
@@ -15,4 +16,4 @@ cdef int write_name(Context c, bytes key) except -1
 # Write all names, without a header.
 cdef int write_names(Context c, Tree tree) except -1
 # Execute HDEL or SREM.
-cdef int delete_names(Context c, list arguments, uint8_t key_type, int event) except -1
+cdef int delete_names(Context c, Arguments arguments, uint8_t key_type, int event) except -1

@@ -2,14 +2,15 @@
 
 from libc.stdint cimport uint8_t
 
-from fastkv._core.redis.collection cimport Collection, HASH_BYTES, hashed, open_collection
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.collection cimport Collection, HASH_BYTES, open_collection, with_hash
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.slices cimport borrow, skip
 from fastkv._core.redis.tree cimport Tree
 
 
 cdef int write_name(Context c, bytes key) except -1:
-    cdef const uint8_t* at = key
-    return c.reply.bulk_span(at + HASH_BYTES, len(key) - HASH_BYTES)
+    return c.reply.string(skip(borrow(key), HASH_BYTES))
 
 
 cdef int write_names(Context c, Tree tree) except -1:
@@ -21,12 +22,12 @@ cdef int write_names(Context c, Tree tree) except -1:
     return 0
 
 
-cdef int delete_names(Context c, list arguments, uint8_t key_type, int event) except -1:
-    cdef Collection found = open_collection(c, arguments[1], key_type)
+cdef int delete_names(Context c, Arguments arguments, uint8_t key_type, int event) except -1:
+    cdef Collection found = open_collection(c, arguments.at(1), key_type)
     cdef Py_ssize_t i, deleted = 0
     if found is not None:
-        for i in range(2, len(arguments)):
-            deleted += found.items.pop(hashed(arguments[i])) is not None
+        for i in range(2, arguments.count):
+            deleted += found.items.discard(with_hash(c, arguments.at(i)))
     if deleted:
         c.notify(found.key, event)
         found.save()

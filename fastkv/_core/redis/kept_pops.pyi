@@ -3,12 +3,10 @@ from typing import final
 from fastkv._core.state.keyspace import Keyspace
 
 KEEP: bytes
-UNDO: bytes
 RELEASE: bytes
 RETURN: bytes
 RECOVER: bytes
 INTERNAL_COMMANDS: tuple[bytes, ...]
-LIST_POPS: frozenset[bytes]
 
 @final
 class KeptPops:
@@ -16,3 +14,5 @@ class KeptPops:
     def __init__(self, table: Keyspace) -> None: ...
     def find_holders(self) -> None: ...
     def run(self, c: object, arguments: list[bytes]) -> bool: ...
+
+def undo_record(db: int, pop: list[bytes], reply: bytes, limit: int = ...) -> list[bytes]: ...

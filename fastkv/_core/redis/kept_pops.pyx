@@ -1,37 +1,41 @@
-"""Keeps a copy of popped list elements until their node has delivered them (docs/adr/0067).
+"""Returns popped elements that have not reached their client, and can keep a copy until they have (docs/adr/0067).
 
 Nodes send these internal commands (`node/pop_recovery.py`). They are not in the command table, so no client can.
 
     KEEP holder ticket command…     executes a list pop, and stores what it has popped
     RELEASE holder ticket…          deletes those records
     RETURN holder ticket            pushes the elements back; if there are none yet, the pop is refused from now on
+    RETURN holder ticket record     the same for a pop that was not kept, and only once until the ticket is released
     RECOVER holder                  pushes back the newest elements of a holder that is gone, up to a limit
-    UNDO command…                   executes a command that pushes back elements of which no copy was kept
 
 A *holder* names a process, and a *ticket* is a big-endian u64 that numbers its pops. A record's key in the private
 database is `k`, holder, a zero byte, ticket. Its value is an encoded list (`requests.pyx`): the database as one byte,
-the command that undoes the pop, the key, and the elements as they were popped. An empty list refuses the pop.
+the command that undoes the pop, the key, and the other arguments in reverse. An empty list refuses the pop.
 """
 
 cimport cython
+from cpython.pyport cimport PY_SSIZE_T_MAX
+from libc.stdint cimport uint8_t
 
 from fastkv._core.codes cimport KeyType, Status
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport find_command
-from fastkv._core.redis.context cimport Command, Context
+from fastkv._core.redis.context cimport Command, Context, POPS_ELEMENTS, POPS_LEFT, POPS_MEMBERS, POPS_RIGHT
+from fastkv._core.redis.slices cimport borrow
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.keyspace cimport Keyspace
 
 import logging
 
 from fastkv._core.redis.errors import Abort
+from fastkv._core.redis.key_specs import ONE_KEY
 from fastkv._core.redis.requests import decode_list, encode_list
 from fastkv._core.state.read_view import decode_items
 
 log = logging.getLogger(__name__)
 
-INTERNAL_COMMANDS = b"pop:keep", b"pop:release", b"pop:return", b"pop:recover", b"pop:undo"
-KEEP, RELEASE, RETURN, RECOVER, UNDO = INTERNAL_COMMANDS
-LIST_POPS = frozenset({b"lpop", b"rpop", b"lmpop", b"blpop", b"brpop", b"blmpop"})
+INTERNAL_COMMANDS = b"pop:keep", b"pop:release", b"pop:return", b"pop:recover"
+KEEP, RELEASE, RETURN, RECOVER = INTERNAL_COMMANDS
 
 cdef enum:
     MAX_ELEMENTS = 10_000           # of one pop, so that one request can return them
@@ -71,8 +75,6 @@ cdef class KeptPops:
         cdef bytes name = arguments[0], holder = arguments[1], prefix = FIRST_KEY + holder + b"\0"
         if name == KEEP:
             return self.keep(c, prefix + arguments[2], arguments)
-        if name == UNDO:
-            return run(c, arguments[1:])
         if name == RELEASE:
             for ticket in arguments[2:]:
                 c.workspace.write(prefix + ticket, None)
@@ -82,12 +84,12 @@ cdef class KeptPops:
         elif (record := c.workspace.read(prefix + arguments[2])) not in (None, REFUSED):
             c.reply.integer(push_back(c, prefix + arguments[2], record))
         else:
+            c.reply.integer(push_back(c, prefix + arguments[2], arguments[3]) if arguments[3:] and not record else 0)
             self.store(c, holder, prefix + arguments[2], REFUSED)
-            c.reply.integer(0)
         return True
 
     cdef bint keep(self, Context c, bytes key, list arguments) except -1:
-        cdef list popped, pop = arguments[3:]
+        cdef list record, popped, pop = arguments[3:]
         cdef Py_ssize_t start = c.reply.length
         if c.workspace.read(key) is not None:
             raise Abort(b"ERR the node has stopped waiting for this command", Status.INVALID_REQUEST)
@@ -96,16 +98,15 @@ cdef class KeptPops:
         if c.blocked is not None:
             c.blocked = c.blocked[:3] + (arguments,)
             return True
-        popped = bulk_strings((<const char*>c.reply.data)[start:c.reply.length])
-        if not popped:
+        record = undo_record(c.db, pop, (<const char*>c.reply.data)[start:c.reply.length], MAX_ELEMENTS + 1)
+        if not record:
             return True
-        if pop[0].lower() in (b"lpop", b"rpop"):
-            popped.insert(0, pop[1])
-        if len(popped) - 1 > MAX_ELEMENTS or sum(map(len, popped[1:])) > c.value_limit_bytes and len(popped) > 2:
+        popped = record[3:]
+        if len(popped) > MAX_ELEMENTS or sum(map(len, popped)) > c.value_limit_bytes and len(popped) > 1:
             raise Abort(
                 b"ERR with server.redis_pop_recovery, a command can pop at most %d elements and %d bytes; "
                 b"use a lower count" % (MAX_ELEMENTS, c.value_limit_bytes))
-        self.store(c, arguments[1], key, encode_list([bytes([c.db]), inverse_of(pop)] + popped))
+        self.store(c, arguments[1], key, encode_list(record))
         return True
 
     cdef int store(self, Context c, bytes holder, bytes key, bytes record) except -1:
@@ -113,11 +114,12 @@ cdef class KeptPops:
         return c.workspace.write(key, record)
 
     cdef Py_ssize_t recover(self, Context c, bytes holder, bytes prefix) except -1:
+        c.workspace.require_applied()
         cdef list keys = self.scan(prefix, FIRST_KEY + holder + b"\1", RECOVER_RECORDS, True)
         cdef Py_ssize_t count = 0, nbytes = 0
         cdef bytes key, record
         # The scan does not see the records of this entry.
-        if not keys and not any([key.startswith(prefix) for key in c.workspace.changes]):
+        if not keys and not any([key.startswith(prefix) for key in c.workspace.changes.keys()]):
             self.holders.discard(holder)
         for key in keys:
             record = c.workspace.read(key)
@@ -137,25 +139,38 @@ cdef class KeptPops:
 cdef bint run(Context c, list arguments) except -1:
     cdef bytes name = arguments[0]
     cdef Command command = find_command(name, len(name))
-    return c.run(command, arguments)
+    return c.run(command, Arguments(arguments))
 
 
-cdef bytes inverse_of(list pop):
-    """Return the name of the command that pushes to the end from which a valid command pops."""
-    cdef bytes name = pop[0].lower()
-    cdef Py_ssize_t count_at = 2 if name == b"blmpop" else 1
-    if name.endswith(b"mpop"):
-        return b"lpush" if pop[count_at + 1 + int(pop[count_at])].lower() == b"left" else b"rpush"
-    return b"lpush" if name.endswith(b"lpop") else b"rpush"
+def undo_record(uint8_t db, list pop not None, bytes reply not None, Py_ssize_t limit=PY_SSIZE_T_MAX):
+    """Return the fields of the record that undoes a successful command; none if it has popped nothing.
+
+    The record may be incomplete once it has `limit` elements.
+    """
+    cdef bytes name = pop[0]
+    cdef Command command = find_command(name, len(name))
+    cdef int sides = command.traits & POPS_ELEMENTS
+    cdef list popped = strings_of(reply, limit) if sides or command.traits & POPS_MEMBERS else []
+    if not popped:
+        return []
+    if command.keys == ONE_KEY:     # only the others reply with their key
+        popped.insert(0, pop[1])
+    if not sides:                   # NX keeps the score of a member that has been added again
+        return [bytes([db]), b"zadd", *popped, b"nx"]
+    if sides == POPS_ELEMENTS:
+        sides = POPS_LEFT if pop[command.keys.at + 1 + int(pop[command.keys.at])].lower() == b"left" else POPS_RIGHT
+    return [bytes([db]), b"lpush" if sides == POPS_LEFT else b"rpush", *popped]
 
 
-cdef list bulk_strings(bytes resp):
-    """Return the bulk strings of a pop's reply. Stop once they are known to exceed MAX_ELEMENTS."""
+cdef list strings_of(bytes resp, Py_ssize_t limit):
+    """Return the bulk strings and doubles of nested arrays. Stop once they exceed a limit."""
     cdef list found = []
     cdef Py_ssize_t at = 0, end, nbytes
-    while at < len(resp) and len(found) <= MAX_ELEMENTS + 1:
+    while at < len(resp) and len(found) <= limit:
         end = resp.index(b"\r\n", at)
         nbytes = int(resp[at + 1:end]) if resp.startswith(b"$", at) else -1
+        if resp.startswith(b",", at):
+            found.append(resp[at + 1:end])
         at = end + 2
         if nbytes >= 0:
             found.append(resp[at:at + nbytes])
@@ -173,13 +188,13 @@ cdef Py_ssize_t push_back(Context c, bytes record_key, bytes record) except -1:
         return 0
     db, push, key, *elements = decode_list(record)
     c.db = db[0]
-    value = c.inspect(key)
-    if value is not None and value.key_type != KeyType.TYPE_LIST:
+    value, count = c.inspect(borrow(key)), len(elements) // 2 if push == b"zadd" else len(elements)
+    if value is not None and value.key_type != (KeyType.TYPE_SORTED_SET if push == b"zadd" else KeyType.TYPE_LIST):
         log.error(
-            "dropping %d popped elements that may not have been delivered, because key %r in database %d is no longer "
-            "a list", len(elements), key, db[0])
+            "dropping %d popped elements that may not have been delivered, because key %r in database %d has another "
+            "type now", count, key, db[0])
         return 0
     elements.reverse()
     run(c, [push, key] + elements)
     c.reply.length = start
-    return len(elements)
+    return count

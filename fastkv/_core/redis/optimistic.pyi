@@ -1,7 +1,6 @@
 from fastkv._core.redis.engine import Engine
 
 class Attempt:
-    count: int
     revision: int
     replies: bytes
     read_revisions: dict[bytes, int]

@@ -7,5 +7,5 @@ from fastkv._core.redis.workspace cimport Workspace
 
 
 # Search the tree whose root is given as in a head. Return False if only `Tree.get` can do that. Otherwise `value` is
-# valid until the next lookup in the table; its address is NULL if the key is missing.
-cdef bint find_in_place(Workspace workspace, uint64_t collection, Key root, bytes key, Key* value) except -1
+# valid until the workspace is used again; its address is NULL if the key is missing.
+cdef bint find_in_place(Workspace workspace, uint64_t collection, Key root, Key key, Key* value) except -1

@@ -1,13 +1,12 @@
 """Reads of one item, such as HGET, which search the pages where they are stored.
 
 A `Tree` copies and parses each page on its path, so that it can edit them. That would take half the time of such a
-read. This search gives up on everything unusual: uncommitted changes, long records and invalid pages.
+read. This search gives up on everything unusual: long records and invalid pages.
 """
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint64_t, uint8_t
 from libc.string cimport memcmp
 
-from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u16
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.tree_node cimport (
@@ -15,7 +14,6 @@ from fastkv._core.redis.tree_node cimport (
 )
 from fastkv._core.redis.workspace cimport Workspace
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, store_page_key
-from fastkv._core.state.prefetch cimport prefetch_span
 
 
 cdef inline int compare(const uint8_t* left, Py_ssize_t left_len, Key right) noexcept nogil:
@@ -51,26 +49,22 @@ cdef bint search_node(Key node, Key key, Key* value) noexcept nogil:
 cdef bint read_page(Workspace workspace, uint64_t collection, uint64_t number, Key* page) except -1:
     cdef uint8_t[PAGE_KEY_BYTES] key
     store_page_key(key, collection, number)
-    workspace.spend(2)
-    if not workspace.table.lookup(key, PAGE_KEY_BYTES, &page.at, &page.nbytes):
-        return False
-    page[0] = Key(page.at + RECORD_HEADER_BYTES, page.nbytes - RECORD_HEADER_BYTES)
+    workspace.lookup(Key(&key[0], PAGE_KEY_BYTES), page)
     return page.nbytes > 0
 
 
-cdef bint find_in_place(Workspace workspace, uint64_t collection, Key root, bytes key, Key* value) except -1:
+cdef bint find_in_place(Workspace workspace, uint64_t collection, Key root, Key key, Key* value) except -1:
     cdef Key node = root
     cdef int _
-    if workspace.changes or not root.nbytes:
+    if not root.nbytes:
         return False
     if root.at[0] == PAGED_ROOT:
         if root.nbytes != 1 + LINK_BYTES or not read_page(workspace, collection, load_number(root.at + 1), &node):
             return False
     for _ in range(MAX_DEPTH):
         if node.at[0] & 0xF0 == LEAF:
-            prefetch_span(node.at, node.nbytes)
-            return search_node(node, Key(key, len(key)), value)
-        if node.at[0] & 0xF0 != INNER or not search_node(node, Key(key, len(key)), value):
+            return search_node(node, key, value)
+        if node.at[0] & 0xF0 != INNER or not search_node(node, key, value):
             return False
         if value.nbytes != LINK_BYTES or not read_page(workspace, collection, load_number(value.at), &node):
             return False

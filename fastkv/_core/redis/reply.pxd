@@ -3,6 +3,7 @@
 from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit
 
 
@@ -22,7 +23,8 @@ cdef class Reply(WriteBuffer):
     cdef int number(self, double number) except -1
     # Write a bulk string, or null for None.
     cdef int bulk(self, bytes data) except -1
-    cdef int bulk_span(self, const uint8_t* data, Py_ssize_t nbytes) except -1
+    # The same for borrowed bytes, or null if they have no address.
+    cdef int string(self, Key data) except -1
     # Write each element as a bulk string, without a header.
     cdef int bulks(self, list elements) except -1
     cdef int null(self) except -1

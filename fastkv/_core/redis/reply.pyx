@@ -1,25 +1,30 @@
 """Handlers write their replies as RESP, which reaches the client unchanged. A script parses it again, as in Redis."""
 
-from libc.math cimport fabs, floor, isinf
+from libc.math cimport fabs, floor
 from libc.stdint cimport int64_t, uint8_t
 from libc.stdio cimport snprintf
 from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.decimal cimport write_decimal
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.slices cimport borrow
 
 from fastkv._core.redis.errors import over_limit
 
 cdef double EXACT_INTEGERS = 1e15
 
 
+cdef Key write_double(char* text, double number) noexcept:
+    """Format a number in a buffer of 32 bytes."""
+    if number and fabs(number) < EXACT_INTEGERS and number == floor(number):        # much faster than printf
+        return Key(<const uint8_t*>text, write_decimal(<int64_t>number, <uint8_t*>text))
+    return Key(<const uint8_t*>text, snprintf(text, 32, "%.17g", number))
+
+
 cdef bytes format_double(double number):
     cdef char[32] text
-    if isinf(number):
-        return b"inf" if number > 0 else b"-inf"
-    if number and fabs(number) < EXACT_INTEGERS and number == floor(number):        # much faster than printf
-        return text[:write_decimal(<int64_t>number, <uint8_t*>text)]
-    return text[:snprintf(text, sizeof(text), "%.17g", number)]
+    return key_bytes(write_double(text, number))
 
 
 cdef bytes one_line(bytes text):
@@ -63,22 +68,25 @@ cdef class Reply(WriteBuffer):
         return self.line(b":", number)
 
     cdef int number(self, double number) except -1:
-        cdef bytes text = format_double(number)
+        cdef char[32] buffer
+        cdef Key text = write_double(buffer, number)
         if self.protocol == 2:
-            return self.bulk(text)
-        text = b"," + text + b"\r\n"
-        return self.put(text, len(text))
+            return self.string(text)
+        self.put(b",", 1)
+        self.put(text.at, text.nbytes)
+        return self.put(b"\r\n", 2)
 
     cdef int bulk(self, bytes data) except -1:
-        return self.null() if data is None else self.bulk_span(data, len(data))
+        return self.null() if data is None else self.string(borrow(data))
 
-    cdef int bulk_span(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
-        cdef uint8_t* at
-        self.line(b"$", nbytes)
-        self.check_limit(nbytes + 2)
-        at = self.extend(nbytes + 2)
-        memcpy(at, data, nbytes)
-        at[nbytes], at[nbytes + 1] = b"\r", b"\n"
+    cdef int string(self, Key data) except -1:
+        if data.at == NULL:
+            return self.null()
+        self.line(b"$", data.nbytes)
+        self.check_limit(data.nbytes + 2)
+        cdef uint8_t* at = self.extend(data.nbytes + 2)
+        memcpy(at, data.at, data.nbytes)
+        at[data.nbytes], at[data.nbytes + 1] = b"\r", b"\n"
         return 0
 
     cdef int bulks(self, list elements) except -1:

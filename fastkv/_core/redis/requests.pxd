@@ -1,12 +1,12 @@
 # Batches of Redis requests, and their outcomes. See requests.pyx.
 
 cimport cython
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor
 from fastkv._core.frontend.replies cimport Sink, Waiters
-from fastkv._core.frontend.resp cimport Argument
+from fastkv._core.redis.argument_list cimport Arguments
 
 
 cdef enum:
@@ -20,6 +20,7 @@ cdef enum:
 
 cpdef enum ClientFlag:
     MAY_BLOCK = 0x01                # only for a batch of one command
+    RESUMES = 0x02                  # the client sends the rest again if the engine stops it; see `pipeline.pyx`
 
 
 # The connection that sent the requests that follow.
@@ -32,8 +33,15 @@ cdef struct Client:
     uint8_t flags
 
 
+# Adds its requests when a batch closes.
+cdef class Member:
+    cdef int add_to(self, CommandBatch batch) except -1
+
+
 @cython.final
 cdef class CommandBatch:
+    cdef list members
+    cdef Py_ssize_t member_bytes
     cdef WriteBuffer requests
     cdef readonly Waiters waiters
     cdef readonly set scripts       # the SHA-1s that its commands name
@@ -41,16 +49,18 @@ cdef class CommandBatch:
     cdef Client client
 
     # Begin a request, and add its waiter. `metric` is passed to the sink as the opcode.
-    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client) except -1
-    # Append the command of a request that has begun, as the connection has parsed it.
-    cdef int append_parsed(self, const uint8_t* request, const Argument* arguments, Py_ssize_t count) except -1
+    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client, uint32_t received_us) except -1
+    cdef int close(self) except -1
 
 
+cdef int write_borrowed(WriteBuffer out, Arguments arguments) except -1
 cdef int write_arguments(WriteBuffer out, list arguments) except -1
 # The readers raise ValueError if the data is truncated.
 cdef list read_arguments(Cursor* cursor)
+cdef int borrow_arguments(Cursor* cursor, Arguments arguments) except -1
 cdef uint32_t read_count(Cursor* cursor) except? 0
 # Read any RECORD_CLIENT into `client`, and return the kind of the request after it, which is read next.
+# `new_client` is set unless the record only changes the database or the flags of the same connection.
 cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1
 cdef int skip_request(Cursor* cursor, int kind) except -1
 # Return the first argument of the RECORD_COMMAND at the cursor, and its length. Return NULL if it has none.

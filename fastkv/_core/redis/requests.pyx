@@ -14,7 +14,8 @@ two kinds are *requests*, and each gets one reply: `u32 length | u8 Status | pay
 | OK | RESP; for a transaction, a list with the RESP of each command |
 | PRECONDITION_FAILED | none: a watched key has changed |
 | PERMISSION_DENIED | the denial; see `context.DENIAL` |
-| OVERLOADED | none: the client's earlier replies are too large, and the request was not executed |
+| TIMEOUT | none: the command would block |
+| OVERLOADED | none: not executed, because the client has *stopped* after such a command or after large replies |
 | any other | a RESP error; the request has changed nothing, unless it is a script that failed |
 
 An *outcome* carries replies from the leader to the node that sent the batch, both in the log and in EXECUTE_REPLY:
@@ -26,7 +27,7 @@ batch to send to the next leader.
 """
 
 cimport cython
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -35,9 +36,10 @@ from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u32, read_u8, store_u32, store_u64,
 )
 from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
-from fastkv._core.frontend.resp cimport Argument
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport find_command
-from fastkv._core.redis.context cimport NAMES_SCRIPT, Command
+from fastkv._core.redis.context cimport Command, NAMES_SCRIPT
 
 from fastkv._core.frontend.denials import key_denied, range_denied
 from fastkv._core.redis.context import DENIAL
@@ -47,12 +49,19 @@ cdef enum:
     SHA_BYTES = 40
 
 
+cdef class Member:
+    """A source of requests."""
+
+    cdef int add_to(self, CommandBatch batch) except -1:
+        raise NotImplementedError(type(self).__name__)
+
+
 @cython.final
 cdef class CommandBatch:
     """Requests that travel and are executed together, with a waiter for each."""
 
     def __cinit__(self):
-        self.requests, self.waiters, self.scripts = WriteBuffer(), Waiters(), set()
+        self.requests, self.waiters, self.scripts, self.members = WriteBuffer(), Waiters(), set(), []
 
     def __len__(self):
         return self.waiters.count
@@ -62,7 +71,7 @@ cdef class CommandBatch:
         """The encoded requests."""
         return bytes(self.requests)
 
-    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client) except -1:
+    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client, uint32_t received_us) except -1:
         cdef bytes grants
         cdef uint8_t* at
         if sink is not self.sink or client.db != self.client.db or client.protocol != self.client.protocol or (
@@ -74,22 +83,40 @@ cdef class CommandBatch:
             store_u64(at + 4, client.client_id)
             store_u32(at + 12, len(grants))
             self.requests.put(grants, len(grants))
-        return self.waiters.add(sink, request_id, metric, sink.stats.counts.now_us)
+        return self.waiters.add(sink, request_id, metric, received_us)
 
-    cdef int append_parsed(self, const uint8_t* request, const Argument* arguments, Py_ssize_t count) except -1:
-        cdef Py_ssize_t i, nbytes = 5
-        cdef uint8_t* at
-        for i in range(count):
-            nbytes += 4 + arguments[i].nbytes
-        at = self.requests.extend(nbytes)
-        at[0] = RECORD_COMMAND
-        store_u32(at + 1, <uint32_t>count)
-        at += 5
-        for i in range(count):
-            store_u32(at, <uint32_t>arguments[i].nbytes)
-            memcpy(at + 4, request + arguments[i].at, arguments[i].nbytes)
-            at += 4 + arguments[i].nbytes
+    cdef int close(self) except -1:
+        cdef Member member
+        for member in self.members:
+            member.add_to(self)
+        self.members.clear()
         return 0
+
+    def split(self):
+        """Return a batch for each request."""
+        cdef Client client = Client(0, NULL, 0, 0, 0, 0)
+        cdef bint new_client = False
+        cdef list parts = []
+        cdef const uint8_t* start
+        cdef CommandBatch part
+        cdef Waiter waiter
+        cdef Cursor cursor
+        cursor_init(&cursor, self.requests.data, self.requests.length)
+        for waiter in self.waiters.items[:self.waiters.count]:
+            part, kind = CommandBatch(), read_kind(&cursor, &client, &new_client)
+            start = cursor.at - 1
+            skip_request(&cursor, kind)
+            part.begin(<Sink>waiter.sink, waiter.request_id, waiter.opcode, client, waiter.received_us)
+            part.requests.put(start, cursor.at - start)
+            part.scripts = self.scripts
+            parts.append(part)
+        return parts
+
+    def fail(self, uint16_t status, bytes text not None):
+        """Reply to all requests with an error."""
+        cdef Waiter waiter
+        for waiter in self.waiters.items[:self.waiters.count]:
+            (<Sink>waiter.sink).reply(waiter.request_id, waiter.opcode, status, 0, text, waiter.received_us)
 
     def add(
         self, Sink sink not None, uint64_t request_id, list commands not None, *, uint8_t db=0, uint8_t protocol=2,
@@ -103,7 +130,7 @@ cdef class CommandBatch:
         cdef list arguments
         cdef Command command
         self.sink = None
-        self.begin(sink, request_id, 0, Client(client_id, NULL, 0, db, protocol, flags))
+        self.begin(sink, request_id, 0, Client(client_id, NULL, 0, db, protocol, flags), sink.stats.counts.now_us)
         self.sink = None
         self.requests.put_u8(RECORD_COMMAND if watches is None else RECORD_TRANSACTION)
         if watches is not None:
@@ -153,6 +180,19 @@ cdef bytes describe_denial(caller, bytes denial):
 # -- requests ----------------------------------------------------------------------------------------------------------
 
 
+cdef int write_borrowed(WriteBuffer out, Arguments arguments) except -1:
+    cdef Py_ssize_t i, nbytes = 4
+    for i in range(arguments.count):
+        nbytes += 4 + arguments.at(i).nbytes
+    cdef uint8_t* at = out.extend(nbytes)
+    store_u32(at, <uint32_t>arguments.count)
+    for i in range(arguments.count):
+        store_u32(at + 4, <uint32_t>arguments.at(i).nbytes)
+        memcpy(at + 8, arguments.at(i).at, arguments.at(i).nbytes)
+        at += 4 + arguments.at(i).nbytes
+    return 0
+
+
 cdef int write_arguments(WriteBuffer out, list arguments) except -1:
     cdef bytes argument
     out.put_u32(len(arguments))
@@ -184,6 +224,15 @@ cdef list read_arguments(Cursor* cursor):
     return arguments
 
 
+cdef int borrow_arguments(Cursor* cursor, Arguments arguments) except -1:
+    cdef uint32_t _, nbytes, count = read_count(cursor)
+    arguments.clear()
+    for _ in range(count):
+        nbytes = read_count(cursor)
+        arguments.add(Key(read_bytes(cursor, nbytes), nbytes))
+    return 0
+
+
 cdef uint32_t skip_arguments(Cursor* cursor) except? 0:
     cdef uint32_t _, count = read_count(cursor)
     for _ in range(count):
@@ -199,8 +248,8 @@ cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1:
     if kind == RECORD_CLIENT:
         at = read_bytes(cursor, CLIENT_BYTES)
         nbytes = load_u32(at + 11)
+        new_client[0] |= not client.client_id or client.client_id != load_u64(at + 3)
         client[0] = Client(load_u64(at + 3), read_bytes(cursor, nbytes), nbytes, at[0], at[1], at[2])
-        new_client[0] = True
         read_u8(cursor, &kind)
     if kind != RECORD_COMMAND and kind != RECORD_TRANSACTION:
         raise ValueError(f"invalid Redis requests: unexpected record of kind {kind}")
@@ -231,7 +280,7 @@ cdef const uint8_t* peek_argument(Cursor cursor, uint32_t* nbytes) noexcept:
 def count_requests(bytes data not None):
     """Return the number of requests in a batch. Raises ValueError if it is invalid."""
     cdef Cursor cursor
-    cdef Client client
+    cdef Client client = Client(0, NULL, 0, 0, 0, 0)
     cdef bint has_client = False
     cdef Py_ssize_t count = 0
     cursor_init(&cursor, data, len(data))
@@ -243,15 +292,14 @@ def count_requests(bytes data not None):
     return count
 
 
-def first_command(bytes data not None):
-    """Return the arguments of the command with which a batch starts. Raises ValueError if there is none."""
+def first_request(bytes data not None):
+    """Return whether a batch starts with a transaction, and then its watches or else the command's arguments."""
     cdef Cursor cursor
-    cdef Client client
+    cdef Client client = Client(0, NULL, 0, 0, 0, 0)
     cdef bint has_client = False
     cursor_init(&cursor, data, len(data))
-    if read_kind(&cursor, &client, &has_client) != RECORD_COMMAND:
-        raise ValueError("invalid Redis requests: expected a command, but found a transaction")
-    return read_arguments(&cursor)
+    is_transaction = read_kind(&cursor, &client, &has_client) == RECORD_TRANSACTION
+    return is_transaction, read_arguments(&cursor)
 
 
 def decode_list(bytes data not None):

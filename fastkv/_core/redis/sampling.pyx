@@ -2,10 +2,13 @@
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
-from fastkv._core.redis.arguments cimport format_integer, is_option, to_cursor, to_integer
-from fastkv._core.redis.glob cimport matches
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport format_integer, to_cursor, to_integer
 from fastkv._core.redis.collection cimport HASH_BYTES, scan_hashed
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.glob cimport matches
+from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.tree cimport Tree
 
 from fastkv._core.redis.errors import SYNTAX, Abort, ReplyError
@@ -27,7 +30,7 @@ cdef Py_ssize_t total_bytes(list elements) except -1:
     return nbytes
 
 
-cdef list scan_page(Context c, Tree tree, list arguments, uint64_t* cursor):
+cdef list scan_page(Context c, Tree tree, Arguments arguments, uint64_t* cursor):
     cdef list items, found = []
     cdef bytes name, pattern = None
     cdef int64_t count = DEFAULT_SCAN_COUNT
@@ -36,11 +39,11 @@ cdef list scan_page(Context c, Tree tree, list arguments, uint64_t* cursor):
     if tree is None:
         cursor[0] = 0
         return found
-    for i in range(3, len(arguments), 2):
-        if i + 1 < len(arguments) and is_option(arguments[i], b"match"):
+    for i in range(3, arguments.count, 2):
+        if i + 1 < arguments.count and is_option(arguments.at(i), b"match"):
             pattern = arguments[i + 1]
-        elif i + 1 < len(arguments) and is_option(arguments[i], b"count"):
-            count = to_integer(arguments[i + 1])
+        elif i + 1 < arguments.count and is_option(arguments.at(i), b"count"):
+            count = to_integer(arguments.at(i + 1))
             if count < 1:
                 raise ReplyError(SYNTAX)
         else:
@@ -62,7 +65,7 @@ cdef int begin_scan_reply(Context c, uint64_t cursor, Py_ssize_t count) except -
     return c.reply.array(count)
 
 
-cdef int64_t to_sample_count(bytes text) except? -1:
+cdef int64_t to_sample_count(Key text) except? -1:
     cdef int64_t count = to_integer(text)
     if count == INT64_MIN:
         raise ReplyError(b"ERR value is out of range, value must between %d and %d" % (-INT64_MAX, INT64_MAX))

@@ -20,6 +20,25 @@ cdef class Tree:
     cdef bint root_changed
     cdef uint8_t number
 
+    # A *path* leads to an item, or to the place for a new one. It is valid until the next search or edit.
+    cdef Node seek(self, Key key)
+    cdef Node seek_at(self, Py_ssize_t position)
+    # The results are valid as long as the path, but only until the workspace is used again.
+    cdef Key key(self, Node path) except *
+    cdef Key value(self, Node path) except *
+    # Set the value at a path from `seek`, and return whether the key is new.
+    cdef bint set(self, Node path, Key key, Key value) except -1
+    cdef int delete(self, Node path) except -1
+    # Delete a key, and return whether it existed.
+    cdef bint discard(self, Key key) except -1
+    # Insert an item before `position`, which may be `count`.
+    cdef int insert(self, Py_ssize_t position, Key key, Key value) except -1
+    # Store the root, write what the head holds for this tree, and return its length. A root of up to `room` bytes may
+    # stay in the head.
+    cdef Py_ssize_t write_root(self, uint8_t* out, Py_ssize_t room) except -1
+
+    # The remaining methods take and return copies.
+
     # Return the position of the first item whose key is not less than `key`; `count` if there is none.
     cpdef Py_ssize_t lower_bound(self, bytes key) except -1
     # Return the position of a key, or -1.
@@ -38,16 +57,12 @@ cdef class Tree:
     cpdef list keys(self, Py_ssize_t start, Py_ssize_t stop)
     cpdef list values(self, Py_ssize_t start, Py_ssize_t stop)
     cpdef list items(self, Py_ssize_t start, Py_ssize_t stop)
-    # Insert an item before `position`, which may be `count`.
     cpdef int insert_at(self, Py_ssize_t position, bytes key, bytes value) except -1
     cpdef int replace_at(self, Py_ssize_t position, bytes value) except -1
     cpdef int delete_range(self, Py_ssize_t start, Py_ssize_t stop) except -1
 
-    # Store the root, and return what the head holds for this tree. A root of up to `room` bytes may stay in the head.
-    cpdef bytes flush(self, Py_ssize_t room)
 
-
-# Open a tree from the result of `flush`.
+# Open a tree from the result of `write_root`.
 cdef Tree open_root(PageStore store, uint8_t number, Key root)
-# Copy the pages of a flushed tree to another collection, with the same numbers.
+# Copy the pages of a tree whose root is written to another collection, with the same numbers.
 cdef int copy_pages(Tree tree, PageStore target) except -1

@@ -4,6 +4,8 @@ cimport cython
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memcpy
 
+from fastkv._core.cursor cimport load_u16, load_u32
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.workspace cimport Pages
 
 
@@ -23,12 +25,11 @@ cdef enum:
     PREFIX_BYTES = 58
     NUMBER_BYTES = 6
     LINK_BYTES = 12
+    MAX_ITEM_BYTES = ITEM_HEADER_BYTES + MAX_INLINE_KEY_BYTES + MAX_INLINE_VALUE_BYTES
 
 
 cdef inline uint64_t load_number(const uint8_t* at) noexcept nogil:
-    cdef uint64_t number = 0
-    memcpy(&number, at, NUMBER_BYTES)
-    return number
+    return load_u32(at) | <uint64_t>load_u16(at + 4) << 32
 
 
 cdef inline void store_number(uint8_t* at, uint64_t number) noexcept nogil:
@@ -43,39 +44,49 @@ cdef class PageStore:
     cdef Py_ssize_t max_items
     cdef bint changed               # one of its trees was changed since the head was written
 
-    cdef bytes read(self, uint64_t number)
-    # Write a page, or delete it for None.
-    cdef int write(self, uint64_t number, bytes data) except -1
+    # Return a page, which is valid until the next call of any method.
+    cdef Key read(self, uint64_t number) except *
+    # Write a page from its first byte and the rest.
+    cdef int write(self, uint64_t number, uint8_t kind, Key rest) except -1
+    cdef int delete(self, uint64_t number) except -1
     cdef uint64_t allocate(self) except 0
-    # Return the key or value in a long record.
-    cdef bytes read_long(self, uint64_t number)
-    cdef uint64_t write_long(self, bytes data) except 0
+    # Return the key or value in a long record, like `read`.
+    cdef Key read_long(self, uint64_t number) except *
+    cdef uint64_t write_long(self, Key data) except 0
 
 
 cdef PageStore new_store(Pages pages, uint64_t collection, uint64_t last_page)
 
 
-# A parsed page, and a step of a path from the root. The indexes of items are not checked.
+# A private copy of a page, and a step of a path from the root. The indexes of items are not checked.
 @cython.final
 cdef class Node:
-    cdef bytes data
-    cdef const uint8_t* base        # the address of `data`
+    cdef uint8_t* base
+    cdef Py_ssize_t nbytes
+    cdef Py_ssize_t capacity
     cdef uint64_t number            # of its page; 0 for a root
     cdef Node parent
     cdef int depth
     cdef bint is_leaf
+    cdef bint found                 # the path was searched by key, and ends at that key
     cdef Py_ssize_t index           # the item at which the path continues or ends
     cdef Py_ssize_t size            # the number of its items
     cdef Py_ssize_t total           # the number of items in the leaves of its subtree
     cdef uint16_t[MAX_ITEMS + 2] offsets    # of each item, and of the end
 
-    cdef int parse(self, bytes data) except -1
-    # Replace the items in [start, stop) with encoded items.
-    cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, bytes items) except -1
+    # Copy and parse a page.
+    cdef int load(self, Key page) except -1
+    # Replace the items in [start, stop) with encoded items, which must be elsewhere.
+    cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, Key items) except -1
+
     # Change the count of the child at `index`.
-    cdef int add_to_count(self, Py_ssize_t change) except -1
+    cdef inline void add_to_count(self, Py_ssize_t change) noexcept:
+        store_number(self.base + self.offsets[self.index + 1] - NUMBER_BYTES, self.weight(self.index) + change)
+        self.total += change
+
     # Return the encoded items in [start, stop).
-    cdef bytes slice(self, Py_ssize_t start, Py_ssize_t stop)
+    cdef inline Key slice(self, Py_ssize_t start, Py_ssize_t stop) noexcept:
+        return Key(self.base + self.offsets[start], self.offsets[stop] - self.offsets[start])
 
     cdef inline const uint8_t* item(self, Py_ssize_t i) noexcept:
         return self.base + self.offsets[i]
@@ -88,11 +99,8 @@ cdef class Node:
         return 1 if self.is_leaf else <Py_ssize_t>load_number(self.base + self.offsets[i + 1] - NUMBER_BYTES)
 
 
-cdef Node new_node(bytes data)
-# Return the node in a page, or write a node to its page. Both go through a cache of parsed nodes.
-cdef Node read_node(PageStore store, uint64_t number)
-cdef int write_node(PageStore store, uint64_t number, Node node) except -1
+cdef Node new_node(uint64_t number, Key page)
 # Encode an item from its two length fields and the bytes that they describe.
-cdef bytes encode_item(int key_field, const uint8_t* key, int value_field, const uint8_t* value)
+cdef Key encode_item(uint8_t* out, int key_field, const uint8_t* key, int value_field, const uint8_t* value) noexcept
 # Return the exception for an invalid page; 0 means the head.
 cdef object corrupt(uint64_t number)

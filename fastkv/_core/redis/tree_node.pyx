@@ -19,33 +19,23 @@ first child is meaningless.
 """
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint16_t, uint64_t
-from libc.string cimport memcpy
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.string cimport memcpy, memmove
 
-from fastkv._core.cursor cimport load_u16, store_u16
+from fastkv._core.cursor cimport load_u16, load_u32, store_u16
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.blocks cimport Blocks, block_bytes, release_block, take_block
+from fastkv._core.redis.slices cimport empty, nothing, skip
 from fastkv._core.redis.workspace cimport Pages
-from fastkv._core.state.pages cimport page_key
+from fastkv._core.state.pages cimport PAGE_KEY_BYTES, store_page_key
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.errors import Abort
 
-
 cdef enum:
-    CACHED_NODES = 512
+    SPARE_BYTES = 192               # so that most insertions need no larger block
 
-# The commands of a batch mostly pass through the same inner nodes, so parsed nodes are kept for one `Pages.epoch`.
-cdef struct CachedNode:
-    uint64_t epoch
-    uint64_t collection
-    uint64_t number
-    Py_ssize_t size
-    Py_ssize_t total
-    uint16_t[MAX_ITEMS + 2] offsets
-
-cdef CachedNode[CACHED_NODES] cache
-cdef list cached_pages = [None] * CACHED_NODES
-cdef list cached_keys = [None] * CACHED_NODES      # reusing a key saves hashing and comparing it in each dict
+cdef Blocks blocks
 
 
 class CorruptCollection(Abort):
@@ -59,19 +49,6 @@ cdef object corrupt(uint64_t number):
         Status.INVALID_REQUEST)
 
 
-cdef inline CachedNode* cached_at(PageStore store, uint64_t number) noexcept:
-    return &cache[(store.collection * 613 + number) % CACHED_NODES]
-
-
-cdef inline bint is_cached(PageStore store, uint64_t number) noexcept:
-    cdef CachedNode* cached = cached_at(store, number)
-    return 0 < cached.epoch == store.pages.epoch and cached.number == number and cached.collection == store.collection
-
-
-cdef inline uint8_t* address(bytes data) noexcept:
-    return <uint8_t*>PyBytes_AS_STRING(data)
-
-
 @cython.final
 @cython.freelist(8)
 @cython.no_gc
@@ -81,15 +58,21 @@ cdef class PageStore:
     def __init__(self, Pages pages not None, Py_ssize_t max_items=MAX_ITEMS):
         self.pages, self.max_items = pages, max_items
 
-    cdef bytes read(self, uint64_t number):
-        cdef bytes data = self.pages.read(page_key(self.collection, number))
-        if not data:
+    cdef Key read(self, uint64_t number) except *:
+        cdef uint8_t[PAGE_KEY_BYTES] key
+        cdef Key page
+        self.pages.lookup(key_of(self, number, key), &page)
+        if not page.nbytes:
             raise corrupt(number)
-        return data
+        return page
 
-    cdef int write(self, uint64_t number, bytes data) except -1:
-        cached_at(self, number).epoch = 0
-        return self.pages.write(page_key(self.collection, number), data)
+    cdef int write(self, uint64_t number, uint8_t kind, Key rest) except -1:
+        cdef uint8_t[PAGE_KEY_BYTES] key
+        return self.pages.store(key_of(self, number, key), Key(&kind, 1), rest)
+
+    cdef int delete(self, uint64_t number) except -1:
+        cdef uint8_t[PAGE_KEY_BYTES] key
+        return self.pages.store(key_of(self, number, key), nothing(), empty())
 
     cdef uint64_t allocate(self) except 0:
         if not self.collection:
@@ -97,16 +80,21 @@ cdef class PageStore:
         self.last_page += 1
         return self.last_page
 
-    cdef bytes read_long(self, uint64_t number):
-        cdef bytes data = self.read(number)
-        if address(data)[0] != LONG_RECORD:
+    cdef Key read_long(self, uint64_t number) except *:
+        cdef Key page = self.read(number)
+        if page.at[0] != LONG_RECORD:
             raise corrupt(number)
-        return data[1:]
+        return skip(page, 1)
 
-    cdef uint64_t write_long(self, bytes data) except 0:
+    cdef uint64_t write_long(self, Key data) except 0:
         cdef uint64_t number = self.allocate()
-        self.write(number, b"\x30" + data)
+        self.write(number, LONG_RECORD, data)
         return number
+
+
+cdef inline Key key_of(PageStore store, uint64_t number, uint8_t* buffer) noexcept:
+    store_page_key(buffer, store.collection, number)
+    return Key(buffer, PAGE_KEY_BYTES)
 
 
 cdef PageStore new_store(Pages pages, uint64_t collection, uint64_t last_page):
@@ -124,111 +112,98 @@ cdef inline bint are_valid(bint is_leaf, int key_field, int value_field) noexcep
         and (value_field <= MAX_INLINE_VALUE_BYTES or value_field == IS_LONG + NUMBER_BYTES))
 
 
-cdef inline bint is_one_item(bytes items) noexcept:
-    return len(items) >= ITEM_HEADER_BYTES and len(items) == (
-        ITEM_HEADER_BYTES + (load_u16(address(items)) & LENGTH_MASK) + (load_u16(address(items) + 2) & LENGTH_MASK))
-
-
 @cython.final
 @cython.freelist(16)
 @cython.no_gc
 cdef class Node:
     """A leaf or an inner node. Between an edit and its split, it may have one item too many."""
 
-    cdef int parse(self, bytes data) except -1:
-        cdef const uint8_t* base = address(data)
-        cdef Py_ssize_t at = 1, end = len(data), size = 0, total = 0
-        cdef bint is_leaf = base[0] & 0xF0 == LEAF
-        cdef int key_field, value_field
-        if end > 2 * PAGE_BYTES or not (is_leaf or base[0] & 0xF0 == INNER):
+    def __dealloc__(self):
+        if self.base != NULL:
+            release_block(&blocks, self.base, self.capacity)
+
+    cdef int load(self, Key page) except -1:
+        self.is_leaf = page.at[0] & 0xF0 == LEAF
+        if not self.is_leaf and page.at[0] & 0xF0 != INNER:
             raise corrupt(self.number)
-        while at + ITEM_HEADER_BYTES <= end and size <= MAX_ITEMS:
-            key_field, value_field = load_u16(base + at), load_u16(base + at + 2)
-            self.offsets[size] = <uint16_t>at
-            size += 1
-            at += ITEM_HEADER_BYTES + (key_field & LENGTH_MASK) + (value_field & LENGTH_MASK)
-            if at > end or not are_valid(is_leaf, key_field, value_field):
-                raise corrupt(self.number)
-            total += 1 if is_leaf else <Py_ssize_t>load_number(base + at - NUMBER_BYTES)
-        if at != end:
+        self.nbytes = self.size = self.total = 0
+        resize(self, page.nbytes)
+        memcpy(self.base, page.at, page.nbytes)
+        return parse(self, 1, page.nbytes)
+
+    cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, Key items) except -1:
+        cdef Py_ssize_t i, at = self.offsets[start], end = self.offsets[stop], later = self.size - stop
+        cdef Py_ssize_t shift = at + items.nbytes - end, later_bytes = self.nbytes - end
+        cdef uint16_t[MAX_ITEMS + 2] offsets
+        cdef uint16_t* moved
+        for i in range(start, stop):
+            self.total -= self.weight(i)
+        memcpy(offsets, &self.offsets[stop], (later + 1) * sizeof(uint16_t))
+        resize(self, self.nbytes + shift)
+        memmove(self.base + end + shift, self.base + end, later_bytes)
+        memcpy(self.base + at, items.at, items.nbytes)
+        self.size = start
+        parse(self, at, at + items.nbytes)
+        if self.size + later > MAX_ITEMS + 1:
             raise corrupt(self.number)
-        self.offsets[size] = <uint16_t>end
-        self.data, self.base, self.is_leaf, self.size, self.total = data, base, is_leaf, size, total
+        moved = &self.offsets[self.size]
+        for i in range(later + 1):
+            moved[i] = <uint16_t>(offsets[i] + shift)
+        self.size += later
         return 0
 
-    cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, bytes items) except -1:
-        cdef Py_ssize_t i, before = self.offsets[start], after = len(self.data) - self.offsets[stop]
-        cdef bytes data = PyBytes_FromStringAndSize(NULL, before + len(items) + after)
-        memcpy(address(data), self.base, before)
-        memcpy(address(data) + before, address(items), len(items))
-        memcpy(address(data) + before + len(items), self.item(stop), after)
-        if not self.is_leaf or not is_one_item(items) or start != stop or self.size > MAX_ITEMS:
-            return self.parse(data)
-        for i in range(self.size, start - 1, -1):       # an insertion only moves the later offsets
-            self.offsets[i + 1] = <uint16_t>(self.offsets[i] + len(items))
-        self.data, self.base, self.size, self.total = data, address(data), self.size + 1, self.total + 1
-        return 0
 
-    cdef int add_to_count(self, Py_ssize_t change) except -1:
-        cdef bytes data = PyBytes_FromStringAndSize(<const char*>self.base, len(self.data))
-        store_number(address(data) + self.offsets[self.index + 1] - NUMBER_BYTES, self.weight(self.index) + change)
-        self.data, self.base = data, address(data)
-        self.total += change
-        return 0
-
-    cdef bytes slice(self, Py_ssize_t start, Py_ssize_t stop):
-        return (<const char*>self.base)[self.offsets[start]:self.offsets[stop]]
-
-
-cdef Node new_node(bytes data):
-    cdef Node node = Node.__new__(Node)
-    node.parse(data)
-    return node
-
-
-cdef int remember(PageStore store, uint64_t number, bytes key, Node node) except -1:
-    cdef CachedNode* cached = cached_at(store, number)
-    cached.epoch, cached.collection, cached.number = store.pages.epoch, store.collection, number
-    cached.size, cached.total = node.size, node.total
-    memcpy(cached.offsets, node.offsets, (node.size + 1) * sizeof(uint16_t))
-    cached_pages[cached - &cache[0]], cached_keys[cached - &cache[0]] = node.data, key
+cdef inline int resize(Node node, Py_ssize_t nbytes) except -1:
+    cdef uint8_t* grown
+    if nbytes > 2 * PAGE_BYTES:
+        raise corrupt(node.number)
+    if nbytes > node.capacity:
+        grown = <uint8_t*>take_block(&blocks, nbytes + SPARE_BYTES)
+        if node.base != NULL:
+            memcpy(grown, node.base, node.nbytes)
+            release_block(&blocks, node.base, node.capacity)
+        node.base, node.capacity = grown, block_bytes(nbytes + SPARE_BYTES)
+    node.nbytes = nbytes
     return 0
 
 
-cdef Node read_node(PageStore store, uint64_t number):
-    cdef CachedNode* cached = cached_at(store, number)
+cdef int parse(Node node, Py_ssize_t at, Py_ssize_t end) except -1:
+    """Append the items between two offsets to those that a node counts."""
+    cdef const uint8_t* base = node.base
+    cdef Py_ssize_t i, step, size = node.size
+    cdef int key_field, value_field
+    cdef uint32_t header
+    while at + ITEM_HEADER_BYTES <= end and size <= MAX_ITEMS:
+        header, key_field, value_field = load_u32(base + at), load_u16(base + at), load_u16(base + at + 2)
+        step = ITEM_HEADER_BYTES + (key_field & LENGTH_MASK) + (value_field & LENGTH_MASK)
+        if at + step > end or not are_valid(node.is_leaf, key_field, value_field):
+            raise corrupt(node.number)
+        # Neighbours often have equal lengths. The CPU then need not wait for one header to find the next.
+        while at + step <= end and size <= MAX_ITEMS and load_u32(base + at) == header:
+            node.offsets[size] = <uint16_t>at
+            size += 1
+            at += step
+    if at != end:
+        raise corrupt(node.number)
+    node.offsets[size] = <uint16_t>end
+    cdef Py_ssize_t added = size - node.size if node.is_leaf else 0
+    for i in range(node.size, 0 if node.is_leaf else size):
+        added += node.weight(i)
+    node.size, node.total = size, node.total + added
+    return 0
+
+
+cdef Node new_node(uint64_t number, Key page):
     cdef Node node = Node.__new__(Node)
-    cdef bytes key, data
     node.number = number
-    if is_cached(store, number):
-        node.data, node.size, node.total = cached_pages[cached - &cache[0]], cached.size, cached.total
-        node.base = address(node.data)
-        node.is_leaf = node.base[0] & 0xF0 == LEAF
-        memcpy(node.offsets, cached.offsets, (node.size + 1) * sizeof(uint16_t))
-        store.pages.spend(1)
-    else:
-        key = page_key(store.collection, number)
-        data = store.pages.read(key)
-        if not data:
-            raise corrupt(number)
-        node.parse(data)
-        remember(store, number, key, node)
+    node.load(page)
     return node
 
 
-cdef int write_node(PageStore store, uint64_t number, Node node) except -1:
-    cdef CachedNode* cached = cached_at(store, number)
-    cdef bytes key = cached_keys[cached - &cache[0]] if is_cached(store, number) else page_key(store.collection, number)
-    cached.epoch = 0
-    store.pages.write(key, node.data)
-    return remember(store, number, key, node)
-
-
-cdef bytes encode_item(int key_field, const uint8_t* key, int value_field, const uint8_t* value):
+cdef Key encode_item(uint8_t* out, int key_field, const uint8_t* key, int value_field, const uint8_t* value) noexcept:
     cdef Py_ssize_t key_len = key_field & LENGTH_MASK, value_len = value_field & LENGTH_MASK
-    cdef bytes item = PyBytes_FromStringAndSize(NULL, ITEM_HEADER_BYTES + key_len + value_len)
-    store_u16(address(item), <uint16_t>key_field)
-    store_u16(address(item) + 2, <uint16_t>value_field)
-    memcpy(address(item) + ITEM_HEADER_BYTES, key, key_len)
-    memcpy(address(item) + ITEM_HEADER_BYTES + key_len, value, value_len)
-    return item
+    store_u16(out, <uint16_t>key_field)
+    store_u16(out + 2, <uint16_t>value_field)
+    memcpy(out + ITEM_HEADER_BYTES, key, key_len)
+    memcpy(out + ITEM_HEADER_BYTES + key_len, value, value_len)
+    return Key(out, ITEM_HEADER_BYTES + key_len + value_len)

@@ -4,27 +4,31 @@ cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, Limits
+from fastkv._core.redis.changes cimport Change, Changes
 from fastkv._core.state.keyspace cimport Keyspace
 
 
-# What a key holds. It is never modified.
+# What a key holds.
 @cython.final
 cdef class Value:
-    cdef bytes data                 # a string, or the head of a collection; None for a string that was only inspected
+    cdef Key stored                 # a string, or the head of a collection; valid until the workspace is used again
+    cdef bytes data                 # a copy of it, if that was requested
     cdef uint64_t lease             # the lease field: 0, a lease ID, or TTL_FLAG with the deadline
-    cdef uint64_t revision          # of the last change; the highest number if that is in the workspace
+    cdef uint64_t revision          # of the last change; the highest number if that is not applied yet
     cdef uint8_t key_type
-    cdef bint edited                # it resembles the key's previous value, so a patch is worth trying
 
 
-cdef Value new_value(uint8_t key_type, bytes data, uint64_t lease, bint edited)
 # Return the ID of a collection with pages, or else 0.
-cdef uint64_t id_of(Value value) noexcept
-# Return a key's applied value, or NULL if it is missing or only on disk. The record's header precedes it.
-cdef const uint8_t* stored_value(Keyspace table, bytes key, Py_ssize_t* nbytes) except? NULL
+cdef uint64_t id_of(uint8_t key_type, Key data) noexcept
 
-cdef object UNCHANGED               # in undo information: the key was not in `changes`
+
+# What the log has after the applied state.
+cdef enum InFlight:
+    NO_ENTRIES
+    OWN_ENTRIES
+    OTHER_ENTRIES                   # not only those of the engine
 
 
 # What to do with a key that has expired but is still in the state.
@@ -38,14 +42,18 @@ cpdef enum OnExpired:
 # The source of a collection's pages. Outside a node, Python code can subclass it and implement `read`.
 cdef class Pages:
     cdef Py_ssize_t work            # a rough count of elements and pages handled, which needs no clock
-    cdef uint64_t epoch             # unique while pages change only through `write`; 0 if they must not be cached
     cdef Py_ssize_t next_check      # the value of `work` at which to call `check_time`
     cdef Limits limits
+    cdef bytes borrowed             # keeps the result of a lookup alive
 
     # Return a private record by internal key, or None.
     cpdef bytes read(self, bytes key)
+    # The same without a copy. It is valid until the next call of any method, and has no address if it is missing.
+    cdef int lookup(self, Key key, Key* data) except -1
     # Write a private record, or delete it for None.
     cdef int write(self, bytes key, bytes data) except -1
+    # The same for a record in two parts. It is deleted if `head` has no address.
+    cdef int store(self, Key key, Key head, Key tail) except -1
     cdef uint64_t new_collection_id(self) except 0
     cdef int check_time(self) except -1
     # Return the CPU time that the request has used, from an arbitrary start.
@@ -65,55 +73,58 @@ cdef class Workspace(Pages):
     cdef Keyspace table
     cdef uint64_t now_ms
     cdef OnExpired on_expired
-    cdef dict changes               # by internal key: a Value, the bytes of a private record, or None if deleted
-    cdef Py_ssize_t held_bytes      # their size, and that of the events and messages
+    cdef InFlight in_flight
+    cdef Changes changes
+    cdef Py_ssize_t held_bytes      # the size of the entry's changes, events and messages
     cdef dict read_revisions        # None, or the revision of each key that was read from the table; 0 if missing
     cdef dict awaited               # the keys for which commands are blocked
     cdef list ready                 # those of them that were changed; the owner empties it
     cdef WriteBuffer effects        # the entry so far
-    cdef Py_ssize_t plain_writes_at     # 0, or the offset from which `effects` has writes that `changes` lacks
     cdef bint uses_time
     cdef bint has_found_pages       # `find` has returned a collection with pages; the engine resets it
     cdef Py_ssize_t charged_work    # the part of `work` that the table has counted
     cdef double began_s             # when the request first checked its time, or 0
     cdef double began_cpu_s
-    # Undo information. `undo` has what `changes` held before the current command; `outer_undo` is for the request.
-    cdef dict undo
-    cdef dict outer_undo
-    cdef list events                # flat pairs of internal key and KeyEvent
-    cdef list messages              # flat pairs of channel and message
+    cdef WriteBuffer events         # of the request, as effects
+    cdef WriteBuffer messages       # likewise
+    # Where the current command and request began.
     cdef Py_ssize_t command_events
     cdef Py_ssize_t command_bytes
     cdef Py_ssize_t request_bytes
     cdef Py_ssize_t request_keys
 
-    # Return what a key holds, or None. Without `with_data`, the `data` of a string may be None.
-    cdef Value find(self, bytes key, bint with_data)
+    # Return what a key holds, or None. Raises NeedsDrain if that depends on the outcome of an entry in flight.
+    cdef Value find(self, Key key)
+    # Raise NeedsDrain if any entry is in flight. Call it before reading a range or a counter of the table.
+    cdef int require_applied(self) except -1
     cdef bint is_expired(self, uint64_t lease) noexcept
-    cdef int on_expired_key(self, bytes key, Value value) except -1
-    # Set a key, or delete it for None. `replace` also frees the pages of a collection that it overwrites.
-    cdef int set(self, bytes key, Value value) except -1
-    cdef int replace(self, bytes key, Value value) except -1
-    cdef int change(self, bytes key, object new) except -1
-    cdef int drop_pages(self, bytes head) except -1
-    cdef int notify(self, bytes key, int event) except -1
-    cdef int publish(self, bytes channel, bytes message) except -1
+    cdef int on_expired_key(self, Key key, Value value) except -1
+    # Return the value and type that a key had before a change. It has no address if it is missing or only on disk.
+    cdef Key value_before(self, const Change* change, uint8_t* key_type) except *
+    # Set a key that `find` has read, or delete it if `data` has no address.
+    cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1
+    # Free the pages of the collection that a key is about to lose, unless it has this ID. Return whether it exists.
+    cdef bint vacate(self, Key key, uint64_t kept_id) except -1
+    cdef int add(self, Change* change) except -1
+    cdef int drop_pages(self, Key head) except -1
+    cdef int notify(self, Key key, int event) except -1
+    cdef int publish(self, Key channel, Key message) except -1
     cdef int hold(self, Py_ssize_t nbytes) except -1
     # Raise Abort if the request's changes and a reply of this size are too large.
     cdef int check_size(self, Py_ssize_t reply_bytes) except -1
     # Add the work so far to that of the table.
     cdef void charge(self) noexcept
 
-    # Start again from the applied state.
+    # Start an entry. The changes of the previous one are dropped, unless it is in flight.
     cdef int reset(self, uint64_t now_ms, OnExpired on_expired) except -1
     cdef void begin_request(self) noexcept
     # Keep or undo the changes of a command within a transaction or script.
-    cdef int finish_command(self) except -1
-    cdef int rollback_command(self) except -1
+    cdef void finish_command(self) noexcept
+    cdef void rollback_command(self) noexcept
     cdef int finish_request(self, Py_ssize_t reply_bytes) except -1
-    cdef int rollback_request(self) except -1
-    cdef int restore(self, dict undo) except -1
-    cdef Py_ssize_t log_change(self, bytes key, object before, uint8_t event) except -2
-    cdef Py_ssize_t log_write(self, bytes key, Value value, object before, uint8_t event) except -1
+    cdef void rollback_request(self) noexcept
+    cdef int check_key_count(self) except -1
+    cdef int log_revision(self) except -1
+    cdef Py_ssize_t log_change(self, const Change* change, uint8_t event) except -1
     # Append the private records, and return the entry without its outcomes. It is valid until `reset`.
     cdef WriteBuffer finish_entry(self)

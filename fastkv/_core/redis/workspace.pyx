@@ -1,29 +1,29 @@
-"""The state as the leader's commands see it: the applied keys, and above them the changes of one log entry.
+"""The state as the leader's commands see it: the applied keys, the entries in flight, and the entry that they build.
 
 A *request* is a command, a transaction or a script. When it finishes, its changes to keys are appended to the entry
 as one revision (`_core/state/effects.pyx`). Pages are appended once, at the end, because many requests change the same
-page. Values and pages are immutable, so a command or a request is rolled back by restoring references.
+page. `changes.pyx` keeps what is not applied, and `overlay.pyx` follows the entries in flight.
 """
 
 cimport cython
-from cpython.dict cimport PyDict_GetItemWithError
-from cpython.object cimport PyObject
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport load_u64, store_u32, store_u64
+from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32, store_u64
 from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.limits cimport (
     KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory, rewritten_bytes,
 )
-from fastkv._core.record cimport record_type
+from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
+from fastkv._core.redis.changes cimport DELETED, EDITED, UNKNOWN, WRITTEN, Change, Changes, data_of, key_of, new_change
 from fastkv._core.redis.events cimport EVENT_EXPIRED
+from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
 from fastkv._core.state.effects cimport (
     EFFECTS_HEADER_BYTES, EFFECT_DELETE, EFFECT_EVENT, EFFECT_EXPIRE, EFFECT_PUBLISH, EFFECT_WRITE, ENDS_REVISION,
-    Effect, IS_PATCH, begin_effect, end_effect,
+    Effect, IS_PATCH, at_least, begin_effect, end_effect, read_effect,
 )
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.leases cimport TTL_FLAG
@@ -32,15 +32,13 @@ from fastkv._core.state.patch cimport write_patch
 from fastkv._core.state.prefetch cimport prefetch_span
 
 from fastkv._core.limits import RequestLimits
-from fastkv._core.redis.errors import Abort, KeyExpired, over_limit
+from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain, over_limit
 from fastkv._core.state.store_lookup import WouldBlock
 
 MAX_STALL_MS = 500
 """The duration of a request that cannot pause. BUSY covers three times as much (docs/adr/0055)."""
 MAX_SLOWDOWN = 4
 """On a starved machine or a slow disk, a request ends once this many times its limit have elapsed."""
-
-cdef uint64_t last_epoch = 0
 
 cdef enum:
     SMALL_REQUEST_BYTES = 4096      # no limit is lower
@@ -52,7 +50,6 @@ cdef enum:
 # One unit of work in the table's units. Not in the enum, because the debug build divides with a function.
 cdef Py_ssize_t TABLE_WORK = WORK_PER_MS // 10_000
 cdef bytes LAST_ID_KEY = b"\xff\xffn"
-UNCHANGED = object()
 
 
 @cython.final
@@ -62,26 +59,8 @@ cdef class Value:
     """What a key holds."""
 
 
-cdef Value new_value(uint8_t key_type, bytes data, uint64_t lease, bint edited):
-    cdef Value value = Value.__new__(Value)
-    value.key_type, value.data, value.lease, value.edited, value.revision = key_type, data, lease, edited, UINT64_MAX
-    return value
-
-
-cdef uint64_t id_of(Value value) noexcept:
-    return collection_id(value.data, len(value.data)) if value is not None and value.key_type else 0
-
-
-cdef inline Py_ssize_t size_of(object held) noexcept:
-    if type(held) is Value:
-        return len((<Value>held).data)
-    return len(<bytes>held) if type(held) is bytes else 0
-
-
-cdef inline uint64_t new_epoch() noexcept:
-    global last_epoch
-    last_epoch += 1
-    return last_epoch
+cdef uint64_t id_of(uint8_t key_type, Key data) noexcept:
+    return collection_id(data.at, data.nbytes) if key_type else 0
 
 
 cdef inline double read_clock() noexcept:
@@ -90,16 +69,20 @@ cdef inline double read_clock() noexcept:
     return now.tv_sec + now.tv_nsec / 1e9
 
 
-cdef inline Effect effect_of(uint8_t kind, bytes key, uint8_t event) noexcept:
-    return Effect(Key(key, len(key)), NULL, 0, 0, kind, 0, 0, event)
+cdef inline Effect effect_of(uint8_t kind, Key key, uint8_t event) noexcept:
+    return Effect(key, NULL, 0, 0, kind, 0, 0, event)
 
 
-cdef Py_ssize_t log_effect(WriteBuffer out, Effect effect, bytes data) except -1:
+cdef inline Py_ssize_t log_effect(WriteBuffer out, Effect effect, Key data) except -1:
     """Append an effect with its data, and return its offset."""
     cdef Py_ssize_t offset = begin_effect(out, &effect)
-    out.put(data, len(data))
+    out.put(data.at, data.nbytes)
     end_effect(out, offset)
     return offset
+
+
+cdef inline bint is_user_key(const Change* change) noexcept:
+    return not is_private(key_of(change).at, change.key_len)
 
 
 cdef class Pages:
@@ -113,7 +96,15 @@ cdef class Pages:
         """Return the value of a private record, or None."""
         raise NotImplementedError(type(self).__name__)
 
+    cdef int lookup(self, Key key, Key* data) except -1:
+        self.borrowed = self.read(key_bytes(key))
+        data[0] = nothing() if self.borrowed is None else borrow(self.borrowed)
+        return 0
+
     cdef int write(self, bytes key, bytes data) except -1:
+        return self.store(borrow(key), nothing() if data is None else borrow(data), empty())
+
+    cdef int store(self, Key key, Key head, Key tail) except -1:
         raise NotImplementedError(type(self).__name__)
 
     cdef uint64_t new_collection_id(self) except 0:
@@ -137,82 +128,93 @@ cdef class Workspace(Pages):
 
     def __init__(self, Keyspace table not None):
         self.table, self.limits = table, table.limits
-        self.changes, self.undo, self.outer_undo, self.awaited = {}, {}, {}, {}
-        self.events, self.messages, self.ready = [], [], []
-        self.effects = WriteBuffer()
+        self.changes, self.awaited, self.ready = Changes(), {}, []
+        self.effects, self.events, self.messages = WriteBuffer(), WriteBuffer(), WriteBuffer()
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
-    cdef Value find(self, bytes key, bint with_data):
-        cdef PyObject* changed = PyDict_GetItemWithError(self.changes, key) if self.changes else NULL
-        cdef const uint8_t* record = NULL
-        cdef Py_ssize_t nbytes = 0
-        cdef Value value
+    cdef Value find(self, Key key):
         self.spend(2)
-        if changed != NULL:
-            return <Value>changed
-        if not self.table.lookup(key, len(key), &record, &nbytes):
-            record = NULL
-        if self.read_revisions is not None:
-            self.read_revisions[key] = 0 if record == NULL else load_u64(record)
-        if record == NULL:
+        cdef Change* change = self.changes.find(key)
+        cdef Value value = find_applied(self, key) if change == NULL else value_of(change)
+        if value is None:
             return None
-        value = new_value(record_type(record), None, load_u64(record + 24), False)
-        value.revision = load_u64(record)
-        self.work += nbytes // BYTES_PER_WORK       # also without its data: to replace a record, each node hashes it
-        if with_data or value.key_type:
-            value.data = (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
-            self.has_found_pages |= id_of(value) != 0
-        if value.lease and self.is_expired(value.lease):
+        self.work += value.stored.nbytes // BYTES_PER_WORK      # even to replace a record, each node hashes it
+        if not value.lease or change != NULL and not self.changes.is_in_flight(change):
+            return value
+        if self.in_flight == OTHER_ENTRIES and not value.lease & TTL_FLAG:
+            raise NeedsDrain()      # they may revoke the lease, or let it expire
+        if self.is_expired(value.lease):
             self.on_expired_key(key, value)
             return None
         return value
+
+    cdef int require_applied(self) except -1:
+        if self.in_flight != NO_ENTRIES:
+            raise NeedsDrain()
+        return 0
 
     cdef bint is_expired(self, uint64_t lease) noexcept:
         # A key with a lease exists until the log removes the lease with all its keys. Until then, every API sees it.
         return self.on_expired != SHOW_EXPIRED and lease & TTL_FLAG and (lease & ~TTL_FLAG) <= self.now_ms
 
-    cdef int on_expired_key(self, bytes key, Value value) except -1:
+    cdef int on_expired_key(self, Key key, Value value) except -1:
         """Delete an expired key at a revision of its own, which no rollback undoes."""
         cdef Effect effect = effect_of(EFFECT_EXPIRE, key, EVENT_EXPIRED)
+        cdef bytes marker
         if self.on_expired == WAIT_FOR_EXPIRY:
-            raise KeyExpired(key)
+            raise KeyExpired(key_bytes(key))
         if self.on_expired == DELETE_EXPIRED:
-            effect.flags = ENDS_REVISION
-            log_effect(self.effects, effect, b"")
-            self.changes[key], self.uses_time = None, True
-            if id_of(value):
-                self.changes[garbage_key(id_of(value))] = value.data[:HEAD_BYTES]
-            if key in self.awaited:
-                self.ready.append(key)
-            self.command_bytes += len(key) + OVERHEAD_BYTES     # it stays in the entry if the command is rolled back
-            self.hold(len(key) + OVERHEAD_BYTES)
+            effect.flags, self.uses_time = ENDS_REVISION, True
+            log_effect(self.effects, effect, empty())
+            if id_of(value.key_type, value.stored):
+                marker = garbage_key(id_of(value.key_type, value.stored))
+                self.changes.settle(new_change(WRITTEN, borrow(marker), Key(value.stored.at, HEAD_BYTES), empty()))
+            self.changes.settle(new_change(DELETED, key, empty(), empty()))
+            signal(self, key)
+            self.command_bytes += key.nbytes + OVERHEAD_BYTES       # it stays in the entry after a rollback
+            self.hold(key.nbytes + OVERHEAD_BYTES)
         return 0
 
     cpdef bytes read(self, bytes key):
         """Return the value of a private record, or None."""
-        cdef PyObject* changed = PyDict_GetItemWithError(self.changes, key) if self.changes else NULL
-        cdef const uint8_t* record = NULL
-        cdef Py_ssize_t nbytes = 0
-        if changed != NULL:
-            self.spend(2)
-            return <bytes>changed
-        if not self.table.lookup(key, len(key), &record, &nbytes):
-            return None
-        prefetch_span(record, nbytes)       # it loads while the copy is allocated
-        data = (<const char*>record)[RECORD_HEADER_BYTES:nbytes]
-        self.spend(2 + nbytes // BYTES_PER_WORK)
-        return data
+        cdef Key data
+        self.lookup(borrow(key), &data)
+        return None if data.at == NULL else key_bytes(data)
+
+    cdef int lookup(self, Key key, Key* data) except -1:
+        self.spend(2)
+        cdef Change* change = self.changes.find(key)
+        if change != NULL:
+            data[0] = nothing() if change.kind == DELETED else data_of(change)
+        elif self.table.lookup(key.at, key.nbytes, &data.at, &data.nbytes):
+            data[0] = record_value(data.at, data.nbytes)
+            prefetch_span(data.at, data.nbytes)
+            self.work += data.nbytes // BYTES_PER_WORK
+        else:
+            data[0] = nothing()
+        return 0
+
+    cdef Key value_before(self, const Change* change, uint8_t* key_type) except *:
+        cdef Key record
+        if change.older != NULL:
+            assert change.older.kind != UNKNOWN
+            key_type[0] = change.older.key_type
+            return nothing() if change.older.kind == DELETED else data_of(change.older)
+        try:
+            if not self.table.find_record(key_of(change).at, change.key_len, &record.at, &record.nbytes):
+                return nothing()
+        except WouldBlock:
+            return nothing()
+        key_type[0] = record_type(record.at)
+        return record_value(record.at, record.nbytes)
 
     # -- writing -------------------------------------------------------------------------------------------------------
 
-    cdef int change(self, bytes key, object new) except -1:
-        cdef object before = self.changes.get(key, UNCHANGED)
-        cdef Py_ssize_t nbytes = size_of(new)
-        self.undo.setdefault(key, before)
-        self.changes[key] = new
-        self.hold(nbytes + (len(key) + OVERHEAD_BYTES if before is UNCHANGED else -size_of(before)))
-        return self.spend(2 + nbytes // BYTES_PER_WORK)
+    cdef int add(self, Change* change) except -1:
+        cdef Py_ssize_t replaced = self.changes.add(change)
+        self.hold(change.data_len + (change.key_len + OVERHEAD_BYTES if replaced < 0 else -replaced))
+        return self.spend(2 + change.data_len // BYTES_PER_WORK)
 
     cdef int hold(self, Py_ssize_t nbytes) except -1:
         self.held_bytes += nbytes
@@ -220,7 +222,7 @@ cdef class Workspace(Pages):
 
     cdef int check_size(self, Py_ssize_t reply_bytes) except -1:
         cdef int64_t nbytes = self.held_bytes - self.request_bytes + reply_bytes
-        cdef int64_t keys = len(self.changes) - self.request_keys
+        cdef int64_t keys = self.changes.count - self.request_keys
         cdef int64_t disk_bytes = rewritten_bytes(keys, self.table.store_bytes())
         if 0 < self.table.disk_room_bytes < disk_bytes:
             raise over_limit(Limit.DISK_SPACE, disk_bytes, self.table.disk_room_bytes)
@@ -229,46 +231,49 @@ cdef class Workspace(Pages):
             Limit.REQUEST_MEMORY,
             change_memory(keys, nbytes) + dirty_memory(&self.limits, keys, self.table.store_bytes()))
 
-    cdef int set(self, bytes key, Value value) except -1:
-        if value is not None and value.lease:
-            self.uses_time = True
-        return self.change(key, value)
+    cdef int set(self, Key key, uint8_t key_type, Key data, uint64_t lease, bint edited) except -1:
+        cdef Change* change = new_change(
+            DELETED if data.at == NULL else EDITED if edited else WRITTEN, key, data, empty())
+        change.key_type, change.lease = key_type, lease
+        self.uses_time |= lease != 0
+        return self.add(change)
 
-    cdef int replace(self, bytes key, Value value) except -1:
-        cdef bint is_blind = self.read_revisions is not None and key not in self.read_revisions
-        cdef Value old = self.find(key, False)
-        if is_blind and key not in self.changes:    # the result does not depend on the key, so it needs no comparison
-            del self.read_revisions[key]
-        if id_of(old) and id_of(old) != id_of(value):
-            self.drop_pages(old.data)
-        return 0 if old is None and value is None else self.set(key, value)
+    cdef bint vacate(self, Key key, uint64_t kept_id) except -1:
+        cdef bint is_blind = self.read_revisions is not None and key_bytes(key) not in self.read_revisions
+        cdef Value old = self.find(key)
+        if is_blind and self.changes.find(key) == NULL:     # the result does not depend on the key
+            del self.read_revisions[key_bytes(key)]
+        if old is not None and 0 < id_of(old.key_type, old.stored) != kept_id:
+            self.drop_pages(old.stored)
+        return old is not None
 
-    cdef int write(self, bytes key, bytes data) except -1:
-        return self.change(key, data)
+    cdef int store(self, Key key, Key head, Key tail) except -1:
+        return self.add(new_change(DELETED if head.at == NULL else EDITED, key, head, tail))
 
     cdef uint64_t new_collection_id(self) except 0:
-        cdef bytes last = self.read(LAST_ID_KEY)
-        cdef uint64_t number = 1 if last is None else load_u64(last) + 1
-        self.write(LAST_ID_KEY, number.to_bytes(8, "little"))
-        return number
+        cdef uint8_t[8] encoded
+        cdef Key last
+        self.lookup(borrow(LAST_ID_KEY), &last)
+        store_u64(encoded, 1 if last.at == NULL else load_u64(last.at) + 1)
+        self.store(borrow(LAST_ID_KEY), Key(&encoded[0], 8), empty())
+        return load_u64(encoded)
 
-    cdef int drop_pages(self, bytes head) except -1:
+    cdef int drop_pages(self, Key head) except -1:
         """Delete the pages of a collection, or leave them to the garbage collector if they may be many."""
-        cdef uint64_t number, collection = collection_id(head, len(head))
-        if last_page(head) > FEW_PAGES:
-            return self.write(garbage_key(collection), head[:HEAD_BYTES])
-        for number in range(1, last_page(head) + 1):
+        cdef uint64_t number, collection = collection_id(head.at, head.nbytes), last = last_page(head.at)
+        if last > FEW_PAGES:
+            return self.write(garbage_key(collection), key_bytes(Key(head.at, HEAD_BYTES)))
+        for number in range(1, last + 1):
             self.write(page_key(collection, number), None)
         return 0
 
-    cdef int notify(self, bytes key, int event) except -1:
-        self.events.append(key)
-        self.events.append(event)
-        return self.hold(len(key) + OVERHEAD_BYTES)
+    cdef int notify(self, Key key, int event) except -1:
+        log_effect(self.events, effect_of(EFFECT_EVENT, key, event), empty())
+        return self.hold(key.nbytes + OVERHEAD_BYTES)
 
-    cdef int publish(self, bytes channel, bytes message) except -1:
-        self.hold(len(channel) + len(message) + OVERHEAD_BYTES)
-        self.messages += channel, message
+    cdef int publish(self, Key channel, Key message) except -1:
+        self.hold(channel.nbytes + message.nbytes + OVERHEAD_BYTES)
+        log_effect(self.messages, effect_of(EFFECT_PUBLISH, channel, 0), message)
         return 0
 
     cdef int check_time(self) except -1:
@@ -297,141 +302,149 @@ cdef class Workspace(Pages):
     # -- commands, requests and entries --------------------------------------------------------------------------------
 
     cdef int reset(self, uint64_t now_ms, OnExpired on_expired) except -1:
-        self.now_ms, self.on_expired, self.epoch = now_ms, on_expired, new_epoch()
-        self.changes.clear()
+        self.now_ms, self.on_expired, self.borrowed = now_ms, on_expired, None
+        self.changes.rollback_entry()
+        self.events.clear()
+        self.messages.clear()
         self.effects.clear()
         self.effects.extend(EFFECTS_HEADER_BYTES)
         self.limits = self.table.limits
-        self.held_bytes = self.work = self.charged_work = self.plain_writes_at = self.uses_time = 0
+        self.held_bytes = self.work = self.charged_work = self.uses_time = 0
         return 0
 
     cdef void begin_request(self) noexcept:
         self.request_bytes = self.command_bytes = self.held_bytes
-        self.command_events, self.request_keys, self.began_s = 0, len(self.changes), 0
+        self.command_events, self.request_keys, self.began_s = 0, self.changes.count, 0
         self.next_check = self.work + min(<Py_ssize_t>CHECK_INTERVAL, self.table.slice_work // TABLE_WORK)
         self.charge()
         self.table.begin_slice()
 
-    cdef int finish_command(self) except -1:
-        if self.undo:
-            for key, before in self.undo.items():
-                self.outer_undo.setdefault(key, before)
-            self.undo.clear()
-        self.command_events, self.command_bytes = len(self.events), self.held_bytes
-        return 0
+    cdef void finish_command(self) noexcept:
+        self.changes.finish_command()
+        self.command_events, self.command_bytes = self.events.length, self.held_bytes
 
-    cdef int restore(self, dict undo) except -1:
-        if undo:
-            self.epoch = new_epoch()
-        for key, before in undo.items():
-            if before is UNCHANGED:
-                del self.changes[key]
-            else:
-                self.changes[key] = before
-        undo.clear()
-        return 0
+    cdef void rollback_command(self) noexcept:
+        self.changes.rollback_command()
+        self.events.length, self.held_bytes = self.command_events, self.command_bytes
 
-    cdef int rollback_command(self) except -1:
-        del self.events[self.command_events:]
-        self.held_bytes = self.command_bytes
-        return self.restore(self.undo)
-
-    cdef int rollback_request(self) except -1:
-        del self.events[:]
-        del self.messages[:]
-        self.held_bytes = self.request_bytes
-        self.restore(self.undo)
-        return self.restore(self.outer_undo)
+    cdef void rollback_request(self) noexcept:
+        self.changes.rollback_request()
+        self.events.length, self.messages.length, self.held_bytes = 0, 0, self.request_bytes
 
     cdef int finish_request(self, Py_ssize_t reply_bytes) except -1:
         """Append the request's effects to the entry. Raises Abort, and appends nothing, if they exceed a limit."""
-        cdef dict undo = self.undo
-        cdef list events = self.events
-        cdef Py_ssize_t i, last = -1
-        cdef bytes key
-        cdef bint lone_event, is_large = self.held_bytes - self.request_bytes > SMALL_REQUEST_BYTES
-        if self.outer_undo:
-            self.finish_command()
-            undo = self.outer_undo
-        if not undo and not self.messages:
-            del events[:]
-            return 0
-        if self.held_bytes - self.request_bytes + reply_bytes > SMALL_REQUEST_BYTES:
-            self.check_size(reply_bytes)
-        if not self.limits.is_agreed and len(undo) > MAX_KEYS_PER_ENTRY and (
-                sum([not is_private(key, len(key)) for key in undo]) > MAX_KEYS_PER_ENTRY):
+        if self.changes.request_count() or self.messages.length:
+            self.changes.finish_command()
+            if self.held_bytes - self.request_bytes + reply_bytes > SMALL_REQUEST_BYTES:
+                self.check_size(reply_bytes)
+            if not self.limits.is_agreed:
+                self.check_key_count()
+            self.table.may_restart = False      # from here on, it cannot be rolled back
+            self.log_revision()
+            self.effects.put(self.messages.data, self.messages.length)
+            self.changes.finish_request()
+        self.events.length = self.messages.length = 0
+        return 0
+
+    cdef int check_key_count(self) except -1:
+        cdef Py_ssize_t i, count = 0
+        for i in range(self.changes.request_count()):
+            count += is_user_key(self.changes.of_request()[i])
+        if count > MAX_KEYS_PER_ENTRY:
             raise Abort(
                 b"ERR a request cannot change more than %d keys until all nodes of the cluster are upgraded; split it"
                 % MAX_KEYS_PER_ENTRY)
-        # The only event of most requests is stored with its write, which saves a copy of the key.
-        lone_event = len(events) == 2 and events[0] in undo
-        for key, before in undo.items():
-            if not is_private(key, len(key)):
-                last = self.log_change(key, before, events[1] if lone_event and key == <bytes>events[0] else 0)
-            if is_large:
-                self.table.spend(KEY_WORK // 2)
-        for i in range(0, 0 if lone_event or last < 0 else len(events), 2):
-            last = log_effect(self.effects, effect_of(EFFECT_EVENT, events[i], events[i + 1]), b"")
-        if last >= 0:
-            self.effects.data[last + 1] |= ENDS_REVISION
-        for i in range(0, len(self.messages), 2):
-            log_effect(self.effects, effect_of(EFFECT_PUBLISH, self.messages[i], 0), self.messages[i + 1])
-        undo.clear()
-        del events[:]
-        if self.messages:
-            del self.messages[:]
         return 0
 
-    cdef Py_ssize_t log_change(self, bytes key, object before, uint8_t event) except -2:
-        """Append the effect for a key, and return its offset. `before` is from the undo information."""
-        cdef Value value = self.changes[key]
-        if self.awaited and key in self.awaited:
-            self.ready.append(key)
-        if value is None:
-            return log_effect(self.effects, effect_of(EFFECT_DELETE, key, event), b"")
-        return self.log_write(key, value, before, event)
+    cdef int log_revision(self) except -1:
+        """Append the request's changes to keys, and their events."""
+        cdef bint is_large = self.held_bytes - self.request_bytes > SMALL_REQUEST_BYTES
+        cdef Py_ssize_t i, last = -1
+        cdef Change* change
+        cdef Cursor events
+        cdef Effect event
+        cursor_init(&events, self.events.data, self.events.length)
+        cdef bint has_event = read_effect(&events, &event)
+        for i in range(self.changes.request_count()):
+            change = self.changes.of_request()[i]
+            if is_large:
+                self.table.spend(KEY_WORK // 2)
+            if not is_user_key(change):
+                continue
+            signal(self, key_of(change))
+            # The only event of most requests is stored with its write, which saves a copy of the key.
+            if has_event and not cursor_left(&events) and are_equal(event.key, key_of(change)):
+                last, has_event = self.log_change(change, event.event), False
+            else:
+                last = self.log_change(change, 0)
+        if last < 0:
+            return 0
+        while has_event:
+            last = log_effect(self.effects, event, empty())
+            has_event = read_effect(&events, &event)
+        self.effects.data[last + 1] |= ENDS_REVISION
+        return 0
 
-    cdef Py_ssize_t log_write(self, bytes key, Value value, object before, uint8_t event) except -1:
-        cdef Effect effect = effect_of(EFFECT_WRITE, key, event)
-        cdef const uint8_t* old = NULL
-        cdef Py_ssize_t old_len = 0, offset
-        effect.key_type, effect.lease = value.key_type, value.lease
-        if value.edited and len(value.data) >= MIN_PATCHED_BYTES:
-            if before is UNCHANGED:
-                old = stored_value(self.table, key, &old_len)
-            elif before is not None:
-                old, old_len = (<Value>before).data, len((<Value>before).data)
-        if old == NULL:
-            return log_effect(self.effects, effect, value.data)
+    cdef Py_ssize_t log_change(self, const Change* change, uint8_t event) except -1:
+        """Append the effect of a change, and return its offset."""
+        cdef Effect effect = effect_of(EFFECT_DELETE if change.kind == DELETED else EFFECT_WRITE, key_of(change), event)
+        cdef Key old = nothing(), new = data_of(change)
+        cdef uint8_t old_type = 0
+        cdef Py_ssize_t offset
+        effect.key_type, effect.lease = change.key_type, change.lease
+        if change.kind == EDITED and new.nbytes >= MIN_PATCHED_BYTES:
+            old = self.value_before(change, &old_type)
+        if old.at == NULL:
+            return log_effect(self.effects, effect, new)
         effect.flags = IS_PATCH
         offset = begin_effect(self.effects, &effect)
-        write_patch(self.effects, old, old_len, value.data, len(value.data))
+        write_patch(self.effects, old.at, old.nbytes, new.at, new.nbytes)
         end_effect(self.effects, offset)
         return offset
 
     cdef WriteBuffer finish_entry(self):
-        cdef bytes key
-        for key, data in self.changes.items():
-            if not is_private(key, len(key)):
-                continue
-            if data is None:
-                log_effect(self.effects, effect_of(EFFECT_DELETE, key, 0), b"")
-            else:
-                self.log_write(key, new_value(0, data, 0, True), UNCHANGED, 0)
-                self.table.spend(len(<bytes>data))
+        cdef uint64_t revision = self.table.revision
+        cdef Change* change
+        cdef Py_ssize_t i
+        for i in range(self.changes.entry_count()):
+            change = self.changes.of_entry()[i]
+            if not is_user_key(change):
+                self.log_change(change, 0)
+                self.table.spend(change.data_len)
         self.charge()
-        store_u64(self.effects.data, self.table.revision)
+        store_u64(self.effects.data, revision if self.in_flight == NO_ENTRIES else at_least(revision))
         store_u64(self.effects.data + 8, self.now_ms if self.uses_time else 0)
         store_u32(self.effects.data + 16, <uint32_t>(self.effects.length - EFFECTS_HEADER_BYTES))
         return self.effects
 
 
-cdef const uint8_t* stored_value(Keyspace table, bytes key, Py_ssize_t* nbytes) except? NULL:
-    cdef const uint8_t* record = NULL
-    try:
-        if not table.find_record(key, len(key), &record, nbytes):
-            return NULL
-    except WouldBlock:
-        return NULL                 # the new value is logged in full instead
-    nbytes[0] -= RECORD_HEADER_BYTES
-    return record + RECORD_HEADER_BYTES
+cdef inline Value value_of(const Change* change):
+    if change.kind == UNKNOWN:
+        raise NeedsDrain()
+    if change.kind == DELETED:
+        return None
+    cdef Value value = Value.__new__(Value)
+    value.stored, value.key_type = data_of(change), change.key_type
+    value.lease, value.revision = change.lease, UINT64_MAX
+    return value
+
+
+cdef inline Value find_applied(Workspace workspace, Key key):
+    cdef Key record
+    cdef bint exists = workspace.table.lookup(key.at, key.nbytes, &record.at, &record.nbytes)
+    if workspace.read_revisions is not None:
+        workspace.read_revisions[key_bytes(key)] = record_mod_revision(record.at) if exists else 0
+    if not exists:
+        return None
+    cdef Value value = Value.__new__(Value)
+    value.stored, value.key_type = record_value(record.at, record.nbytes), record_type(record.at)
+    value.lease, value.revision = record_lease(record.at), record_mod_revision(record.at)
+    workspace.has_found_pages |= id_of(value.key_type, value.stored) != 0
+    return value
+
+
+cdef inline int signal(Workspace workspace, Key key) except -1:
+    """Wake the commands that are blocked on a key."""
+    if workspace.awaited and (name := key_bytes(key)) in workspace.awaited:
+        workspace.ready.append(name)
+    return 0

@@ -12,7 +12,7 @@ is independent of order, so it can be updated incrementally, and checkpoints, sn
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
@@ -27,21 +27,22 @@ from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
-from fastkv._core.state.store_lookup cimport StoreLookup
+from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.effects cimport EffectsReader
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
-from fastkv._core.state.keyspace cimport LOGINS_KEY, Keyspace
+from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
-from fastkv._core.state.leases cimport LARGE_LEASE_KEYS, MAX_EXPIRED_PER_ENTRY, Expiry, ExpiringKey, Lease, entry_key
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, Memtable, hash_key
+from fastkv._core.state.leases cimport ExpiringKey, Expiry, LARGE_LEASE_KEYS, Lease, MAX_EXPIRED_PER_ENTRY, entry_key
+from fastkv._core.state.memtable cimport Memtable, PREFETCH_BATCH, hash_key
 from fastkv._core.state.quotas cimport QUOTAS_KEY, Quotas
 from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.recency cimport Recency
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
-from fastkv._core.state.sessions cimport TOO_OLD, NEW, SequenceState, Session
+from fastkv._core.state.sessions cimport NEW, SequenceState, Session, TOO_OLD
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
+from fastkv._core.state.store_lookup cimport StoreLookup
 from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
 from fastkv._core.state.usage cimport Usage
 
@@ -168,7 +169,7 @@ cdef class Table(Keyspace):
             return 0
         finally:
             self.blocking = blocking
-        return 0 if record is None else load_u64(<const uint8_t*><bytes>record)
+        return 0 if record is None else record_mod_revision(<bytes>record)
 
     # -- applying ----------------------------------------------------------------------------------------------------
 

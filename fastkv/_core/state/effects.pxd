@@ -40,6 +40,11 @@ cdef struct Effect:
     uint8_t event                   # the `KeyEvent` that keyspace notifications report, or 0 for none
 
 
+cdef inline uint64_t at_least(uint64_t revision) noexcept nogil:
+    """Return the revision field of an entry that was computed while others were in flight."""
+    return revision | <uint64_t>1 << 63
+
+
 cdef class EffectsReader:
     cdef public bint collecting     # whether to fill the next two lists; their owner must empty them
     cdef public list outcomes       # the outcomes of each applied entry, as bytes

@@ -4,8 +4,9 @@
     effect:  u8 EffectKind | u8 flags | u8 KeyType | u8 event | u32 key length | u32 data length |
              u64 lease field if HAS_LEASE | key | data
 
-The leader appends the entry directly after the last one that it has applied. So every node applies it to the state on
-which the commands ran, and `revision` only verifies that. Applying an entry needs no knowledge of commands or pages.
+The leader appends the entry directly after those on which the commands ran, so every node applies it to that state.
+`revision` only verifies this. If entries were in flight, its top bit is set and it is a lower bound (protocol version
+9). Applying an entry needs no knowledge of commands or pages.
 
 Each command, transaction or script that changes keys gets its own revision. The private records follow at the end, once
 for the whole entry. `_core/redis/requests.pyx` defines the outcomes.
@@ -61,6 +62,15 @@ cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
     if read_span(cursor, out.key.nbytes, &out.key.at) < 0 or read_span(cursor, out.data_len, &out.data) < 0:
         return False
     return out.kind == EFFECT_PUBLISH or 0 < out.kind < EFFECT_PUBLISH and 0 < out.key.nbytes < KEY_BUFFER_BYTES
+
+
+cdef inline bint follows(uint64_t revision, uint64_t expected) noexcept:
+    return expected == revision or at_least(0) <= expected <= at_least(revision)
+
+
+cdef bint exists(Keyspace keys, Key key) except -1:
+    cdef Key record
+    return keys.find_record(key.at, key.nbytes, &record.at, &record.nbytes)
 
 
 cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except -1:
@@ -126,7 +136,7 @@ cdef class EffectsReader:
         if nbytes < EFFECTS_HEADER_BYTES or load_u32(body + 16) > nbytes - EFFECTS_HEADER_BYTES:
             return Status.INVALID_REQUEST
         cursor_init(&cursor, body + EFFECTS_HEADER_BYTES, load_u32(body + 16))
-        if load_u64(body) != keys.revision or not check_and_load(keys, cursor, self.slots):
+        if not follows(keys.revision, load_u64(body)) or not check_and_load(keys, cursor, self.slots):
             return Status.INVALID_REQUEST
         slot, slots_end = <Slot**>self.slots.data, <Slot**>(self.slots.data + self.slots.length)
         if load_u64(body + 8):
@@ -134,6 +144,9 @@ cdef class EffectsReader:
         keys.blocking = keys.applying_effects = True        # a part of an entry cannot be rolled back and retried
         while status == Status.OK and cursor_left(&cursor):
             read_effect(&cursor, &effect)
+            if effect.kind == EFFECT_EXPIRE and not exists(keys, effect.key):
+                slot += 1           # a time entry in flight has deleted the key
+                continue
             position = keys.history.end()
             if slots_end - slot > 1 and slot[1] != NULL:
                 prefetch_span(slot[1].newest, slot[1].newest.nbytes)

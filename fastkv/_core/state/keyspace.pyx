@@ -13,27 +13,29 @@ Work that can be long calls `spend`, so that it pauses if it runs in a fiber (`_
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memmove, memset
+from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t, uint8_t
+from libc.string cimport memcpy, memmove
 
 from fastkv._core.codes cimport (
     CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, OLD_ENTRY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES, Status,
 )
-from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.cursor cimport store_u64
 from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, key_bytes
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory
-from fastkv._core.operations cimport Change, Command, Mutation, Found, Operation, KeyAccess
-from fastkv._core.record cimport VERSION_BITS, record_type, record_version
+from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation, Operation
+from fastkv._core.record cimport (
+    record_create_revision, record_lease, record_mod_revision, record_type, record_version, store_record_header,
+)
 from fastkv._core.state.digest cimport digest_record
-from fastkv._core.state.store_lookup cimport ON_DISK
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
-from fastkv._core.state.leases cimport TTL_FLAG, ABSOLUTE_FLAG, Lease
+from fastkv._core.state.leases cimport ABSOLUTE_FLAG, Lease, TTL_FLAG
 from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, hash_key, record_bytes
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
 from fastkv._core.state.quotas cimport QUOTAS_KEY
 from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.result cimport Result
+from fastkv._core.state.store_lookup cimport ON_DISK
 
 from fastkv._core.state.store_lookup import Span, TooLong, WouldBlock
 
@@ -318,7 +320,7 @@ cdef class Keyspace:
         self.load_key_state(key.at, key.nbytes, &old)
         result.revision = self.revision
         if command.flags & CommandFlag.COMPARE:
-            current = load_u64(old.record) if old.record != NULL else 0
+            current = record_mod_revision(old.record) if old.record != NULL else 0
             if command.compare != current:
                 result.status = Status.PRECONDITION_FAILED
                 result.revision = current
@@ -333,7 +335,7 @@ cdef class Keyspace:
         operation.decide(command, &found, &change)
         if change.mutation == Mutation.STORE:
             change.status = self.resolve_lease(
-                operation, command, load_u64(old.record + 24) if old.record != NULL else 0, &lease)
+                operation, command, record_lease(old.record) if old.record != NULL else 0, &lease)
             if self.quotas.any_limit and change.status == Status.OK and self.quotas.refuses_growth(command.db) and (
                     RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len) > old.nbytes):
                 change.status = Status.QUOTA_EXCEEDED
@@ -394,7 +396,7 @@ cdef class Keyspace:
         return 1
 
     cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, KeyState* old, Cause cause) except -1:
-        cdef bint old_lease = load_u64(old.record + 24) != 0, omitted = count_change(self, old, key_len)
+        cdef bint old_lease = record_lease(old.record) != 0, omitted = count_change(self, old, key_len)
         self.work += KEY_WORK
         self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0, omitted)
         self.deletions.add_pending(key, key_len)
@@ -412,9 +414,7 @@ cdef class Keyspace:
 
     cdef int write_tombstone(self, Slot* slot, uint64_t revision, uint64_t kept_revision) except -1:
         cdef Record* record = self.active.put(slot, RECORD_HEADER_BYTES, True, kept_revision)
-        cdef uint8_t* data = record_bytes(record)
-        memset(data, 0, RECORD_HEADER_BYTES)
-        store_u64(data, revision)
+        store_record_header(record_bytes(record), revision, 0, 0, 0, 0)
         record.digest = 0
         return 0
 
@@ -427,9 +427,9 @@ cdef class Keyspace:
         cdef uint8_t* data
         cdef Record* record
         if old.record != NULL:
-            created = load_u64(old.record + 8)
+            created = record_create_revision(old.record)
             version = record_version(old.record) + 1
-            old_lease = load_u64(old.record + 24)
+            old_lease = record_lease(old.record)
             if record_type(old.record):
                 self.note_dropped(old)
             self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
@@ -445,10 +445,7 @@ cdef class Keyspace:
             kept_revision(self, omitted))
         record.nbytes = <uint32_t>nbytes
         data = record_bytes(record)
-        store_u64(data, self.revision + 1)
-        store_u64(data + 8, created)
-        store_u64(data + 16, version | <uint64_t>key_type << VERSION_BITS)
-        store_u64(data + 24, lease)
+        store_record_header(data, self.revision + 1, created, version, key_type, lease)
         if change.value_len:        # for an append in place, source and destination overlap
             memmove(data + RECORD_HEADER_BYTES, change.value, change.value_len)
         if change.more_len:
@@ -494,12 +491,9 @@ cdef class Keyspace:
             record = self.active.put(old.slot, room_for(old.slot, nbytes, PAGE_ROOM_BYTES), False, self.frozen_revision)
             record.nbytes = <uint32_t>nbytes
         data = record_bytes(record)
-        memset(data, 0, RECORD_HEADER_BYTES)
-        store_u64(data, max(self.revision, 1))
+        store_record_header(data, max(self.revision, 1), value != NULL, value != NULL, 0, 0)
         record.digest = 0
         if value != NULL:
-            store_u64(data + 8, 1)
-            store_u64(data + 16, 1)
             memcpy(data + RECORD_HEADER_BYTES, value, value_len)
             record.digest = digest_record(key.at, key.nbytes, data, nbytes)
             self.data_hash += record.digest
@@ -583,7 +577,7 @@ cdef class Keyspace:
             self.count_key(key, key_len, -1)
             self.usage.add(key, key_len, state.record, state.nbytes, -1)
             self.data_hash -= state.digest
-            if load_u64(state.record + 24):
+            if record_lease(state.record):
                 self.leases.detach(key, key_len)
         if not event.prev_len:      # the tombstone is visible at the current revision, and hides the store
             return self.write_tombstone(state.slot, self.revision, self.newest_view)
@@ -599,8 +593,8 @@ cdef class Keyspace:
             self.data_hash += again.digest
             self.usage.add(key, key_len, event.prev, event.prev_len, 1)
         self.count_key(key, key_len, 1)
-        if load_u64(event.prev + 24):
-            self.leases.attach(key, key_len, load_u64(event.prev + 24))
+        if record_lease(event.prev):
+            self.leases.attach(key, key_len, record_lease(event.prev))
         return 0
 
 

@@ -9,11 +9,12 @@ A chunk is a sequence of `u32 key length | u32 record length | internal key | re
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.pyport cimport PY_SSIZE_T_MAX
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.cursor cimport load_u32, load_u64
+from fastkv._core.cursor cimport load_u32
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.history cimport Event, History, HistoryPosition, in_range
 from fastkv._core.state.memtable cimport (
@@ -90,7 +91,7 @@ cdef class RangeView:
 
     cdef Py_ssize_t keep(self, bytes key, bytes record) except -1:
         cdef Py_ssize_t nbytes = KEY_OVERHEAD_BYTES + len(key) + len(record)
-        self.previous.write(key, record or None, load_u64(<const uint8_t*>record) if record else self.revision)
+        self.previous.write(key, record or None, record_mod_revision(record) if record else self.revision)
         self.nbytes += nbytes
         return nbytes
 

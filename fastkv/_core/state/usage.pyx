@@ -8,13 +8,12 @@ a collection without a key are *garbage*.
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
+from libc.stdint cimport int64_t, uint16_t, uint64_t, uint8_t
 from libc.stdlib cimport calloc, free
 
 from fastkv._core.codes cimport PRIVATE_DB, RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport Key, db_of, to_user
-from fastkv._core.record cimport record_type
+from fastkv._core.record cimport record_lease, record_type
 from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian
 from fastkv._core.state.prefetch cimport prefetch
@@ -60,7 +59,7 @@ cdef class Usage:
             account = cell.account
             self.remove_if_unused(cell)
         else:
-            lease = load_u64(record + 24)
+            lease = record_lease(record)
             account = db * LIFETIMES + (EXPIRING if lease & TTL_FLAG else LEASED if lease else PERSISTENT)
             if record_type(record):
                 collection = collection_id(record + RECORD_HEADER_BYTES, nbytes - RECORD_HEADER_BYTES)

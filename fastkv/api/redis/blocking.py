@@ -8,64 +8,71 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
-from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
-from fastkv.api.redis.arguments import stream_option
+from fastkv._core.codes import Status
+from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.key_specs import StreamKeys
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.pop_delivery import give_back, keeping_pops
-from fastkv.api.redis.push_back import push_back
 from fastkv.api.redis.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.api.redis.session import BlockedCommand, Session
-from fastkv.service import optimistic_commands
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.redis_commands import Done
 
 RETRY_S = 0.02
 
-
-def may_block(command: Command, arguments: Sequence[bytes]) -> bool:
-    """Return whether a command may wait. XREAD and XREADGROUP do so only with the option BLOCK."""
-    return command.blocks and _timeout_position(command.name, arguments) is not None
+Result = TypeVar("Result", bound=CommandReply | None)
 
 
-def _timeout_position(name: str, arguments: Sequence[bytes]) -> int | None:
-    if name.startswith("xread"):
-        at = stream_option(arguments, b"block")
-        return None if at is None else at + 1
-    return 1 if name.endswith("mpop") else len(arguments) - 1
+async def keeping_pops(
+    session: Session, command: Command, request: CommandRequest, run: Callable[[CommandRequest], Awaitable[Result]]
+) -> Result:
+    """Execute a command. If it may have popped list elements and they are kept, set `session.pop_ticket`."""
+    if not session.service.config.server.redis_pop_recovery or not command.has(CommandTrait.POPS_ELEMENTS):
+        return await run(request)
+    ticket, prefix = session.clients.pops.new_ticket()
+    try:
+        result = await run(request._replace(prefix=prefix))
+    except CommandError as error:
+        if error.code == Status.OUTCOME_UNKNOWN.name:
+            session.clients.pops.give_back(ticket)
+        raise
+    if result is not None and result.status == Status.OK:
+        session.pop_ticket = ticket
+    return result
 
 
-async def execute(session: Session, command: Command, arguments: list[bytes]) -> Reply:
-    """Execute a command for which `may_block` is true."""
-    request = CommandRequest([arguments], session.require_db(), session.protocol)
+async def execute(session: Session, command: Command, arguments: list[bytes], db: int) -> Reply:
+    """Execute a command that has a timeout."""
+    request = CommandRequest([arguments], db, session.protocol)
     session.connection.wrote |= command.writes
     session.connection.push(b"")        # send the replies to the earlier commands of a pipeline
     blocked = session.blocked = BlockedCommand()
-    session.clients.blocked.add(blocked)
     try:
-        result = await keeping_pops(session, request, partial(_wait, session, blocked, command.name))
+        result = await keeping_pops(session, command, request, partial(_wait, session, blocked, command))
         blocked.was_executed = result is not None
     finally:
         session.blocked = None
-        session.clients.blocked.remove(blocked)
         blocked.ended.set()
-    if session.gone and (result is None or give_back(session) or await push_back(session.service, request, result)):
-        session.close_after_reply = True
+    session.connection.finds_elements = blocked.request is not None and not blocked.request.has_blocked
+    undo = session.clients.pops.undo
+    if session.gone and (result is None or undo(session.pop_ticket, db, arguments, result.payload)):
+        session.close_after_reply, session.pop_ticket = True, 0
         return NO_REPLY
     if result is None:
         return blocked.error or NULL_ARRAY
     return to_reply(result)
 
 
-async def _wait(session: Session, blocked: BlockedCommand, name: str, request: CommandRequest) -> CommandReply | None:
+async def _wait(
+    session: Session, blocked: BlockedCommand, command: Command, request: CommandRequest
+) -> CommandReply | None:
     """Return the command's reply, or None if it timed out or was cancelled."""
     service, began_s = session.service, time.monotonic()
-    upgrade_s = optimistic_commands.RETRY_TIMEOUT_FRACTION * service.config.limits.request_timeout_ms / 1000
     original = request.commands[0]
     arguments: list[bytes] | None = original
 
@@ -74,22 +81,17 @@ async def _wait(session: Session, blocked: BlockedCommand, name: str, request: C
         blocked.request = service.commands.block(session.caller, request._replace(commands=[arguments]), done)
 
     while arguments is not None and session.may_block and not blocked.cancelled:
-        if service.protocol_version >= EFFECTS_MIN_VERSION:
-            try:
-                return await call_service(submit)
-            except CommandError as error:
-                if error.code == Status.TIMEOUT.name:
-                    return None
-                if error.code != Status.OVERLOADED.name:        # as after a change of permissions
-                    raise
-            if name == "xread" and blocked.request is not None:
-                original = _with_resolved_ids(original, blocked.request.arguments)
-        elif time.monotonic() > began_s + upgrade_s:
-            await session.confirm_state()       # this node may only be lagging
-            if service.protocol_version < EFFECTS_MIN_VERSION:
-                raise error_for_status(Status.UNSUPPORTED)
+        try:
+            return await call_service(submit)
+        except CommandError as error:
+            if error.code == Status.TIMEOUT.name:
+                return None
+            if error.code != Status.OVERLOADED.name:        # as after a change of permissions
+                raise
+        if not command.writes and blocked.request is not None:
+            original = _with_resolved_ids(original, blocked.request.arguments)
         await asyncio.sleep(RETRY_S)
-        arguments = _with_remaining_time(name, original, time.monotonic() - began_s)
+        arguments = _with_remaining_time(command, original, time.monotonic() - began_s)
     return None
 
 
@@ -99,11 +101,9 @@ def _with_resolved_ids(arguments: list[bytes], rewritten: list[bytes]) -> list[b
     return [new if old == b"$" else old for old, new in zip(arguments, aligned, strict=True)]
 
 
-def _with_remaining_time(name: str, arguments: list[bytes], elapsed_s: float) -> list[bytes] | None:
+def _with_remaining_time(command: Command, arguments: list[bytes], elapsed_s: float) -> list[bytes] | None:
     """Return the command with its timeout shortened by `elapsed_s`, or None if no time remains."""
-    at = _timeout_position(name, arguments)
-    assert at is not None, "the command may block"
-    in_ms = name.startswith("xread")
+    at, in_ms = command.find_timeout(arguments), isinstance(command.keys, StreamKeys)
     with suppress(ValueError, OverflowError):       # the engine reports an invalid timeout
         timeout_ms = int(arguments[at]) if in_ms else int(float(arguments[at]) * 1000)
         if timeout_ms > 0:

@@ -52,8 +52,8 @@ def _format_client(session: Session) -> str:
 
 
 def _flags(session: Session) -> str:
-    blocked = session.blocked is not None and session.blocked.is_blocked
-    return "P" * bool(session.subscription_count) + "x" * (session.queue is not None) + "b" * blocked or "N"
+    is_queueing = session.queue is not None or session.connection.is_queueing
+    return "P" * bool(session.subscription_count) + "x" * is_queueing + "b" * session.is_blocked or "N"
 
 
 def _visible(session: Session, permission: str) -> list[Session]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.key_positions import MOVABLE, keys_of
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply, SimpleString
 from fastkv.api.redis.session import Session
@@ -51,7 +51,12 @@ def build_commands(table: Table) -> Sequence[Command]:
             raise CommandError(
                 "ERR Invalid number of arguments specified for command" if known else "ERR Invalid command specified"
             ) from error
-        return keys_of(command, arguments)
+        keys = command.keys.find(arguments)
+        if keys or command.has(CommandTrait.RUNS_SCRIPT):
+            return keys or []
+        raise CommandError(
+            "ERR Invalid arguments specified for command" if keys is None else "ERR The command has no key arguments"
+        )
 
     return (
         Command("command", -1, on_session=describe, group=True),
@@ -74,23 +79,24 @@ def _subcommands(table: Table, command: Command) -> Iterable[Command]:
 
 def _info_entry(table: Table, command: Command) -> Reply:
     """Return the COMMAND INFO entry of a command. Clients rely on the number of fields, so unused ones are empty."""
-    movable = command.name in MOVABLE
+    keys, movable = command.keys, command.keys.is_movable
     traits = {
         "write": command.writes,
-        "readonly": not command.writes and (movable or command.keys[0]),
-        "blocking": command.blocks,
+        "readonly": not command.writes and (movable or keys.first),
+        "blocking": command.engine and command.engine.timeout_at,
         "movablekeys": movable,
     }
     flags = [SimpleString(name) for name, applies in traits.items() if applies]
     parts = [_info_entry(table, part) for part in _subcommands(table, command)]
-    return [command.name.encode(), command.arity, flags, *command.keys, [], [], [], parts]
+    return [command.name.encode(), command.arity, flags, keys.first, keys.last, keys.step, [], [], [], parts]
 
 
 def _docs_entry(table: Table, command: Command) -> Reply:
     """Return the COMMAND DOCS entry of a command, taken from its handler's docstring (`USAGE: summary.`)."""
-    text = " ".join(((command.on_session and command.on_session.__doc__) or command.usage).split())
+    declared, group = (command.engine.usage, command.engine.group) if command.engine else ("", command.topic)
+    text = " ".join(((command.on_session and command.on_session.__doc__) or declared).split())
     usage, _, summary = text.rstrip(".").partition(": ")
-    entry: dict[bytes, Reply] = {b"summary": (summary or usage).encode(), b"group": b"generic"}
+    entry: dict[bytes, Reply] = {b"summary": (summary or usage).encode(), b"group": group.encode()}
     parts = {part.name.encode(): _docs_entry(table, part) for part in _subcommands(table, command)}
     if parts:
         entry[b"subcommands"] = parts

@@ -7,11 +7,14 @@ which has the form `USAGE: summary.` or `USAGE.`
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from fastkv._core.redis import command_table, commands
+from fastkv._core.redis.argument_list import Arguments
+from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
 from fastkv.api.redis.replies import CommandError, Reply, printable
 from fastkv.api.redis.session import Session, SessionHandler
 
@@ -26,14 +29,8 @@ class Command(NamedTuple):
     name: str
     arity: int
     on_session: SessionHandler | None = None
-    in_engine: bool = False
-    """Whether the engine executes the command. If it also has `on_session`, the engine does so only in transactions."""
-    keys: tuple[int, int, int] = (0, 0, 0)
-    """The first and last position of the keys and their step, as in Redis: the name is 0, and -1 is the last."""
-    usage: str = ""
-    """The documentation of a command without `on_session`."""
-    blocks: bool = False
-    writes: bool = False
+    engine: EngineCommand | None = None
+    """The engine's declaration. If the command also has `on_session`, the engine executes it only in transactions."""
     queueable: bool = True
     """Whether the command is queued after MULTI. Otherwise it is executed immediately."""
     no_multi: bool = False
@@ -45,11 +42,38 @@ class Command(NamedTuple):
     while_subscribed: bool = False
     """Whether the command is allowed for a RESP2 client in subscriber mode."""
     group: bool = False
+    topic: str = "server"
+    """The group of a session command in COMMAND DOCS."""
+
+    @property
+    def in_engine(self) -> bool:
+        """Whether the command needs the engine and its state."""
+        return self.engine is not None and not self.has(CommandTrait.LOCAL) and self.name != "publish"
+
+    @property
+    def keys(self) -> KeyRange:
+        """Where its keys are."""
+        return NO_KEYS if self.engine is None else self.engine.keys
+
+    def has(self, trait: int) -> bool:
+        """Return whether the engine declares a trait for it."""
+        return self.engine is not None and bool(self.engine.traits & trait)
+
+    @property
+    def writes(self) -> bool:
+        """Whether it may change keys."""
+        return self.in_engine and self.has(CommandTrait.WRITES)
 
     @property
     def may_publish(self) -> bool:
         """Whether the command runs a script that may publish messages."""
-        return self.name in ("eval", "evalsha")
+        return self.writes and self.has(CommandTrait.RUNS_SCRIPT)
+
+    def find_timeout(self, arguments: Sequence[bytes]) -> int:
+        """Return the position of the timeout, or 0 if the command cannot block with these arguments."""
+        if self.engine is None or not self.engine.timeout_at:
+            return 0
+        return self.engine.find_timeout(Arguments(arguments))
 
     def after_name(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
         """Return the arguments after the one or two words of the name."""
@@ -68,14 +92,15 @@ class Command(NamedTuple):
         return count == self.arity if self.arity >= 0 else count >= -self.arity
 
 
-def engine_commands() -> Iterator[Command]:
-    """Yield the descriptors of the engine's commands."""
-    commands.load()
-    for name, command in command_table.COMMANDS.items():
-        yield Command(
-            name.decode(), command.arity, in_engine=True, keys=command.key_spec, usage=command.usage,
-            blocks=bool(command.traits & CommandTrait.BLOCKS), writes=bool(command.traits & CommandTrait.WRITES),
-        )  # fmt: skip
+commands.load()
+ENGINE_COMMANDS = {
+    name: Command(name.decode(), command.arity, engine=command) for name, command in command_table.COMMANDS.items()
+}
+
+
+def with_session(name: str, on_session: SessionHandler) -> Command:
+    """Return a command that the engine declares, with a handler for what it does to a session."""
+    return ENGINE_COMMANDS[name.encode()]._replace(on_session=on_session)
 
 
 def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:

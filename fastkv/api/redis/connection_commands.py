@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Sequence
 
 from fastkv.api.redis.arguments import parse_int64
-from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
@@ -125,16 +125,13 @@ def validate_name(text: bytes, what: str) -> bytes:
 
 async def ping(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PING [message]."""
-    if len(arguments) > 1:
-        raise CommandError("ERR wrong number of arguments for 'ping' command")
-    if session.subscriber_mode:
-        return [b"pong", *(arguments or [b""])]
-    return arguments[0] if arguments else SimpleString("PONG")
+    reply, _ = session.run_local([b"ping", *arguments])
+    return [b"pong", *(arguments or [b""])] if session.subscriber_mode else reply
 
 
 async def echo(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ECHO message."""
-    return arguments[0]
+    return session.run_local([b"echo", *arguments])[0]
 
 
 async def quit_connection(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -175,8 +172,8 @@ async def whoami(session: Session, arguments: Sequence[bytes]) -> Reply:
 COMMANDS = (
     Command("auth", -2, on_session=auth, requires_auth=False, queueable=False),
     Command("hello", -1, on_session=hello, requires_auth=False, queueable=False),
-    Command("ping", -1, on_session=ping, while_subscribed=True),
-    Command("echo", 2, on_session=echo),
+    with_session("ping", ping)._replace(while_subscribed=True),
+    with_session("echo", echo),
     Command("quit", -1, on_session=quit_connection, requires_auth=False, queueable=False, while_subscribed=True),
     Command("reset", 1, on_session=reset, requires_auth=False, queueable=False, while_subscribed=True),
     Command("readonly", 1, on_session=readonly),

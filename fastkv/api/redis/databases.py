@@ -1,4 +1,4 @@
-"""Numbered databases: SELECT, DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
+"""Numbered databases: SELECT, FLUSHDB, FLUSHALL and SWAPDB.
 
 SELECT does not depend on the cluster's protocol version. While the cluster cannot store another database yet, each
 write to one fails instead. A failed SELECT would be worse: ioredis only logs it, and then uses database 0.
@@ -10,32 +10,26 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
-from fastkv.api.redis.arguments import is_flush_mode, parse_db
-from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.arguments import is_flush_mode
+from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
-from fastkv.api.redis.scans import FIRST_KEY, read_page
-from fastkv.api.redis.service_call import try_service
+from fastkv.api.redis.service_call import call_service, try_service
 from fastkv.api.redis.session import Session
-from fastkv.service.results import TxnResult, WriteResult
+from fastkv.service.results import Page, TxnResult, WriteResult
 from fastkv.wire.requests import DeleteRange, Range, Txn
+
+FIRST_KEY = b"\0"
 
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SELECT index: use this database for later commands."""
-    session.select(parse_db(arguments[0], session.service.config.limits.databases))
+    session.select(session.run_local([b"select", *arguments])[1])
     return OK
 
 
 async def swap(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SWAPDB index1 index2: return an error, because a key's database is part of its name in the store."""
     raise CommandError("ERR SWAPDB is not supported by fastkv; use MOVE, or let clients SELECT the other database")
-
-
-async def size(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """DBSIZE: count the keys of the selected database."""
-    db = session.require_db()
-    await session.confirm_state()
-    return session.service.status().databases.get(db, 0)
 
 
 async def flush_db(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -90,7 +84,7 @@ async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: in
     request, start = Range(keys.start, keys.end, batch_size, keys_only=True, db=keys.db), keys.start
     while True:
         try:
-            names, cursor = await read_page(session, request)
+            names, cursor = await _read_page(session, request)
         except CommandError as error:
             if error.code != Status.CURSOR_EXPIRED.name:
                 raise
@@ -105,10 +99,16 @@ async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: in
         request, start = replace(request, cursor=cursor), batch.end
 
 
+async def _read_page(session: Session, request: Range) -> tuple[list[bytes], bytes]:
+    """Return the keys in one page of a range, and the cursor of the next page, which is empty after the last."""
+    async with session.timeout(Status.TIMEOUT):
+        page: Page = await call_service(lambda done: session.service.kv.range(session.caller, request, done))
+    return [key for key, _ in page], page.cursor
+
+
 COMMANDS = (
-    Command("dbsize", 1, on_session=size, in_engine=True),
-    Command("flushall", -1, on_session=flush_all, writes=True, in_engine=True),
-    Command("flushdb", -1, on_session=flush_db, writes=True, in_engine=True),
-    Command("select", 2, on_session=select, in_engine=True),
+    with_session("flushall", flush_all),
+    with_session("flushdb", flush_db),
+    with_session("select", select),
     Command("swapdb", 3, on_session=swap, no_multi=True),
 )

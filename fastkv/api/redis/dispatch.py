@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis import (
     blocking,
     client_commands,
@@ -18,34 +19,38 @@ from fastkv.api.redis import (
     info,
     multi,
     pubsub,
-    scans,
     scripts,
     sentinel,
     server_commands,
 )
-from fastkv.api.redis.command_table import Command, engine_commands, find
+from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
 from fastkv.api.redis.limits import ReplyBudget
-from fastkv.api.redis.pop_delivery import keeping_pops
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
 from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import ANONYMOUS
 
-CONNECTION_MODULES = (connection_commands, client_commands, multi, pubsub)
-SERVER_MODULES = (server_commands, databases, scans, scripts, info, sentinel, config_command)
-COMMANDS = {command.name.encode(): command for command in engine_commands()}
-"""All commands by name. A session command replaces the form that the engine has for transactions and scripts."""
-COMMANDS |= {
-    command.name.encode(): command for module in (*CONNECTION_MODULES, *SERVER_MODULES) for command in module.COMMANDS
+TOPICS = {
+    "connection": (connection_commands, client_commands),
+    "pubsub": (pubsub,),
+    "scripting": (scripts,),
+    "sentinel": (sentinel,),
+    "server": (server_commands, databases, info, config_command),
+    "transactions": (multi,),
 }
+COMMANDS = ENGINE_COMMANDS | {
+    command.name.encode(): command._replace(topic=topic)
+    for topic, modules in TOPICS.items()
+    for module in modules
+    for command in module.COMMANDS
+}
+"""All commands by name."""
 COMMANDS |= {command.name.encode(): command for command in command_info.build_commands(COMMANDS)}
 
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
-SCRIPT_NAMES = {"evalsha": slice(1, 2), "evalsha_ro": slice(1, 2), "script|exists": slice(2, None)}
-"""The arguments that are SHA-1s of scripts, by command."""
 
 
 async def dispatch(session: Session, arguments: list[bytes], over_limit: CommandError | None = None) -> Reply:
@@ -79,7 +84,7 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
         return multi.open_transaction(session) if command.name == "multi" else None
     if not command.queueable or command.no_multi:
         return None
-    if command.name in SCRIPT_NAMES and session.service.commands.scripts.source(arguments[1]) is None:
+    if command.has(CommandTrait.NAMES_SCRIPT) and session.service.commands.scripts.source(arguments[1]) is None:
         return None
     try:
         return multi.queue(session, command, arguments)
@@ -104,8 +109,8 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
-        if command.name in SCRIPT_NAMES and session.clients.fetch_scripts is not None:
-            await session.clients.fetch_scripts(arguments[SCRIPT_NAMES[command.name]])
+        if command.has(CommandTrait.NAMES_SCRIPT) and session.clients.fetch_scripts is not None:
+            await session.clients.fetch_scripts(arguments[1:2])
         if session.queue is not None and command.queueable:
             return multi.queue(session, command, arguments)
     except CommandError as error:
@@ -130,11 +135,12 @@ def _check_allowed(session: Session, command: Command) -> None:
 
 
 async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
-    if blocking.may_block(command, arguments):
-        return await blocking.execute(session, command, arguments)
+    if command.find_timeout(arguments):
+        return await blocking.execute(session, command, arguments, session.require_db())
     request = CommandRequest([arguments], session.require_db(), session.protocol)
     if command.may_publish:
         await session.order_script()
     if command.writes:
-        return to_reply(await keeping_pops(session, request, session.write))
-    return to_reply(await session.read(request, stale=session.stale))
+        return to_reply(await blocking.keeping_pops(session, command, request, session.write))
+    stale = session.stale and not command.has(CommandTrait.SCANS)
+    return to_reply(await session.read(request, stale=stale))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from fastkv._core.limits import Limit, refusal
@@ -36,10 +35,3 @@ async def matching(pattern: bytes, names: Iterable[bytes]) -> list[bytes]:
 def steps_for_each(patterns: int) -> int:
     """Return the steps that each of this many patterns may take for one message."""
     return max(MAX_STEPS // max(patterns, 1), MIN_STEPS)
-
-
-def literal_prefix(pattern: bytes) -> bytes:
-    """Return the literal prefix that every match of the pattern starts with."""
-    found = re.match(rb"[^*?\[\\]*", pattern)
-    assert found is not None, "the expression also matches an empty prefix"
-    return found[0]

@@ -43,7 +43,7 @@ def _clients(session: Session) -> Fields:
     return {
         "connected_clients": len(session.clients.sessions),
         "maxclients": session.service.config.limits.connections,
-        "blocked_clients": sum(each.is_blocked for each in session.clients.blocked),
+        "blocked_clients": sum(each.is_blocked for each in session.clients.sessions.values()),
     }
 
 

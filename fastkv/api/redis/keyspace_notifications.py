@@ -17,8 +17,9 @@ from functools import partial
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.events import EVENT_NAMES
+from fastkv._core.redis.glob import literal_prefix
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.globs import literal_prefix, matches
+from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError, Push, encode
 from fastkv.api.redis.session import Session
 from fastkv.service.results import Events, Failure

@@ -1,5 +1,7 @@
 """MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
+The connection sends a short transaction of data commands to the engine itself. It passes the others on to this module.
+
 EXEC sends the queued commands to the engine as one request, with the watched keys and the revisions at which they were
 watched. Session commands, such as PUBLISH, run after the transaction has committed. SELECT runs in both places.
 In a transaction with a script, the engine also executes PUBLISH, so that all messages keep their order.
@@ -18,8 +20,7 @@ from fastkv._core.codes import EFFECTS_MIN_VERSION, MAX_KEY_BYTES, Status
 from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
-from fastkv.api.redis.arguments import parse_db
-from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
@@ -52,18 +53,17 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     if command.permission:      # as in Redis, the whole transaction then fails
         session.require_permission(command.permission)
     selects = command.name == "select"
-    if command.in_engine and not selects:
+    if command.in_engine:
         session.require_db()
     _count_queued(session, arguments)
     if not session.transaction_failed:
-        on_session = None
-        if command.on_session is not None and (selects or not command.in_engine):
-            on_session = partial(command.run, session, arguments)
-        for_engine, publish = arguments if command.in_engine else None, arguments if command.name == "publish" else None
+        on_session = None if command.in_engine else partial(command.run, session, arguments)
+        for_engine = arguments if command.in_engine or selects else None
+        publish = arguments if command.name == "publish" else None
         session.queue.append(QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish))
     if selects:
         with suppress(CommandError):        # EXEC reports the error
-            session.queued_db = parse_db(arguments[1], session.service.config.limits.databases)
+            session.queued_db = session.run_local(arguments)[1]
     return QUEUED
 
 
@@ -85,7 +85,7 @@ def flag_transaction_error(session: Session, arguments: Sequence[bytes], error: 
     name = arguments[0].lower()
     if name == b"exec":
         session.reset_transaction()
-        return _aborted(error)
+        return aborted(error)
     if session.queue is not None:
         session.transaction_failed = True
         session.queue.clear()
@@ -215,11 +215,12 @@ async def _run_in_engine(session: Session, queue: Sequence[QueuedCommand], watch
     request = CommandRequest(commands, session.db, session.protocol, watches)
     reply = await (session.write(request) if any(queued.writes for queued in queue) else session.read(request))
     if reply.status != Status.OK:
-        raise _aborted(engine_error(reply))
+        raise aborted(engine_error(reply))
     return decode_list(reply.payload)
 
 
-def _aborted(error: CommandError) -> CommandError:
+def aborted(error: CommandError) -> CommandError:
+    """Return the reply of an EXEC that has done nothing because of an error."""
     reason = str(without_retry(error)).removeprefix("ERR ")
     return CommandError(f"EXECABORT Transaction discarded because of: {reason}", error.code)
 
@@ -245,6 +246,6 @@ COMMANDS = (
     Command("multi", 1, on_session=begin, queueable=False),
     Command("exec", 1, on_session=execute, queueable=False),
     Command("discard", 1, on_session=discard, queueable=False),
-    Command("watch", -2, on_session=watch, keys=(1, -1, 1), queueable=False),
+    with_session("watch", watch)._replace(queueable=False),
     Command("unwatch", 1, on_session=unwatch),
 )

@@ -1,56 +1,18 @@
-"""`server.redis_pop_recovery`: decides whether a client has received the list elements that were popped for it."""
+"""Decides whether a client has received the elements that were popped for it. `node/pop_recovery.py` returns them."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
-from fastkv._core.codes import Status
-from fastkv._core.frontend.redis_connection import RedisConnection
-from fastkv._core.redis.kept_pops import LIST_POPS
-from fastkv.api.redis.replies import CommandError
-from fastkv.api.redis.session import Session
+from fastkv._core.redis.kept_pops import undo_record
+from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.node.pop_recovery import PopRecovery
-from fastkv.service.command_request import CommandReply, CommandRequest
 
 POLL_S = 0.1
 DELIVERED_POLLS = 10
 """A reply that the kernel has had for this many polls is delivered, even if the client stays silent."""
 NOTHING_POPPED = frozenset({b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n"})
-
-Result = TypeVar("Result", bound=CommandReply | None)
-
-
-async def keeping_pops(
-    session: Session, request: CommandRequest, execute: Callable[[CommandRequest], Awaitable[Result]]
-) -> Result:
-    """Execute a command. If it pops list elements and they are kept, set `session.pop_ticket`."""
-    if not session.service.config.server.redis_pop_recovery or request.commands[0][0].lower() not in LIST_POPS:
-        return await execute(request)
-    recovery = session.service.commands.pop_recovery
-    ticket, prefix = recovery.new_ticket()
-    try:
-        result = await execute(request._replace(prefix=prefix))
-    except CommandError as error:
-        if error.code == Status.OUTCOME_UNKNOWN.name:
-            recovery.give_back(ticket)
-            recovery.flush()
-        raise
-    if result is not None and result.status == Status.OK and result.payload not in NOTHING_POPPED:
-        session.pop_ticket = ticket
-    return result
-
-
-def give_back(session: Session) -> bool:
-    """Return the elements that the current command has popped to their list. Return False if none are kept."""
-    ticket, session.pop_ticket = session.pop_ticket, 0
-    if ticket:
-        recovery = session.service.commands.pop_recovery
-        recovery.give_back(ticket)
-        recovery.flush()
-    return bool(ticket)
 
 
 @dataclass(slots=True)
@@ -81,8 +43,30 @@ class PopDeliveries:
         """Whether any delivered or undeliverable elements are still kept."""
         return bool(self._pending) or self._recovery.busy
 
+    def new_ticket(self) -> tuple[int, list[bytes]]:
+        """Return a ticket for a pop whose elements are kept, and the arguments to put before its own."""
+        return self._recovery.new_ticket()
+
+    def give_back(self, ticket: int) -> None:
+        """Undo or prevent a kept pop."""
+        self._recovery.give_back(ticket)
+        asyncio.get_running_loop().call_soon(self._recovery.flush)      # the pops of a pipeline return together
+
+    def undo(self, ticket: int, db: int, arguments: list[bytes], reply: bytes) -> bool:
+        """Undo a command whose client has gone. Return False if it has popped nothing. `ticket` is 0 unless kept."""
+        record = undo_record(db, arguments, reply)
+        if record and ticket:
+            self.give_back(ticket)
+        elif record:
+            self._recovery.undo(record)
+            asyncio.get_running_loop().call_soon(self._recovery.flush)
+        return bool(record)
+
     def send(self, connection: RedisConnection, ticket: int, reply: bytes) -> None:
         """Send the reply of a pop, and follow its delivery."""
+        if reply in NOTHING_POPPED:
+            connection.push(reply)
+            return
         if not self._pending:
             asyncio.get_running_loop().call_later(POLL_S, self._poll)
         delivery = _Delivery(connection, ticket)

@@ -16,9 +16,11 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
-from fastkv.api.redis.command_table import Command
+from fastkv._core.redis.dispatcher import MessageRoute
+from fastkv._core.redis.glob import literal_prefix
+from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.globs import literal_prefix, matching
+from fastkv.api.redis.globs import matching
 from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
@@ -70,9 +72,14 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
             await session.confirm_permissions()
             if session.service.should_delay_publish():      # last, because one read round releases many publishers
                 await _wait_for_links(session)
+    session.connection.route = MessageRoute.BY_LINKS
+    return send(session, channel, message)
+
+
+def send(session: Session, channel: bytes, message: bytes) -> int:
+    """Send a message whose turn has come, and return the number of receivers. Raise CommandError if it is denied."""
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     session.service.publish(channel, message, session.publish_after)
-    session.connection.published = True
     clients = session.clients
     return clients.channels.deliver_local(channel, message) + clients.counts.remote_receiver_count(channel)
 
@@ -212,7 +219,7 @@ async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 COMMANDS = (
     Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True),
-    Command("publish", 3, on_session=publish),
+    with_session("publish", publish),
     Command("pubsub", -2, group=True),
     Command("pubsub|channels", -2, on_session=channels),
     Command("pubsub|numpat", 2, on_session=patterns),

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.glob import match_within
+from fastkv._core.redis.redis_connection import fan_out
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.principal import Caller
@@ -20,6 +21,9 @@ from fastkv.service.slices import SMALL_STEPS, run_in_slices
 
 JOINED_BYTES = 64 << 10
 """A subscriber's waiting messages are sent in one write if they are no larger than this."""
+MAX_DIRECT_BYTES = 256 << 10
+"""A message whose copies are larger together is sent in slices."""
+FRAMING_BYTES = 128
 
 
 class Subscriber(Protocol):
@@ -28,6 +32,10 @@ class Subscriber(Protocol):
     protocol: int
     caller: Caller
 
+    @property
+    def connection(self) -> object:
+        """Its connection, which takes most messages directly."""
+
     def push_message(self, message: bytes) -> None:
         """Send a message that is already encoded in the subscriber's protocol."""
 
@@ -35,13 +43,14 @@ class Subscriber(Protocol):
         """Close the connection, because it will miss messages."""
 
 
-Subscribers = dict[Subscriber, None]
+Subscribers = dict[Subscriber, object]
 
 
 class PubSubRegistry:
     """The channels and patterns that have subscribers on this node."""
 
-    def __init__(self) -> None:
+    def __init__(self, unread_limit_bytes: int = JOINED_BYTES) -> None:
+        self._unread_limit_bytes = unread_limit_bytes
         self.on_change: Callable[[bytes, bool], None] = lambda name, by_pattern: None
         """Called when the number of subscribers of a channel or a pattern has changed."""
         self._by_channel: dict[bytes, Subscribers] = {}
@@ -52,7 +61,7 @@ class PubSubRegistry:
 
     def subscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Add a subscription to a channel or a pattern."""
-        (self._by_pattern if by_pattern else self._by_channel).setdefault(name, {})[subscriber] = None
+        (self._by_pattern if by_pattern else self._by_channel).setdefault(name, {})[subscriber] = subscriber.connection
         self.on_change(name, by_pattern)
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
@@ -67,18 +76,28 @@ class PubSubRegistry:
 
     def deliver_local(self, channel: bytes, message: bytes) -> int:
         """Send a message to the subscribers on this node, and return their number."""
-        count = self._deliver(self._by_channel.get(channel, {}), channel, Push((b"message", channel, message)))
+        count = self._deliver(self._by_channel.get(channel, {}), channel, (b"message", channel, message))
+        if not self._by_pattern:
+            return count
         steps = steps_for_each(len(self._by_pattern))
         for pattern, subscribers in list(self._by_pattern.items()):
             if is_match := match_within(pattern, channel, steps):
-                count += self._deliver(subscribers, channel, Push((b"pmessage", pattern, channel, message)))
+                count += self._deliver(subscribers, channel, (b"pmessage", pattern, channel, message))
             elif is_match is None:
                 reason = f"its pattern needs more than {steps:,} steps for a channel name of {len(channel):,} bytes"
                 for subscriber in list(subscribers):
                     subscriber.drop_subscriber(reason)
         return count
 
-    def _deliver(self, subscribers: Subscribers, channel: bytes, message: Push) -> int:
+    def _deliver(self, subscribers: Subscribers, channel: bytes, fields: tuple[bytes, ...]) -> int:
+        if not subscribers:
+            return 0
+        if self._waiting or len(subscribers) * (sum(map(len, fields)) + FRAMING_BYTES) > MAX_DIRECT_BYTES:
+            return self._deliver_slowly(list(subscribers), channel, Push(fields))
+        rest = fan_out(subscribers, fields, self._unread_limit_bytes)
+        return len(subscribers) - len(rest) + (self._deliver_slowly(rest, channel, Push(fields)) if rest else 0)
+
+    def _deliver_slowly(self, subscribers: list[Subscriber], channel: bytes, message: Push) -> int:
         encoded: dict[int, bytes] = {}
         allowed = [subscriber for subscriber in subscribers if _may_receive(subscriber, channel)]
         for subscriber in allowed:

@@ -32,6 +32,8 @@ async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SCRIPT EXISTS sha1 …: return 1 for each script that is cached, otherwise 0."""
+    if session.clients.fetch_scripts is not None:
+        await session.clients.fetch_scripts(arguments)
     scripts = session.service.commands.scripts
     return [int(scripts.source(name) is not None) for name in arguments]
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
+from fastkv._core.redis.dispatcher import Mode
+from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.idle_connections import IdleConnections
-from fastkv.api.redis import client_commands, multi, scans
+from fastkv.api.redis import blocking, client_commands, multi, pubsub
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
-from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
+from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
-from fastkv.api.redis.pop_delivery import PopDeliveries
-from fastkv.api.redis.replies import CommandError, encode
+from fastkv.api.redis.replies import CommandError, Reply, encode
 from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.config import NodeConfig, bind_addresses
@@ -36,6 +36,8 @@ AUTH_TIMEOUT_S = 5.0
 CLOSE_POLL_S = 0.01
 CANCEL_TIMEOUT_S = 0.5
 """How long a node that cannot serve waits for the leader to confirm that a blocked command is cancelled."""
+CURSOR_CHANNEL = b"\0scan-cursors"
+"""The internal channel on which nodes share the keys of their SCAN cursors."""
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
@@ -69,11 +71,12 @@ class RedisServer:
         self._delayed_s = 0.0
         self._service = service
         self._clients = ClientRegistry(service)
-        self._clients.internal_channels[scans.CHANNEL] = partial(scans.remember_cursor, self._clients)
+        self._clients.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
+        node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
         self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         self._failover = FailoverMonitor(service, self._clients.sessions.values(), self._disconnect)
-        self._deliveries = PopDeliveries(service.commands.pop_recovery)
+        self.pops = self._clients.pops
         self.idle = IdleConnections()
         """The connections that have not identified themselves, including those of the binary protocol port."""
         self._others = others
@@ -119,7 +122,7 @@ class RedisServer:
 
     async def settle_pops(self) -> None:
         """Wait until no popped elements are kept for this node, or the leader would return even delivered ones."""
-        while self._config.server.redis_pop_recovery and (self._tasks or self._deliveries.busy):  # noqa: ASYNC110
+        while self._tasks or self._node.commands.pending or self.pops.busy:  # noqa: ASYNC110
             await asyncio.sleep(CLOSE_POLL_S)
 
     async def close(self) -> None:
@@ -142,9 +145,8 @@ class RedisServer:
         limits = self._config.limits
         return RedisConnection(
             self._node.outbox,
-            self._node.ingress,
+            self._node.commands.ingress,
             self,
-            commands=self._node.commands.ingress,
             request_limit_bytes=limits.client_frame_bytes,
             output_limit_bytes=limits.output_bytes,
             pipeline_limit_bytes=limits.pipeline_bytes,
@@ -155,7 +157,7 @@ class RedisServer:
     def connection_made(self, connection: RedisConnection) -> None:
         """Register a new connection, and authenticate it if that needs no password."""
         session = self.connections[connection] = self._clients.add_session(connection)
-        connection.keeps_pops = self._config.server.redis_pop_recovery
+        connection.session = session
         if not self._ticking:
             self._tick()
         if self._closing:
@@ -202,10 +204,49 @@ class RedisServer:
             if not was_queueing:
                 self._sync_session(connection, session)
             return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
-        task = asyncio.get_running_loop().create_task(self._run_command(connection, session, arguments, error))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._spawn(self._run_command(connection, arguments[0], partial(dispatch, session, arguments, error)))
         return None
+
+    def block(self, connection: RedisConnection, arguments: list[bytes], db: int) -> None:
+        """Let a command wait that has found nothing in its pipeline."""
+        run = partial(blocking.execute, connection.session, COMMANDS[arguments[0].lower()], arguments, db)
+        self._spawn(self._run_command(connection, arguments[0], run))
+
+    def order_script(self, connection: RedisConnection) -> None:
+        """Continue with a script once the client's earlier messages are delivered."""
+
+        async def wait() -> None:
+            await connection.session.order_script()
+            connection.finish_command(b"")
+
+        self._spawn(wait())
+
+    def continue_transaction(self, connection: RedisConnection, queued: list[list[bytes]], failed: bool) -> None:
+        """Take over the commands that the connection has queued since MULTI."""
+        session = connection.session
+        multi.open_transaction(session)
+        session.transaction_failed = failed
+        for arguments in queued:
+            try:
+                multi.queue(session, COMMANDS[arguments[0].lower()], arguments)
+            except CommandError as error:
+                multi.flag_transaction_error(session, arguments, error)
+        self._sync_session(connection, session)
+
+    def should_delay_publish(self) -> bool:
+        """Return whether a PUBLISH has to wait for a congested link."""
+        return self._service.should_delay_publish()
+
+    def publish(self, session: Session, channel: bytes, message: bytes) -> bytes:
+        """Execute a PUBLISH whose turn has come, and return its reply."""
+        try:
+            return b":%d\r\n" % pubsub.send(session, channel, message)
+        except CommandError as error:
+            return encode(error, 2)
+
+    def abort_transaction(self, error: bytes) -> bytes:
+        """Return the reply of an EXEC that has done nothing because of an error reply."""
+        return encode(multi.aborted(CommandError(error[1:-2].decode(errors="surrogateescape"))), 2)
 
     def rejected(self, connection: RedisConnection, name: bytes) -> None:
         """Update the session after the connection has rejected commands; see `multi.after_rejection`."""
@@ -213,9 +254,10 @@ class RedisServer:
         multi.after_rejection(session, name)
         self._sync_session(connection, session)
 
-    def encode_error(self, status: int, text: bytes) -> bytes:
+    def encode_error(self, status: int, text: bytes, *, may_retry: bool) -> bytes:
         """Encode the error reply for a cluster status."""
-        return encode(error_for_status(status, text), 2)
+        error = error_for_status(status, text)
+        return encode(error if may_retry else without_retry(error), 2)
 
     def protocol_error(self, connection: RedisConnection, text: str) -> bytes:
         """Return the final reply to a client that sent an invalid request."""
@@ -227,24 +269,29 @@ class RedisServer:
 
     # -- helpers -----------------------------------------------------------------------------------------------------
 
-    async def _run_command(
-        self, connection: RedisConnection, session: Session, arguments: list[bytes], error: CommandError | None
-    ) -> None:
-        loop = asyncio.get_running_loop()
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _run_command(self, connection: RedisConnection, name: bytes, run: Callable[[], Awaitable[Reply]]) -> None:
+        loop, session = asyncio.get_running_loop(), connection.session
         began, code = loop.time(), "OK"
         try:
-            result = await dispatch(session, arguments, error)
+            result = await run()
             reply = encode(result, session.protocol)
             if isinstance(result, CommandError):
                 code = result.code
+        except CommandError as error:
+            reply, code = encode(error, session.protocol), error.code
         except Exception:
             log.exception("internal error while executing a Redis command")
             session.transaction_failed = session.queue is not None
             reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
-        self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, loop.time() - began)
+        self.requests.observe(OPS.get(name.lower(), OTHER), code, loop.time() - began)
         self._sync_session(connection, session)
         if session.pop_ticket:
-            self._deliveries.send(connection, session.pop_ticket, reply)
+            self.pops.send(connection, session.pop_ticket, reply)
             session.pop_ticket, reply = 0, b""
         connection.finish_command(reply, session.close_after_reply)
 
@@ -271,10 +318,15 @@ class RedisServer:
     def _sync_session(self, connection: RedisConnection, session: Session) -> None:
         """Pass the session's caller, protocol and modes on to the compiled connection."""
         anonymous = session.caller is ANONYMOUS
+        mode = (
+            Mode.FAST_PATH * session.fast_path_allowed
+            | Mode.TRANSACTIONS * (not session.watched and not session.failed_watches)
+            | Mode.STALE_READS * session.stale
+            | Mode.KEEPS_POPS * self._config.server.redis_pop_recovery
+        )
         connection.configure(
-            session.caller, session.protocol, session.address,
-            fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=anonymous, db=session.db,
-        )  # fmt: skip
+            session.caller, session.protocol, session.address, mode=mode, unauthenticated=anonymous, db=session.db
+        )
         if not anonymous:
             self._cancel_auth_timer(connection)
 

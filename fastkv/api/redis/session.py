@@ -6,7 +6,6 @@ import asyncio
 import logging
 import secrets
 import time
-from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
@@ -14,20 +13,22 @@ from typing import Any, NamedTuple, Protocol
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
+from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.script_messages import ScriptMessages
-from fastkv.api.redis.service_call import call_service
+from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.api.redis.subscriber_counts import SubscriberCounts
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.node.command_path import BlockingRequest
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
-from fastkv.service.redis_commands import BlockingRequest
 from fastkv.service.slices import run_in_slices
 from fastkv.wire.peer_requests import DeliverMessages, PeerReply
 
@@ -57,12 +58,15 @@ class Connection(Protocol):
     """
     used_db: bool
     """Whether the client has selected a database or accessed a key."""
-    ran_script: bool
-    """Whether the client has run a script that may publish, and no PUBLISH since."""
-    published: bool
-    """Whether the client has sent PUBLISH, and no such script since."""
+    route: MessageRoute
+    finds_elements: bool
+    """Whether the last blocking command did not have to wait."""
     on_input: Callable[[], None] | None
     """Called when `next_command` may have changed."""
+
+    @property
+    def is_queueing(self) -> bool:
+        """Whether the connection itself queues the commands of a transaction."""
 
     @property
     def next_command(self) -> bytes | None:
@@ -86,26 +90,6 @@ class Connection(Protocol):
 
     def abort(self) -> None:
         """Close the connection immediately."""
-
-
-class ScanCursors:
-    """A bounded map from SCAN cursors to the keys after which the scans resume."""
-
-    LIMIT = 10_000
-
-    def __init__(self) -> None:
-        self._keys: OrderedDict[int, bytes] = OrderedDict()
-
-    def put(self, cursor: int, key: bytes) -> None:
-        """Store a cursor, evicting the oldest if the map is full."""
-        self._keys[cursor] = key
-        self._keys.move_to_end(cursor)
-        if len(self._keys) > self.LIMIT:
-            self._keys.popitem(last=False)
-
-    def get(self, cursor: int) -> bytes | None:
-        """Return the cursor's key, or None if this node has not received the cursor or has evicted it."""
-        return self._keys.get(cursor)
 
 
 class QueuedCommand(NamedTuple):
@@ -153,8 +137,8 @@ class ClientRegistry:
         self.service = service
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
-        self.scan_cursors = ScanCursors()
-        self.channels = PubSubRegistry()
+        self.channels = PubSubRegistry(service.config.limits.subscriber_bytes)
+        self.pops = PopDeliveries(service.commands.pop_recovery)
         self.counts = SubscriberCounts(service.peers, self.channels)
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.listing = asyncio.Lock()
@@ -168,7 +152,6 @@ class ClientRegistry:
         self.total_connections = 0
         self.stats_at_reset: dict[str, int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
-        self.blocked: set[BlockedCommand] = set()
         self.script_messages = ScriptMessages(service, self.channels, self.counts)
 
     def _on_published(self, channel: bytes, message: bytes) -> None:
@@ -298,6 +281,16 @@ class Session:
         self.connection.wrote = False
         return reply
 
+    def run_local(self, arguments: list[bytes]) -> tuple[EncodedReply, int]:
+        """Execute an engine command that uses no key. Return its reply and the database that it selects."""
+        payload, db = self.service.commands.run_local(arguments, self.db)
+        return to_reply(CommandReply(Status.INVALID_REQUEST if payload.startswith(b"-") else Status.OK, payload)), db
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether its command waits on the leader."""
+        return self.blocked is not None and self.blocked.is_blocked
+
     def stop_blocking(self, *, gone: bool) -> None:
         """Cancel the blocked command, if any, and let no later command block."""
         self.may_block = False
@@ -389,19 +382,19 @@ class Session:
 
     async def order_publish(self) -> None:
         """Make the next PUBLISH follow the messages of this client's earlier scripts, on every node."""
-        if self.connection.ran_script:
+        if self.connection.route == MessageRoute.BY_LOG:
             if self.connection.wrote:
                 await self.confirm_state()
             self.publish_after = self.service.applied_index
             async with self.timeout(Status.TIMEOUT):
                 await self.service.held_messages.wait_until_delivered()
-            self.connection.ran_script = False
+            self.connection.route = MessageRoute.NO_MESSAGES
 
     async def order_script(self) -> None:
         """Wait until the reachable nodes have delivered this client's earlier messages. Call it before a script."""
-        if self.connection.published:
+        if self.connection.route == MessageRoute.BY_LINKS:
             await self.service.peers.ask_all(DeliverMessages())
-        self.connection.published, self.connection.ran_script = False, True
+        self.connection.route = MessageRoute.BY_LOG
 
     # -- subscriptions -----------------------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.limits import RequestLimits
+from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.replies import NULL_ARRAY, CommandError, EncodedReply, SimpleString, encode
 from fastkv.api.redis.session import ClientRegistry
@@ -30,7 +31,8 @@ class FakeConnection:
 
     def __init__(self) -> None:
         self.pushed = b""
-        self.closed = self.wrote = self.used_db = self.ran_script = self.published = False
+        self.closed = self.wrote = self.used_db = self.is_queueing = False
+        self.route = MessageRoute.NO_MESSAGES
         self.unread = 0
         self.on_input = self.next_command = None
 
@@ -117,12 +119,12 @@ class Client:
 
 
 @contextmanager
-def connected(protocol_version: int = PROTOCOL_VERSION) -> Iterator[Client]:
+def connected(protocol_version: int = PROTOCOL_VERSION, **options: Any) -> Iterator[Client]:
     """Start a node, and connect a client to it."""
     with closing(asyncio.new_event_loop()) as loop:
         bench = DrivenNode(
             loop, protocol_version=protocol_version, value_limit_bytes=LIMITS.value_bytes,
-            own_limits=RequestLimits(LIMITS.request_memory_bytes, LIMITS.request_duration_ms, 32 << 20),
+            own_limits=RequestLimits(LIMITS.request_memory_bytes, LIMITS.request_duration_ms, 32 << 20), **options,
         )  # fmt: skip
         bench.begin()
         service = NodeService(NodeConfig(limits=LIMITS), bench.node, lambda: b"", dict, dict)

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 
 import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv.api.redis import push_back
 from fastkv.api.redis.replies import NO_REPLY, encode
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import Failure
-from tests.api.redis.conftest import Client
+from tests.api.redis.conftest import Client, connected
 from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import Conversation, run, serving
 
@@ -128,21 +126,33 @@ def test_elements_for_a_disconnected_client_are_pushed_back(conn, monkeypatch, p
     worker("SELECT 3"), worker("HELLO", protocol)
     lose_client_with_its_reply(worker, monkeypatch)
     assert worker(pop) is NO_REPLY
+    conn.settle()
     assert ([conn(read) for read in reads], conn.bench.machine.revision) == (before, revision + 2)
 
 
-@pytest.mark.parametrize(("status", "length"), [(Status.NO_LEADER, 1), (Status.OUTCOME_UNKNOWN, 0)])
-def test_a_push_back_is_retried_only_if_it_was_not_done(conn, monkeypatch, caplog, status, length):
+def test_an_element_is_returned_once_although_the_return_is_repeated(conn, monkeypatch):
     conn("RPUSH q job")
-    commands, failures = conn.service.commands, [Failure(status)]
-    write = commands.write
-    monkeypatch.setattr(push_back, "RETRY_S", 0)
-    monkeypatch.setattr(commands, "write", lambda *sent: sent[2](failures.pop()) if failures else write(*sent))
+    recovery = conn.service.commands.pop_recovery
+    answered, statuses = recovery._answered, [Status.OUTCOME_UNKNOWN]
+    monkeypatch.setattr(
+        recovery, "_answered", lambda sent, status, *rest: answered(sent, statuses.pop() if statuses else status, *rest)
+    )
     lose_client_with_its_reply(conn, monkeypatch)
-    with caplog.at_level(logging.ERROR):
+    conn("BLPOP q 0")
+    while recovery.busy:
+        conn.settle()
+        conn.pass_time(0.1)
+    table = conn.bench.machine.table
+    assert (conn("LLEN q"), statuses, table.key_count - table.user_key_count) == (1, [], 0)
+
+
+def test_an_element_is_returned_to_a_cluster_that_is_not_upgraded(monkeypatch):
+    with connected(8) as conn:
+        conn("RPUSH q a b")
+        lose_client_with_its_reply(conn, monkeypatch)
         conn("BLPOP q 0")
-    assert conn("LLEN q") == length
-    assert ("from key 'q' in database 0" in caplog.text) == (not length)
+        conn.settle()
+        assert conn("LRANGE q 0 -1") == [b"a", b"b"]
 
 
 @pytest.mark.parametrize(

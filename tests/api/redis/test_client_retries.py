@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend import redis_connection
+from fastkv._core.redis import redis_connection
 from fastkv.api.redis.errors import CODES
 from fastkv.config import Limits
 from tests.api.redis.test_fast_path import run_loop

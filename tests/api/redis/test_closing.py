@@ -14,7 +14,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from fastkv._core.frontend import base_connection, redis_connection
+from fastkv._core.frontend import base_connection
+from fastkv._core.redis import redis_connection
 from fastkv.config import Limits
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.tls import NodeTls

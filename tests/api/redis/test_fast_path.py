@@ -80,8 +80,8 @@ def counted(served: Served, opcode: int) -> int:
     return served.bench.node.outbox.stats.totals().get((opcode, Status.OK), 0)
 
 
-@pytest.mark.parametrize(("version", "compiled"), [(3, 0), (4, 1)])
-def test_only_canonical_integers_are_accepted(version, compiled):
+@pytest.mark.parametrize("version", [3, 4])
+def test_only_canonical_integers_are_accepted(version):
     async def scenario():
         async with serving(version=4) as served:
             client = await served.connect()
@@ -92,7 +92,7 @@ def test_only_canonical_integers_are_accepted(version, compiled):
                 assert (str(refused), kept) == ("ERR value is not an integer or out of range", stored.encode())
             client.send("SET k 0", "INCR k")
             assert await client.answers(2) == [b"OK", 1]
-            assert counted(served, Opcode.INCR) == compiled
+            assert counted(served, Opcode.INCR) == 1
 
     run(scenario)
 
@@ -157,9 +157,7 @@ async def run_loop() -> None:
         await asyncio.sleep(0)
 
 
-def test_answers_wait_for_those_before_them(monkeypatch):
-    """What is refused at once is told in its place."""
-
+def test_answers_wait_for_those_before_them():
     async def scenario():
         async with serving() as served:
             client = await served.connect()
@@ -168,18 +166,11 @@ def test_answers_wait_for_those_before_them(monkeypatch):
             served.bench._runs = False          # nothing is answered meanwhile
             client.send("GET a", "PING", "GET a")
             await run_loop()
-            assert len(served.bench.node.commands.ingress.open_reads()) == 2
-            served.bench.node.ingress.refuse_reads = Status.SHUTTING_DOWN
-            client.send("GET b", "PING")
+            client.send("ECHO last")
             await run_loop()
             served.bench._runs = True
-            served.bench.node.ingress.refuse_reads = Status.OK
             served.bench._woken()
-            first = await client.answers(3)
-            refused, last = await client.answers(2)
-            assert first == [None, b"PONG", None]
-            assert str(refused).startswith("NOTDONE")
-            assert last == b"PONG"
+            assert await client.answers(4) == [None, b"PONG", None, b"last"]
 
     run(scenario)
 
@@ -205,10 +196,10 @@ def test_values_longer_than_those_before_do_not_fill_the_memory():
             client.send("SET short s", hiredis.pack_command(("SET", "long", value)), *["GET short"] * 1000)
             await client.answers(1002)
             client.send(*["GET long"] * 1000)
-            answers = await client.answers(1000)
-            refused = [str(answer) for answer in answers if answer != value]
-            assert 40 <= 1000 - len(refused) < 1000
-            assert all(text.startswith("NOTDONE") for text in refused)
+            assert await client.answer() == value
+            await run_loop()
+            assert next(iter(served.server.connections)).unread < 3 << 20
+            assert await client.answers(999) == [value] * 999
 
     run(scenario)
 

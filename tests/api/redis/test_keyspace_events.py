@@ -57,7 +57,7 @@ def test_a_woken_pop_and_an_expiry_are_reported_once(conn: Client) -> None:
     subscriber("subscribe __keyspace@0__:q")
 
     async def push_later() -> None:
-        while not conn.session.clients.blocked:  # noqa: ASYNC110
+        while not any(each.is_blocked for each in conn.session.clients.sessions.values()):  # noqa: ASYNC110
             await asyncio.sleep(0)
         await conn.send("rpush q a")
 

@@ -6,7 +6,7 @@ import tracemalloc
 
 import pytest
 
-from fastkv.api.redis import limits, scans
+from fastkv.api.redis import limits
 from fastkv.api.redis.replies import OK, CommandError
 from tests.api.redis.conftest import LIMITS, Client
 
@@ -86,9 +86,9 @@ def test_subscriptions_are_bounded(conn: Client, command: str, length: int, fitt
     assert conn(command, extra)[0][2] == fitting
 
 
-def test_keys_is_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scans, "ReplyBudget", lambda agreed: limits.ReplyBudget(agreed._replace(memory_bytes=400)))
-    conn("MSET", "a" * 50, 1, "b" * 50, 2)
+def test_keys_is_bounded(conn: Client) -> None:
+    conn("MSET", "a" * 3000, 1, "b" * 3000, 2)
+    conn.bench.machine.table.set_limits(conn.service.request_limits._replace(memory_bytes=20_000))
     assert is_error(conn("KEYS *"), "reply too large")
 
 
@@ -108,8 +108,8 @@ def test_expensive_arguments_are_bounded(conn: Client, command: tuple[str, ...],
 
 
 def test_a_pattern_that_takes_too_many_steps_is_refused(conn: Client) -> None:
-    conn("SET", "a" * 4096, 1)
-    assert is_error(conn("KEYS", "*[" + "b" * 10_000 + "]*"), "pattern too costly")
+    conn.another()("SUBSCRIBE", "a" * 4096)
+    assert is_error(conn("PUBSUB", "CHANNELS", "*[" + "b" * 10_000 + "]*"), "pattern too costly")
 
 
 def test_a_subscriber_whose_pattern_takes_too_many_steps_is_disconnected(conn: Client, caplog) -> None:

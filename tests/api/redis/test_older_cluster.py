@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import count
 
 import pytest
@@ -9,7 +10,6 @@ import pytest
 from fastkv._core.codes import MAX_STEPS, Opcode
 from fastkv._core.redis import workspace
 from fastkv.api.redis.replies import NULL_ARRAY, OK
-from fastkv.service import optimistic_commands
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.conftest import Client, connected
@@ -45,10 +45,21 @@ def test_a_command_is_retried_after_a_conflict(conn, monkeypatch):
     assert conn("GET k") == b"first+"
 
 
-def test_concurrent_writes_to_a_key_share_transactions(conn):
-    before = conn.bench.machine.revision
-    assert sorted(conn.wait(*(conn.another().send("INCR n") for _ in range(64)))) == list(range(1, 65))
-    assert conn.bench.machine.revision - before == 2
+def test_concurrent_writes_to_a_key_take_turns(conn):
+    assert sorted(conn.wait(*(conn.another().send("INCR n") for _ in range(32)))) == list(range(1, 33))
+
+
+def test_single_keys_can_be_written_before_there_are_transactions():
+    with connected(2) as conn:
+        assert [conn(each) for each in ("SET k v", "APPEND k w", "GET k", "DEL k", "DEL k")] == [OK, 2, b"vw", 1, 0]
+
+
+async def ticking(conn, command):
+    sent = asyncio.ensure_future(conn.send(command))
+    while not sent.done():
+        conn.pass_time(0.1)
+        await asyncio.sleep(0)
+    return sent.result()
 
 
 def test_a_key_created_and_deleted_during_exec_counts_as_changed(conn, monkeypatch):
@@ -81,19 +92,20 @@ def test_a_script_is_retried_after_a_conflict(conn, monkeypatch):
 
 
 @pytest.mark.parametrize("command", ["RPUSH q job", "BLPOP q 0"])
-def test_collections_are_refused(monkeypatch, command):
-    monkeypatch.setattr(optimistic_commands, "RETRY_TIMEOUT_FRACTION", 0)
+def test_collections_are_refused(command):
     with connected(7) as conn:
-        assert "until all nodes of the cluster are upgraded" in str(conn(command))
+        assert "until all nodes of the cluster are upgraded" in str(conn.wait(ticking(conn, command))[0])
         assert conn("DBSIZE") == 0
 
 
-def test_collections_wait_while_a_new_cluster_agrees_on_its_version():
+def test_a_new_cluster_agrees_on_its_version_instead_of_using_the_upgrade_path():
     with connected() as conn:
-        ingress = conn.bench.node.ingress
-        ingress.protocol_version = 1
-        conn._loop.call_later(0.05, setattr, ingress, "protocol_version", PROTOCOL_VERSION)
-        assert conn.wait(conn.send("RPUSH q job"), conn.another().send("BLPOP q 0")) == [1, [b"q", b"job"]]
+        node, passed = conn.bench.node, []
+        node.ingress.protocol_version, node.commands.on_old_cluster = 1, passed.append
+        conn._loop.call_later(0.05, setattr, node.ingress, "protocol_version", PROTOCOL_VERSION)
+        conn._loop.call_later(0.06, node.ingress.request_wake)
+        replies = conn.wait(*(conn.another().send(each) for each in ("SET k v", "RPUSH q job", "BLPOP q 0")))
+        assert (replies, passed) == ([OK, 1, [b"q", b"job"]], [])
 
 
 def test_mset_and_del_take_as_many_keys_as_a_transaction_has_steps(conn, monkeypatch):

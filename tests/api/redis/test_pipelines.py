@@ -138,8 +138,8 @@ def test_a_transaction_that_was_rejected_in_part_fails(monkeypatch: pytest.Monke
         async with serving(SMALL) as served:
             client = await served.connect()
             await replies_to(client, hiredis.pack_command(("SET", LONG_KEY, bytes(100_000))))
-            gets = hiredis.pack_command(("GET", LONG_KEY)) * 1000
-            client.send(gets, *rejected)
+            gets = hiredis.pack_command(("GET", LONG_KEY)) * 999
+            client.send(gets, "CLIENT ID", *rejected)       # this waits for the replies before it
             (connection,) = served.server.connections
             # This is more than the sockets hold, so it can only be sent once the node discards commands.
             client.send(hiredis.pack_command(("ECHO", bytes(1 << 20))) * 48)

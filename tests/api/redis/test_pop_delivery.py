@@ -10,6 +10,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv.api.redis import pop_delivery
+from fastkv.api.redis.session import Session
 from fastkv.service.results import Failure
 from tests.api.redis.test_readonly import replies_to
 from tests.api.redis.test_server import Served, run, serving
@@ -67,6 +68,8 @@ def test_undelivered_elements_are_returned_once(monkeypatch, pop, method, fault)
             monkeypatch.setattr(
                 commands, method, lambda caller, request, done: submit(caller, request, lambda r: interfere(done, r))
             )
+            monkeypatch.setattr(Session, "fast_path_allowed", False)
+            await replies_to(worker, "CLIENT ID")
             worker.send(pop)
             assert await worker.ended() if fault == "closed" else str(await worker.answer()).startswith("UNCERTAIN")
             assert (await remaining(served), kept_records(served)) == ([b"a", b"b", b"c"], 0)
@@ -83,5 +86,22 @@ def test_transactions_and_scripts_keep_nothing_and_clients_cannot_send_the_inter
             assert (replies[2:], kept_records(served)) == ([[b"a"], b"b"], 0)
             client.send("pop:recover node")
             assert str(await client.answer()).startswith("ERR unknown command")
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("fault", ["closed", "unknown outcome"])
+def test_the_undelivered_elements_of_a_pipeline_are_returned_in_order(fault):
+    async def scenario():
+        async with recovering() as served:
+            worker = await served.connect()
+            (client,) = await replies_to(worker, "CLIENT ID")
+            connection, path = served.server._clients.sessions[client].connection, served.bench.node.commands
+            connection.feed(b"RPOP q\r\nRPOP q\r\n")
+            path.submit(path.ingress.take_writes())
+            connection.close() if fault == "closed" else connection.tick(1)
+            assert await worker.ended() if fault == "closed" else str(await worker.answer()).startswith("UNCERTAIN")
+            assert (await remaining(served), kept_records(served)) == ([b"a", b"b", b"c"], 0)
+            assert served.service.commands.pop_recovery.returned_count == 2
 
     run(scenario)

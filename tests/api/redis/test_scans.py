@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 
 import pytest
 
 from fastkv._core.redis.glob import match_within
-from fastkv.api.redis import session as sessions
-from fastkv.api.redis.dispatch import dispatch
+from fastkv._core.redis.scan_cursors import cursor_for
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import encode
-from fastkv.api.redis.scans import cursor_for
-from tests.api.redis.conftest import Client
+from tests.api.redis.conftest import Client, connected
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.seeds import seeds
 
@@ -33,7 +30,7 @@ def redis(tmp_path_factory):
 def store(conn: Client, keys) -> None:
     keys = list(keys)
     for at in range(0, len(keys), 500):
-        conn("mset", *(word for key in keys[at : at + 500] for word in (key, "v")))
+        assert conn("mset", *(word for key in keys[at : at + 500] for word in (key, "v"))) == "OK"
 
 
 def scanned(conn: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
@@ -116,7 +113,7 @@ def test_keys_present_throughout_a_scan_are_returned(conn: Client) -> None:
 def test_any_node_can_resume_a_cursor(conn: Client) -> None:
     store(conn, [b"%04d" % number for number in range(3000)])
     cursor, _ = conn("scan 0 count 900")
-    conn.session.clients.scan_cursors = sessions.ScanCursors()      # as on another node, or behind a restart
+    conn.bench.node.commands.engine.cursors.keys.clear()      # as on another node, or behind a restart
     _, keys = conn("scan", cursor, "count", "2")
     assert keys == [b"0900", b"0901"]
     conn("del 0901")
@@ -130,20 +127,12 @@ def test_keys_returns_one_consistent_view(conn: Client) -> None:
     assert encode(conn("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
 
 
-def test_reading_all_keys_does_not_block_other_clients(conn: Client, slice_clock) -> None:
-    slice_clock.step_s = 0.01
-    store(conn, [b"%05d" % number for number in range(20_000)])
-    turns = 0
-
-    async def count_turns() -> None:
-        nonlocal turns
-        reading = asyncio.ensure_future(dispatch(conn.session, [b"keys", b"*9*"]))
-        while not reading.done():
-            turns += 1
-            await asyncio.sleep(0)
-
-    conn._loop.run_until_complete(count_turns())
-    assert turns > 10
+def test_reading_all_keys_does_not_block_other_clients() -> None:
+    with connected(slice_work=16_000) as conn:
+        store(conn, [b"%05d" % number for number in range(5000)])
+        conn.bench.node.idle.pumps = 0
+        assert len(conn("keys *999")) == 5
+        assert conn.bench.node.idle.pumps > 10
 
 
 def test_any_key_may_be_the_random_one(conn: Client) -> None:

@@ -63,7 +63,7 @@ class Served:
 
     def __init__(self, limits: Limits, tls: NodeTls | None = None, version: int = PROTOCOL_VERSION, **server) -> None:
         loop = asyncio.get_running_loop()
-        self.bench = DrivenNode(loop, protocol_version=version)
+        self.bench = DrivenNode(loop, protocol_version=version, client_reply_bytes=4 * limits.output_bytes)
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits, server=replace(NodeConfig().server, **server))
         self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
@@ -187,7 +187,7 @@ def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
 
             monkeypatch.setattr(module, "dispatch", stop_then_answer)
             busy, idle = await served.connect(), await served.connect()
-            busy.send("DBSIZE", "EXISTS l")
+            busy.send("PUBSUB NUMPAT", "EXISTS l")
             assert await busy.answer() == 0
             assert str(await busy.answer()).startswith("NOTDONE the node is shutting down")
             assert await busy.ended()

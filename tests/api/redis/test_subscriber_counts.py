@@ -33,7 +33,7 @@ def test_names_beyond_the_limit_are_not_stored(by_pattern: bool, limit: int, cap
 class Side:
     """One of two nodes, with a link that loses frames while `loses` is set. It is also its own only subscriber."""
 
-    protocol, caller = 2, UNRESTRICTED
+    protocol, caller, connection = 2, UNRESTRICTED, None
     other: Side
 
     def __init__(self) -> None:

@@ -176,7 +176,7 @@ class Comparison:
         """Compare one command."""
         if not self._has_valid_arity(command):
             return
-        if COMMANDS[command[0].lower()].traits & CommandTrait.NESTED:
+        if COMMANDS[command[0].lower()].traits & (CommandTrait.NESTED | CommandTrait.LOCAL):
             self.transaction([command])
             return
         self._note(command)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import itertools
+from collections import deque
 
 from fastkv._core.codes import Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.frontend.replies import CallbackSink, Outbox
 from fastkv._core.limits import RequestLimits
+from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.engine import Engine
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
@@ -90,14 +92,18 @@ class LocalEngine:
                 self.on_pause()
             if (entry := fiber.result) is None:
                 continue
-            self.on_entry(entry)
-            self.apply(entry)
-            outcomes, self.table.effects.outcomes = b"".join(self.table.effects.outcomes), []
-            for _, batch_id, first, count, replies in split_outcomes(outcomes, {ORIGIN}):
-                if count:
-                    self._batches.pop(batch_id).deliver(replies, first, count)
-            while self._outbox.flush():
-                continue
+            self.commit(entry)
+
+    def commit(self, entry) -> None:
+        """Apply an entry, and deliver its replies."""
+        self.on_entry(entry)
+        self.apply(entry)
+        outcomes, self.table.effects.outcomes = b"".join(self.table.effects.outcomes), []
+        for _, batch_id, first, count, replies in split_outcomes(outcomes, {ORIGIN}):
+            if count:
+                self._batches.pop(batch_id).deliver(replies, first, count)
+        while self._outbox.flush():
+            continue
 
     def apply(self, entry) -> None:
         """Apply a batch of one entry to both tables."""
@@ -120,3 +126,41 @@ class LocalEngine:
     def private_records(self) -> int:
         """The number of pages and other private records."""
         return self.table.key_count - self.table.user_key_count
+
+
+class LaggingEngine(LocalEngine):
+    """Keeps entries in flight until the test, or a command that needs it, drains them."""
+
+    def __init__(self, **options):
+        super().__init__(**options)
+        self.in_flight = deque()
+        self.forced_drains = 0
+
+    def propose(self, *commands, **options) -> Request:
+        """Execute a command, or a transaction with `watches`."""
+        request = self.submit([words([each] if isinstance(each, str) else each) for each in commands], **options)
+        while self.executor.has_jobs:
+            if self.executor.overlay.needs_drain:
+                self.forced_drains += 1
+                self.drain()
+            if (entry := self.executor.run(self.now_ms)) is not None:
+                self.in_flight.append(entry)
+                self.executor.overlay.add_own(self.entries + len(self.in_flight))
+        return request
+
+    def propose_other(self, kind, body) -> None:
+        """Append an entry of another API."""
+        self.in_flight.append(single_entry(kind, body))
+        self.executor.overlay.add_other(self.in_flight[-1], self.entries + len(self.in_flight))
+
+    def drain(self, left: int = 0) -> None:
+        """Commit all but the newest `left` entries."""
+        while len(self.in_flight) > left:
+            self.commit(self.in_flight.popleft())
+        self.executor.overlay.applied(self.entries)
+
+
+def single_entry(kind, body):
+    builder = BatchBuilder()
+    builder.append(kind, body)
+    return builder.take()

@@ -9,7 +9,8 @@ import pytest
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.growth import DiskState
-from fastkv._core.redis.kept_pops import UNDO
+from fastkv._core.redis.kept_pops import RETURN
+from fastkv._core.redis.requests import encode_list
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.quotas import CLUSTER, POLICY_NAMES
 from fastkv._core.state.usage import Usage
@@ -165,7 +166,8 @@ def test_an_exhausted_disk_gives_no_credit(full):
 
 
 def test_a_popped_element_is_returned_to_a_full_database(full):
-    assert full(UNDO, "lpush", "queue", JOB) == b":1101\r\n"
+    assert full(RETURN, "holder", "ticket", encode_list(words([b"\0", "lpush", "queue", JOB]))) == b":1\r\n"
+    assert full("llen queue") == b":1101\r\n"
 
 
 def test_a_pipeline_stops_at_the_quota():

@@ -1,8 +1,4 @@
-"""The handlers of the engine's commands, one module for each group.
-
-To add a command, write its handler, `register` it at the end of the same module, and add it to the comparison with
-Redis in `tests/core/redis/`.
-"""
+"""The handlers of the engine's commands, one module for each group. CONTRIBUTING.md explains how to add one."""
 
 import importlib
 import pkgutil

@@ -1,19 +1,22 @@
 """Strings as arrays of bits. Bit 0 is the most significant bit of the first byte."""
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 from libc.string cimport memset
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u64
-from fastkv._core.redis.arguments cimport is_option, to_integer
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport REDIS_VALUE_BYTES, clamp_span, padded_copy, text_of, update
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
+from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.workspace cimport Value
 
-from fastkv._core.redis.command_table import ONE_KEY
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ONE_KEY, KeyRange
 
 cdef extern from *:
     ctypedef long long int128_t "__int128"      # holds the sum of any field and increment
@@ -40,13 +43,13 @@ cdef struct Step:
 
 cdef int64_t to_offset(bytes text, int unit=1) except -1:
     cdef bytes message = b"ERR bit offset is not an integer or out of range"
-    cdef int128_t offset = <int128_t>to_integer(text, message) * unit
+    cdef int128_t offset = <int128_t>to_integer(borrow(text), message) * unit
     if not 0 <= offset < <int64_t>REDIS_VALUE_BYTES * 8:
         raise ReplyError(message)
     return <int64_t>offset
 
 
-cdef int to_unit(bytes text) except -1:
+cdef int to_unit(Key text) except -1:
     """Parse BYTE or BIT, and return its number of bits."""
     if is_option(text, "byte"):
         return 8
@@ -66,22 +69,22 @@ cdef inline void store_bit(uint8_t* data, int64_t offset, bint bit) noexcept:
 
 # -- single bits -------------------------------------------------------------------------------------------------------
 
-cdef int getbit(Context c, list arguments) except -1:
+cdef int getbit(Context c, Arguments arguments) except -1:
     cdef int64_t offset = to_offset(arguments[2])
-    return c.reply.integer(bit_at(text_of(c.get_typed(arguments[1], KeyType.TYPE_STRING)), offset))
+    return c.reply.integer(bit_at(text_of(c.get_typed(arguments.at(1), KeyType.TYPE_STRING)), offset))
 
 
-cdef int setbit(Context c, list arguments) except -1:
+cdef int setbit(Context c, Arguments arguments) except -1:
     cdef int64_t offset = to_offset(arguments[2])
     if arguments[3] != b"0" and arguments[3] != b"1":
         raise ReplyError(b"ERR bit is not an integer or out of range")
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef bytes data = text_of(value)
     cdef bint bit = arguments[3] == b"1", previous = bit_at(data, offset)
     if bit != previous or offset >> 3 >= len(data):     # an unchanged value must not notify watchers
         data = padded_copy(c, data, (offset >> 3) + 1)
         store_bit(data, offset, bit)
-        update(c, arguments[1], value, data, EVENT_SETBIT)
+        update(c, arguments.at(1), value, borrow(data), EVENT_SETBIT)
     return c.reply.integer(previous)
 
 
@@ -110,51 +113,51 @@ cdef int64_t find_bit(bytes data, int64_t start, int64_t stop, bint bit) noexcep
     return start
 
 
-cdef int bitcount(Context c, list arguments) except -1:
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+cdef int bitcount(Context c, Arguments arguments) except -1:
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef int64_t start = 0, stop = -1
     cdef int unit = 8
     if value is None:
         return c.reply.integer(0)
-    if len(arguments) not in (2, 4, 5):
+    if arguments.count not in (2, 4, 5):
         raise ReplyError(SYNTAX)
-    if len(arguments) > 2:
-        start, stop = to_integer(arguments[2]), to_integer(arguments[3])
+    if arguments.count > 2:
+        start, stop = to_integer(arguments.at(2)), to_integer(arguments.at(3))
     if stop < start < 0:
         return c.reply.integer(0)
-    if len(arguments) == 5:
-        unit = to_unit(arguments[4])
+    if arguments.count == 5:
+        unit = to_unit(arguments.at(4))
     if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
         return c.reply.integer(0)
     c.workspace.spend(len(value.data) // BYTES_PER_WORK)
     return c.reply.integer(count_bits(value.data, start * unit, stop * unit))
 
 
-cdef int bitpos(Context c, list arguments) except -1:
-    cdef int64_t found, bit = to_integer(arguments[2]), start = 0, stop = -1
+cdef int bitpos(Context c, Arguments arguments) except -1:
+    cdef int64_t found, bit = to_integer(arguments.at(2)), start = 0, stop = -1
     cdef int unit = 8
     if bit != 0 and bit != 1:
         raise ReplyError(b"ERR The bit argument must be 1 or 0.")
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     if value is None:
         return c.reply.integer(-bit)
-    if len(arguments) > 6:
+    if arguments.count > 6:
         raise ReplyError(SYNTAX)
-    if len(arguments) > 3:
-        start = to_integer(arguments[3])
-    if len(arguments) > 5:
-        unit = to_unit(arguments[5])
-    if len(arguments) > 4:
-        stop = to_integer(arguments[4])
+    if arguments.count > 3:
+        start = to_integer(arguments.at(3))
+    if arguments.count > 5:
+        unit = to_unit(arguments.at(5))
+    if arguments.count > 4:
+        stop = to_integer(arguments.at(4))
     if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
         return c.reply.integer(-1)
     c.workspace.spend(len(value.data) // BYTES_PER_WORK)
     found = find_bit(value.data, start * unit, stop * unit, bit)
     # Without an explicit end, the string counts as followed by zeros.
-    return c.reply.integer(found if found < stop * unit or (not bit and len(arguments) <= 4) else -1)
+    return c.reply.integer(found if found < stop * unit or (not bit and arguments.count <= 4) else -1)
 
 
-cdef void combine(bytes result, bytes source, bytes operation) noexcept:
+cdef void combine(bytes result, bytes source, Key operation) noexcept:
     """Apply an operation to `result`, which is at least as long as `source`."""
     cdef uint8_t* out = result
     cdef const uint8_t* other = source
@@ -174,32 +177,32 @@ cdef void combine(bytes result, bytes source, bytes operation) noexcept:
             out[i] = ~other[i]
 
 
-cdef int bitop(Context c, list arguments) except -1:
+cdef int bitop(Context c, Arguments arguments) except -1:
     cdef bytes source, result, operation = arguments[1], target = arguments[2]
     if operation.lower() not in (b"and", b"or", b"xor", b"not"):
         raise ReplyError(SYNTAX)
-    if is_option(operation, "not") and len(arguments) != 4:
+    if is_option(borrow(operation), "not") and arguments.count != 4:
         raise ReplyError(b"ERR BITOP NOT must be called with a single source key.")
-    result = padded_copy(c, text_of(c.get_typed(arguments[3], KeyType.TYPE_STRING)), 0)
-    if is_option(operation, "not"):
-        combine(result, result, operation)
+    result = padded_copy(c, text_of(c.get_typed(arguments.at(3), KeyType.TYPE_STRING)), 0)
+    if is_option(borrow(operation), "not"):
+        combine(result, result, borrow(operation))
     for key in arguments[4:]:
-        source = text_of(c.get_typed(key, KeyType.TYPE_STRING))
+        source = text_of(c.get_typed(borrow(key), KeyType.TYPE_STRING))
         if len(source) > len(result):
             result = padded_copy(c, result, len(source))
         c.workspace.spend(len(result) // BYTES_PER_WORK)
-        combine(result, source, operation)
+        combine(result, source, borrow(operation))
     if result:
-        c.put(target, KeyType.TYPE_STRING, result, 0)
-        c.notify(target, EVENT_SET)
-    elif c.delete(target):
-        c.notify(target, EVENT_DEL)
+        c.put(borrow(target), KeyType.TYPE_STRING, borrow(result), 0)
+        c.notify(borrow(target), EVENT_SET)
+    elif c.delete(borrow(target)):
+        c.notify(borrow(target), EVENT_DEL)
     return c.reply.integer(len(result))
 
 
 # -- fields ------------------------------------------------------------------------------------------------------------
 
-cdef Overflow to_overflow(bytes text) except *:
+cdef Overflow to_overflow(Key text) except *:
     if is_option(text, "wrap"):
         return WRAP
     if is_option(text, "sat"):
@@ -212,7 +215,7 @@ cdef Overflow to_overflow(bytes text) except *:
 cdef int parse_field(bytes kind, bytes offset, Step* step) except -1:
     cdef bytes message = (
         b"ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.")
-    cdef int64_t width = to_integer(kind[1:], message)
+    cdef int64_t width = to_integer(skip(borrow(kind), min(1, len(kind))), message)
     step.is_signed = kind.startswith(b"i")
     if not (step.is_signed or kind.startswith(b"u")) or not 1 <= width <= 63 + step.is_signed:
         raise ReplyError(message)
@@ -221,20 +224,20 @@ cdef int parse_field(bytes kind, bytes offset, Step* step) except -1:
     return 0
 
 
-cdef bint next_step(list arguments, Py_ssize_t* at, Step* step) except -1:
+cdef bint next_step(Arguments arguments, Py_ssize_t* at, Step* step) except -1:
     """Parse the subcommand at position `at`, and advance. Return False at the end. `step.overflow` carries over."""
     cdef Py_ssize_t i = at[0]
-    while i + 1 < len(arguments) and is_option(arguments[i], "overflow"):
-        step.overflow = to_overflow(arguments[i + 1])
+    while i + 1 < arguments.count and is_option(arguments.at(i), "overflow"):
+        step.overflow = to_overflow(arguments.at(i + 1))
         i += 2
-    if i == len(arguments):
+    if i == arguments.count:
         return False
-    step.action = SET if is_option(arguments[i], "set") else INCRBY if is_option(arguments[i], "incrby") else GET
+    step.action = SET if is_option(arguments.at(i), "set") else INCRBY if is_option(arguments.at(i), "incrby") else GET
     at[0] = i + (3 if step.action == GET else 4)
-    if at[0] > len(arguments) or (step.action == GET and not is_option(arguments[i], "get")):
+    if at[0] > arguments.count or (step.action == GET and not is_option(arguments.at(i), "get")):
         raise ReplyError(SYNTAX)
     parse_field(arguments[i + 1], arguments[i + 2], step)
-    step.operand = 0 if step.action == GET else to_integer(arguments[i + 3])
+    step.operand = 0 if step.action == GET else to_integer(arguments.at(i + 3))
     return True
 
 
@@ -275,7 +278,7 @@ cdef bint run_step(Context c, bytes data, const Step* step) except -1:
     return True
 
 
-cdef int run_steps(Context c, list arguments, bint may_write) except -1:
+cdef int run_steps(Context c, Arguments arguments, bint may_write) except -1:
     """Parse all subcommands once to validate them and to size the string, and again to execute them."""
     cdef Py_ssize_t at = 2, count = 0, written_bytes = 0
     cdef Step step
@@ -286,7 +289,7 @@ cdef int run_steps(Context c, list arguments, bint may_write) except -1:
             written_bytes = max(written_bytes, (step.offset + step.width + 7) >> 3)
     if written_bytes and not may_write:
         raise ReplyError(b"ERR BITFIELD_RO only supports the GET subcommand")
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef bytes data = text_of(value)
     cdef bint changed = written_bytes > len(data)
     if written_bytes:
@@ -296,23 +299,27 @@ cdef int run_steps(Context c, list arguments, bint may_write) except -1:
     while next_step(arguments, &at, &step):
         c.workspace.spend(4)
         changed |= run_step(c, data, &step)
-    return update(c, arguments[1], value, data, EVENT_SETBIT) if changed else 0
+    return update(c, arguments.at(1), value, borrow(data), EVENT_SETBIT) if changed else 0
 
 
-cdef int bitfield(Context c, list arguments) except -1:
+cdef int bitfield(Context c, Arguments arguments) except -1:
     return run_steps(c, arguments, True)
 
 
-cdef int bitfield_ro(Context c, list arguments) except -1:
+cdef int bitfield_ro(Context c, Arguments arguments) except -1:
     return run_steps(c, arguments, False)
 
 
-register(getbit, 3, 0, ONE_KEY, "GETBIT key offset.")
-register(setbit, 4, WRITES, ONE_KEY, "SETBIT key offset 0|1: set a bit and return its previous value.")
-register(bitcount, -2, 0, ONE_KEY, "BITCOUNT key [start end [BYTE|BIT]]: count set bits.")
-register(bitpos, -3, 0, ONE_KEY, "BITPOS key 0|1 [start [end [BYTE|BIT]]]: return the offset of the first such bit.")
-register(bitop, -4, WRITES, (2, -1, 1), "BITOP AND|OR|XOR|NOT destination key …: store the result; return its length.")
-register(
+cdef CommandGroup commands = CommandGroup("bitmap")
+commands.add(getbit, 3, 0, ONE_KEY, "GETBIT key offset.")
+commands.add(setbit, 4, WRITES, ONE_KEY, "SETBIT key offset 0|1: set a bit and return its previous value.")
+commands.add(bitcount, -2, 0, ONE_KEY, "BITCOUNT key [start end [BYTE|BIT]]: count set bits.")
+commands.add(
+    bitpos, -3, 0, ONE_KEY, "BITPOS key 0|1 [start [end [BYTE|BIT]]]: return the offset of the first such bit.")
+commands.add(
+    bitop, -4, WRITES, KeyRange(2, -1, 1),
+    "BITOP AND|OR|XOR|NOT destination key …: store the result; return its length.")
+commands.add(
     bitfield, -2, WRITES, ONE_KEY,
     "BITFIELD key [GET type offset|SET type offset value|INCRBY type offset increment|OVERFLOW WRAP|SAT|FAIL] ….")
-register(bitfield_ro, -2, 0, ONE_KEY, "BITFIELD_RO key [GET type offset] ….")
+commands.add(bitfield_ro, -2, 0, ONE_KEY, "BITFIELD_RO key [GET type offset] ….")

@@ -4,31 +4,33 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport Status
 from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport format_integer, wrong_arity
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
-from fastkv._core.redis.context cimport Context, NESTED, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.slices cimport borrow
 
-from fastkv._core.redis.command_table import ALL_KEYS, NO_KEYS
 from fastkv._core.redis.errors import Abort, ReplyError
+from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS
 
 
-cdef int select(Context c, list arguments) except -1:
-    c.db = to_db(c, arguments[1])
+cdef int select(Context c, Arguments arguments) except -1:
+    c.db = to_db(c, arguments.at(1))
     return c.reply.ok()
 
 
-cdef int ping(Context c, list arguments) except -1:
-    if len(arguments) > 2:
+cdef int ping(Context c, Arguments arguments) except -1:
+    if arguments.count > 2:
         raise wrong_arity(b"ping")
-    return c.reply.bulk(arguments[1]) if len(arguments) == 2 else c.reply.status(b"PONG")
+    return c.reply.bulk(arguments[1]) if arguments.count == 2 else c.reply.status(b"PONG")
 
 
-cdef int echo(Context c, list arguments) except -1:
+cdef int echo(Context c, Arguments arguments) except -1:
     return c.reply.bulk(arguments[1])
 
 
-cdef int time(Context c, list arguments) except -1:
+cdef int time(Context c, Arguments arguments) except -1:
     """Read the clock for each call: all requests of an entry share `now_ms`, but scripts use TIME as a unique ID."""
     cdef int64_t now_us = c.workspace.now_ms * 1000 if c.shared.clock is None else c.shared.clock()
     c.workspace.uses_time = True    # the entry carries the time, so that the next leader continues after it
@@ -37,7 +39,7 @@ cdef int time(Context c, list arguments) except -1:
     return c.reply.bulk(format_integer(now_us % 1_000_000))
 
 
-cdef int publish(Context c, list arguments) except -1:
+cdef int publish(Context c, Arguments arguments) except -1:
     cdef bytes channel = arguments[1]
     if c.read_only:
         raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
@@ -46,20 +48,21 @@ cdef int publish(Context c, list arguments) except -1:
             b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "
             b"nothing was changed", Status.UNSUPPORTED)
     c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)    # unlike a key, a channel may have any length
-    c.workspace.publish(channel, arguments[2])
+    c.workspace.publish(arguments.at(1), arguments.at(2))
     return c.reply.integer(0 if c.shared.count_subscribers is None else c.shared.count_subscribers(channel))
 
 
-cdef int watch(Context c, list arguments) except -1:
+cdef int watch(Context c, Arguments arguments) except -1:
     """Check that the keys may be read and have not expired, and reply with the revision from which they are watched."""
     for key in arguments[1:]:
-        c.inspect(key)
+        c.inspect(borrow(key))
     return c.reply.integer(c.workspace.table.revision)
 
 
-register(select, 2, NESTED, NO_KEYS, "SELECT index: use this database for later commands.")
-register(ping, -1, NESTED, NO_KEYS, "PING [message].")
-register(echo, 2, NESTED, NO_KEYS, "ECHO message.")
-register(time, 1, NESTED, NO_KEYS, "TIME: return the cluster time in seconds and microseconds.")
-register(publish, 3, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "PUBLISH channel message.")
-register(watch, -2, NESTED | NO_SCRIPT, ALL_KEYS, "WATCH key ….")
+cdef CommandGroup commands = CommandGroup("connection")
+commands.add(select, 2, LOCAL, NO_KEYS, "SELECT index: use this database for later commands.")
+commands.add(ping, -1, LOCAL, NO_KEYS, "PING [message].")
+commands.add(echo, 2, LOCAL, NO_KEYS, "ECHO message.")
+commands.add(time, 1, 0, NO_KEYS, "TIME: return the cluster time in seconds and microseconds.")
+commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "PUBLISH channel message.")
+commands.add(watch, -2, NESTED | NO_SCRIPT, ALL_KEYS, "WATCH key ….")

@@ -1,50 +1,46 @@
-"""Commands on a whole database, as a transaction or script executes them: KEYS, SCAN, RANDOMKEY, DBSIZE and flushes.
+"""Commands on a whole database: KEYS, SCAN, RANDOMKEY, DBSIZE and flushes.
 
-They see the applied keys merged with the workspace's changes. Their direct forms, in `api/redis`, read in pages between
-which the event loop runs; these see one state, so they are subject to the time limit of a request.
+They see the applied keys merged with the workspace's changes. Outside a transaction or script, a flush is logged as a
+range deletion instead (`api/redis/databases.py`), which needs no entry as large as the keys.
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
-from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.cursor cimport load_u16
 from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
 from fastkv._core.limits cimport Limit, change_memory
-from fastkv._core.record cimport record_type
-from fastkv._core.redis.arguments cimport is_option, to_cursor, to_integer
-from fastkv._core.redis.glob cimport matches
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.record cimport record_lease, record_type
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_cursor, to_integer
+from fastkv._core.redis.changes cimport Change, Changes, DELETED
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport type_name
-from fastkv._core.redis.context cimport Context, NESTED, WRITES, WRITE_ONLY
-from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
+from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ONLY
+from fastkv._core.redis.glob cimport matches
+from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.redis.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 
-import hashlib
-import re
-
 from fastkv._core.log.command import prefix_end
-from fastkv._core.redis.command_table import NO_KEYS
-from fastkv._core.redis.errors import SYNTAX, Abort, ReplyError
+from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
+from fastkv._core.redis.glob import literal_prefix
+from fastkv._core.redis.key_specs import NO_KEYS
+from fastkv._core.redis.scan_cursors import cursor_for
+from fastkv._core.state.store_lookup import TooLong
 
 cdef enum:
     PAGE_KEYS = 256
     WORK_PER_KEY = 4
     ITEM_HEADER_BYTES = 8           # see `TableView.scan`
     UNLIMITED = 0x7FFF_FFFF
+    MAX_SEARCHED_KEYS = 20_000      # for an unknown cursor, on the leader
+    MAX_SCAN_COUNT = 100_000        # COUNT is a hint
+    FOUND_KEY_BYTES = 48            # counted for each key besides its length
     DEFAULT_COUNT = 10
-    CURSOR_BITS = 53                # some clients store numbers as doubles
-    MAX_KNOWN_CURSORS = 1024
-    MAX_SEARCHED_KEYS = 20_000      # for an unknown cursor
 
 cdef bytes FIRST_KEY = b"\0"
-cdef object LITERAL_PREFIX = re.compile(rb"[^*?\[\\]*")
-cdef dict known_cursors = {}        # the keys of the latest cursors; a cursor means the same in every engine
-
-
-def cursor_for(bytes key not None):
-    """Return the cursor for the position after `key`. It is never 0, which marks the start and the end of a scan."""
-    return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest(), "little") >> (64 - CURSOR_BITS) or 1
 
 
 cdef int require_range_reads(Workspace workspace) except -1:
@@ -53,7 +49,12 @@ cdef int require_range_reads(Workspace workspace) except -1:
             b"ERR a transaction or script that may write cannot use all keys of a database until all nodes of the "
             b"cluster are upgraded; send KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL on its own",
             Status.UNSUPPORTED)
-    return 0
+    return workspace.require_applied()
+
+
+cdef inline bint is_lone_read(Context c) noexcept:
+    """Return whether a command delays no write, so that only each of its pages has a time limit."""
+    return c.workspace.on_expired != DELETE_EXPIRED and not c.in_script
 
 
 cdef bytes internal(uint8_t db, bytes key):
@@ -75,7 +76,7 @@ cdef class Search:
     cdef Py_ssize_t found_bytes
 
     def __init__(self, Context c, bytes pattern):
-        cdef bytes prefix = LITERAL_PREFIX.match(pattern, 0, MAX_KEY_BYTES)[0]
+        cdef bytes prefix = literal_prefix(pattern[:MAX_KEY_BYTES])
         self.c, self.pattern, self.found = c, pattern, []
         self.start, self.end = prefix or FIRST_KEY, prefix_end(prefix)
         c.authorize_range(c.db, self.start, self.end, c.access)
@@ -94,11 +95,14 @@ cdef class Search:
             self.add_applied(items)
             position, limit = last + b"\0", limit - count
             workspace.check_time()  # a scan may pass many deleted keys
+            if is_lone_read(self.c):
+                workspace.began_s = 0
         self.add_changed(first, position if more else end)
         return key_bytes(to_user(last, len(last))) if more else None
 
     cdef int add_applied(self, bytes items) except -1:
-        cdef dict changes = self.c.workspace.changes
+        cdef Changes changes = self.c.workspace.changes
+        cdef KeyBuffer buffer
         cdef const uint8_t* record
         cdef Py_ssize_t key_at, at = 0
         cdef bytes key
@@ -108,38 +112,47 @@ cdef class Search:
             at = key_at + load_u16(<const uint8_t*>items + at)
             key = items[key_at:at]
             self.c.workspace.spend(WORK_PER_KEY)
-            if not changes or internal(self.c.db, key) not in changes:
-                self.add(key, record_type(record), load_u64(record + 24))
+            if changes.find(to_internal(self.c.db, key, len(key), &buffer)) == NULL:
+                self.add(key, record_type(record), record_lease(record))
         return 0
 
     cdef int add_changed(self, bytes start, bytes end) except -1:
         cdef Py_ssize_t before = len(self.found)
         cdef bytes name
-        self.c.workspace.spend(len(self.c.workspace.changes))
-        for name, value in self.c.workspace.changes.items():
-            if value is not None and start <= name < end:
-                self.add(key_bytes(to_user(name, len(name))), (<Value>value).key_type, (<Value>value).lease)
+        cdef Change* change
+        self.c.workspace.spend(self.c.workspace.changes.count)
+        for name in self.c.workspace.changes.keys():
+            change = self.c.workspace.changes.find(borrow(name))
+            if change.kind != DELETED and start <= name < end:
+                self.add(key_bytes(to_user(name, len(name))), change.key_type, change.lease)
         if len(self.found) > before:
             self.found.sort()
         return 0
 
     cdef int add(self, bytes key, uint8_t key_type, uint64_t lease) except -1:
         if lease and not self.with_expired and self.c.workspace.is_expired(lease):
+            if self.c.workspace.on_expired == WAIT_FOR_EXPIRY:
+                # A long read keeps its time when it is retried, so the log catches up although keys keep expiring.
+                raise TooLong() if self.c.workspace.table.may_restart else KeyExpired(key)
             self.c.workspace.uses_time = True
         elif self.wanted_type in (None, type_name(key_type)) and matches(self.c.workspace, self.pattern, key):
             self.found_bytes += len(key)
             self.c.reply.check_limit(self.found_bytes)
+            self.c.workspace.check(Limit.INTERMEDIATE_MEMORY, self.found_bytes + FOUND_KEY_BYTES * len(self.found))
             self.found.append(key)
         return 0
 
     cdef int write_found(self) except -1:
         self.c.reply.array(len(self.found))
-        return self.c.reply.bulks(self.found)
+        for key in self.found:
+            self.c.workspace.spend(1)
+            self.c.reply.bulk(key)
+        return 0
 
 
 # -- listing keys ------------------------------------------------------------------------------------------------------
 
-cdef int keys(Context c, list arguments) except -1:
+cdef int keys(Context c, Arguments arguments) except -1:
     cdef Search search = Search(c, arguments[1])
     search.read(search.start, UNLIMITED)
     return search.write_found()
@@ -147,49 +160,43 @@ cdef int keys(Context c, list arguments) except -1:
 
 cdef bytes key_of_cursor(Context c, bytes pattern, uint64_t cursor):
     """Return the key after which a scan continues. If it cannot be found, restart so that no key is missed."""
-    cdef Search search
-    if cursor in known_cursors:
-        return known_cursors[cursor]
-    search = Search(c, pattern)
-    search.pattern, search.with_expired = b"*", True
-    search.read(search.start, MAX_SEARCHED_KEYS)
-    for key in search.found:
-        c.workspace.spend(10)
-        if cursor_for(key) == cursor:
-            return key
+    cdef Py_ssize_t left = UNLIMITED if is_lone_read(c) else MAX_SEARCHED_KEYS
+    cdef bytes last = c.shared.cursors.keys.get(cursor)
+    if last is not None:
+        return last
+    cdef Search search = Search(c, pattern)
+    search.pattern, search.with_expired, last = b"*", True, b""
+    while last is not None and left > 0:
+        search.found, search.found_bytes, left = [], 0, left - PAGE_KEYS
+        last = search.read(max(search.start, last + b"\0"), PAGE_KEYS)
+        for key in search.found:
+            c.workspace.spend(10)
+            if cursor_for(key) == cursor:
+                return key
     return b""
 
 
-cdef bytes issue_cursor(bytes key):
-    cursor = cursor_for(key)
-    known_cursors.pop(cursor, None)
-    if len(known_cursors) >= MAX_KNOWN_CURSORS:
-        del known_cursors[next(iter(known_cursors))]
-    known_cursors[cursor] = key
-    return b"%d" % cursor
-
-
-cdef int scan(Context c, list arguments) except -1:
+cdef int scan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[1])
     cdef bytes last, pattern = b"*", wanted_type = None
     cdef int64_t count = DEFAULT_COUNT
     cdef Py_ssize_t i
-    for i in range(2, len(arguments), 2):
-        if i + 1 == len(arguments):
+    for i in range(2, arguments.count, 2):
+        if i + 1 == arguments.count:
             raise ReplyError(SYNTAX)
-        if is_option(arguments[i], "match"):
+        if is_option(arguments.at(i), "match"):
             pattern = arguments[i + 1]
-        elif is_option(arguments[i], "type"):
+        elif is_option(arguments.at(i), "type"):
             wanted_type = arguments[i + 1].lower()
-        elif is_option(arguments[i], "count") and to_integer(arguments[i + 1]) >= 1:
-            count = to_integer(arguments[i + 1])
+        elif is_option(arguments.at(i), "count") and to_integer(arguments.at(i + 1)) >= 1:
+            count = min(to_integer(arguments.at(i + 1)), <int64_t>MAX_SCAN_COUNT)
         else:
             raise ReplyError(SYNTAX)
     cdef Search search = Search(c, pattern)
     search.wanted_type = wanted_type
     last = search.read(max(search.start, key_of_cursor(c, pattern, cursor) + b"\0") if cursor else search.start, count)
     c.reply.array(2)
-    c.reply.bulk(b"0" if last is None else issue_cursor(last))
+    c.reply.bulk(b"0" if last is None else c.shared.cursors.issue(last))
     return search.write_found()
 
 
@@ -204,7 +211,7 @@ cdef bytes random_position(Context c, bytes first):
     return first[:shared] + (low + c.random() % (high - low + 1)).to_bytes(8, "big")
 
 
-cdef int randomkey(Context c, list arguments) except -1:
+cdef int randomkey(Context c, Arguments arguments) except -1:
     """Choose among the first keys, and those after a random position if there are more."""
     cdef Search search = Search(c, b"*")
     cdef bytes last = search.read(FIRST_KEY, PAGE_KEYS)
@@ -225,23 +232,24 @@ cdef int64_t count_keys(Context c) except -1:
     cdef Py_ssize_t nbytes = 0
     cdef bytes name
     require_range_reads(c.workspace)
-    c.workspace.spend(len(c.workspace.changes))
-    for name, value in c.workspace.changes.items():
+    c.workspace.spend(c.workspace.changes.count)
+    for name in sorted(c.workspace.changes.keys()):
         if db_of(name, len(name)) == c.db:
-            count += <int>(value is not None) - table.lookup(name, len(name), &record, &nbytes)
+            count += c.workspace.changes.find(borrow(name)).kind != DELETED
+            count -= table.lookup(name, len(name), &record, &nbytes)
     return count
 
 
-cdef int dbsize(Context c, list arguments) except -1:
+cdef int dbsize(Context c, Arguments arguments) except -1:
     return c.reply.integer(count_keys(c))
 
 
-cdef int flush(Context c, list arguments, int first_db, int stop_db) except -1:
+cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except -1:
     cdef uint8_t selected = c.db
     cdef int64_t count = 0
     cdef Search search
     cdef int db
-    if len(arguments) > 2 or (len(arguments) == 2 and arguments[1].lower() not in (b"sync", b"async")):
+    if arguments.count > 2 or (arguments.count == 2 and arguments[1].lower() not in (b"sync", b"async")):
         raise ReplyError(SYNTAX)
     for db in range(first_db, stop_db):
         c.db = db
@@ -251,22 +259,23 @@ cdef int flush(Context c, list arguments, int first_db, int stop_db) except -1:
         c.workspace.check(Limit.REQUEST_MEMORY, change_memory(count, 0))
         search.read(FIRST_KEY, UNLIMITED)
         for key in search.found:
-            c.delete(key)
+            c.delete(borrow(key))
     c.db = selected
     return c.reply.ok()
 
 
-cdef int flushdb(Context c, list arguments) except -1:
+cdef int flushdb(Context c, Arguments arguments) except -1:
     return flush(c, arguments, c.db, c.db + 1)
 
 
-cdef int flushall(Context c, list arguments) except -1:
+cdef int flushall(Context c, Arguments arguments) except -1:
     return flush(c, arguments, 0, c.databases)
 
 
-register(keys, 2, NESTED, NO_KEYS, "KEYS pattern: return all matching keys.")
-register(scan, -2, NESTED, NO_KEYS, "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].")
-register(randomkey, 1, NESTED, NO_KEYS, "RANDOMKEY: return a random key.")
-register(dbsize, 1, NESTED, NO_KEYS, "DBSIZE: count the keys of the selected database.")
-register(flushdb, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHDB [ASYNC|SYNC].")
-register(flushall, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHALL [ASYNC|SYNC].")
+cdef CommandGroup commands = CommandGroup("generic")
+commands.add(keys, 2, SCANS, NO_KEYS, "KEYS pattern: return all matching keys.")
+commands.add(scan, -2, SCANS, NO_KEYS, "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].")
+commands.add(randomkey, 1, SCANS, NO_KEYS, "RANDOMKEY: return a random key.")
+commands.add(dbsize, 1, SCANS, NO_KEYS, "DBSIZE: count the keys of the selected database.")
+commands.add(flushdb, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHDB [ASYNC|SYNC].")
+commands.add(flushall, -1, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "FLUSHALL [ASYNC|SYNC].")

@@ -2,6 +2,7 @@
 
 from libc.stdint cimport int64_t, uint64_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.workspace cimport Value
 
@@ -12,11 +13,11 @@ cdef enum:
     ABSOLUTE = 0x02
 
 
-# Parse the positive time of an option such as `EX 10`, and return the deadline. `name` is the command's, for the error.
-cdef int64_t to_deadline_ms(Context c, bytes text, int form, bytes name) except -1
+# Parse the positive time of an option such as `EX 10`, and return the deadline.
+cdef int64_t to_deadline_ms(Context c, Key text, int form) except -1
 # Return the lease field for a deadline in the future.
 cdef uint64_t lease_until(int64_t deadline_ms) noexcept
-# Give an existing key a deadline, or delete the key if that has passed.
-cdef int set_deadline(Context c, bytes key, Value value, int64_t deadline_ms) except -1
-# Remove the deadline or lease of an existing key, and return whether it had one.
-cdef bint make_persistent(Context c, bytes key, Value value) except -1
+# Give a key that has just been read a deadline, or delete the key if that has passed.
+cdef int set_deadline(Context c, Key key, Value value, int64_t deadline_ms) except -1
+# Remove the deadline or lease of such a key, and return whether it had one.
+cdef bint make_persistent(Context c, Key key, Value value) except -1

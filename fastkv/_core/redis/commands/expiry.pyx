@@ -5,15 +5,18 @@ A deadline in the past deletes the key immediately. A key that is attached to a 
 
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
-from fastkv._core.redis.arguments cimport is_option, to_integer
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
+from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.leases cimport TTL_FLAG
 
-from fastkv._core.redis.command_table import ONE_KEY
 from fastkv._core.redis.errors import ReplyError
+from fastkv._core.redis.key_specs import ONE_KEY
 
 cdef int64_t LAST_DEADLINE_MS = 253_402_300_799_999     # the end of the year 9999
 
@@ -24,26 +27,26 @@ cdef enum:
     LT = 0x08
 
 
-cdef object invalid_time(bytes name):
-    return ReplyError(b"ERR invalid expire time in '%b' command" % name.lower())
+cdef object invalid_time(Context c):
+    return ReplyError(b"ERR invalid expire time in '%b' command" % c.command.name)
 
 
-cdef int64_t deadline_for(Context c, int64_t time, int form, bytes name) except? -1:
+cdef int64_t deadline_for(Context c, int64_t time, int form) except? -1:
     cdef int64_t base_ms = 0 if form & ABSOLUTE else c.workspace.now_ms
     if not form & IN_MS:
         if not -(INT64_MAX // 1000) <= time <= INT64_MAX // 1000:
-            raise invalid_time(name)
+            raise invalid_time(c)
         time *= 1000
     if time > INT64_MAX - base_ms:
-        raise invalid_time(name)
+        raise invalid_time(c)
     return time + base_ms
 
 
-cdef int64_t to_deadline_ms(Context c, bytes text, int form, bytes name) except -1:
+cdef int64_t to_deadline_ms(Context c, Key text, int form) except -1:
     cdef int64_t time = to_integer(text)
     if time <= 0:
-        raise invalid_time(name)
-    return deadline_for(c, time, form, name)
+        raise invalid_time(c)
+    return deadline_for(c, time, form)
 
 
 cdef uint64_t lease_until(int64_t deadline_ms) noexcept:
@@ -55,28 +58,30 @@ cdef inline int64_t deadline_of(Value value) noexcept:
     return value.lease & ~TTL_FLAG if value.lease & TTL_FLAG else 0
 
 
-cdef int set_deadline(Context c, bytes key, Value value, int64_t deadline_ms) except -1:
+cdef int set_deadline(Context c, Key key, Value value, int64_t deadline_ms) except -1:
     if deadline_ms <= <int64_t>c.workspace.now_ms:
         c.delete(key)
         return c.notify(key, EVENT_DEL)
-    c.put(key, value.key_type, value.data, lease_until(deadline_ms), True)
+    c.update(key, value.key_type, value.stored, lease_until(deadline_ms))
     return c.notify(key, EVENT_EXPIRE)
 
 
-cdef bint make_persistent(Context c, bytes key, Value value) except -1:
+cdef bint make_persistent(Context c, Key key, Value value) except -1:
     if not value.lease:
         return False
-    c.put(key, value.key_type, value.data, 0, True)
+    c.update(key, value.key_type, value.stored, 0)
     c.notify(key, EVENT_PERSIST)
     return True
 
 
 # -- setting an expiry -------------------------------------------------------------------------------------------------
 
-cdef int to_conditions(list options) except -1:
+cdef int to_conditions(Arguments arguments) except -1:
     cdef int found = 0
-    cdef bytes option
-    for option in options:
+    cdef Py_ssize_t i
+    cdef Key option
+    for i in range(3, arguments.count):
+        option = arguments.at(i)
         if is_option(option, "nx"):
             found |= NX
         elif is_option(option, "xx"):
@@ -86,7 +91,7 @@ cdef int to_conditions(list options) except -1:
         elif is_option(option, "lt"):
             found |= LT
         else:
-            raise ReplyError(b"ERR Unsupported option " + option[:128].partition(b"\0")[0])
+            raise ReplyError(b"ERR Unsupported option " + arguments[i][:128].partition(b"\0")[0])
     if found & NX and found != NX:
         raise ReplyError(b"ERR NX and XX, GT or LT options at the same time are not compatible")
     if found & GT and found & LT:
@@ -103,40 +108,40 @@ cdef bint is_allowed(int conditions, int64_t deadline_ms, int64_t current_ms) no
     return deadline_ms < current_ms if conditions & LT else not conditions & NX
 
 
-cdef int expire_as(Context c, list arguments, int form) except -1:
-    cdef int conditions = to_conditions(arguments[3:]) if len(arguments) > 3 else 0
-    cdef int64_t deadline_ms = deadline_for(c, to_integer(arguments[2]), form, arguments[0])
-    cdef Value value = c.get(arguments[1])
+cdef int expire_as(Context c, Arguments arguments, int form) except -1:
+    cdef int conditions = to_conditions(arguments)
+    cdef int64_t deadline_ms = deadline_for(c, to_integer(arguments.at(2)), form)
+    cdef Value value = c.inspect(arguments.at(1))
     if value is None or not is_allowed(conditions, deadline_ms, deadline_of(value)):
         return c.reply.integer(0)
-    set_deadline(c, arguments[1], value, deadline_ms)
+    set_deadline(c, arguments.at(1), value, deadline_ms)
     return c.reply.integer(1)
 
 
-cdef int expire(Context c, list arguments) except -1:
+cdef int expire(Context c, Arguments arguments) except -1:
     return expire_as(c, arguments, 0)
 
 
-cdef int pexpire(Context c, list arguments) except -1:
+cdef int pexpire(Context c, Arguments arguments) except -1:
     return expire_as(c, arguments, IN_MS)
 
 
-cdef int expireat(Context c, list arguments) except -1:
+cdef int expireat(Context c, Arguments arguments) except -1:
     return expire_as(c, arguments, ABSOLUTE)
 
 
-cdef int pexpireat(Context c, list arguments) except -1:
+cdef int pexpireat(Context c, Arguments arguments) except -1:
     return expire_as(c, arguments, IN_MS | ABSOLUTE)
 
 
-cdef int persist(Context c, list arguments) except -1:
-    cdef Value value = c.get(arguments[1])
-    return c.reply.integer(value is not None and make_persistent(c, arguments[1], value))
+cdef int persist(Context c, Arguments arguments) except -1:
+    cdef Value value = c.inspect(arguments.at(1))
+    return c.reply.integer(value is not None and make_persistent(c, arguments.at(1), value))
 
 
 # -- reading an expiry -------------------------------------------------------------------------------------------------
 
-cdef int report(Context c, bytes key, int form) except -1:
+cdef int report(Context c, Key key, int form) except -1:
     """Reply with a key's deadline: -2 if the key does not exist, and -1 if it has no deadline."""
     cdef Value value = c.inspect(key)
     cdef int64_t time_ms
@@ -150,28 +155,29 @@ cdef int report(Context c, bytes key, int form) except -1:
     return c.reply.integer(time_ms if form & IN_MS else (time_ms + 500) // 1000)
 
 
-cdef int ttl(Context c, list arguments) except -1:
-    return report(c, arguments[1], 0)
+cdef int ttl(Context c, Arguments arguments) except -1:
+    return report(c, arguments.at(1), 0)
 
 
-cdef int pttl(Context c, list arguments) except -1:
-    return report(c, arguments[1], IN_MS)
+cdef int pttl(Context c, Arguments arguments) except -1:
+    return report(c, arguments.at(1), IN_MS)
 
 
-cdef int expiretime(Context c, list arguments) except -1:
-    return report(c, arguments[1], ABSOLUTE)
+cdef int expiretime(Context c, Arguments arguments) except -1:
+    return report(c, arguments.at(1), ABSOLUTE)
 
 
-cdef int pexpiretime(Context c, list arguments) except -1:
-    return report(c, arguments[1], IN_MS | ABSOLUTE)
+cdef int pexpiretime(Context c, Arguments arguments) except -1:
+    return report(c, arguments.at(1), IN_MS | ABSOLUTE)
 
 
-register(expire, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIRE key seconds [NX|XX|GT|LT].")
-register(pexpire, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIRE key milliseconds [NX|XX|GT|LT].")
-register(expireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIREAT key unix-seconds [NX|XX|GT|LT].")
-register(pexpireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIREAT key unix-milliseconds [NX|XX|GT|LT].")
-register(persist, 2, WRITES | WRITE_ONLY, ONE_KEY, "PERSIST key: remove the expiry. Return 1 if the key had one.")
-register(ttl, 2, 0, ONE_KEY, "TTL key: return the seconds until the key expires.")
-register(pttl, 2, 0, ONE_KEY, "PTTL key: return the milliseconds until the key expires.")
-register(expiretime, 2, 0, ONE_KEY, "EXPIRETIME key: return the deadline in seconds since the Unix epoch.")
-register(pexpiretime, 2, 0, ONE_KEY, "PEXPIRETIME key: return the deadline in milliseconds since the Unix epoch.")
+cdef CommandGroup commands = CommandGroup("generic")
+commands.add(expire, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIRE key seconds [NX|XX|GT|LT].")
+commands.add(pexpire, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIRE key milliseconds [NX|XX|GT|LT].")
+commands.add(expireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIREAT key unix-seconds [NX|XX|GT|LT].")
+commands.add(pexpireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIREAT key unix-milliseconds [NX|XX|GT|LT].")
+commands.add(persist, 2, WRITES | WRITE_ONLY, ONE_KEY, "PERSIST key: remove the expiry. Return 1 if the key had one.")
+commands.add(ttl, 2, 0, ONE_KEY, "TTL key: return the seconds until the key expires.")
+commands.add(pttl, 2, 0, ONE_KEY, "PTTL key: return the milliseconds until the key expires.")
+commands.add(expiretime, 2, 0, ONE_KEY, "EXPIRETIME key: return the deadline in seconds since the Unix epoch.")
+commands.add(pexpiretime, 2, 0, ONE_KEY, "PEXPIRETIME key: return the deadline in milliseconds since the Unix epoch.")

@@ -4,14 +4,18 @@ from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
 from fastkv._core.decimal cimport read_strict_decimal
-from fastkv._core.redis.arguments cimport is_option, to_integer, wrong_arity
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer, wrong_arity
 from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import KeyRange
 
 # The default thresholds of Redis' compact encodings.
 cdef enum:
@@ -32,12 +36,12 @@ cdef dict HELP = {
 }
 
 
-cdef int other_subcommand(Context c, list arguments) except -1:
+cdef int other_subcommand(Context c, Arguments arguments) except -1:
     """Reply to HELP, and reject anything else."""
     cdef bytes line, name = arguments[0].lower()
-    if not is_option(arguments[1], "help"):
+    if not is_option(arguments.at(1), "help"):
         raise ReplyError(b"ERR unknown subcommand '%b'. Try %b HELP." % (arguments[1][:128], name.upper()))
-    if len(arguments) != 2:
+    if arguments.count != 2:
         raise wrong_arity(name + b"|help")
     c.reply.array(len(HELP[name]))
     for line in HELP[name]:
@@ -70,7 +74,7 @@ cdef bint fits_intset(Tree items) except -1:
     return True
 
 
-cdef bytes encoding_of(Context c, bytes key, Value value):
+cdef bytes encoding_of(Context c, Key key, Value value):
     if value.key_type == KeyType.TYPE_STRING:
         return b"int" if is_integer(value.data) else b"embstr" if len(value.data) <= EMBEDDED_BYTES else b"raw"
     cdef Tree items = open_collection(c, key, value.key_type).items
@@ -83,17 +87,17 @@ cdef bytes encoding_of(Context c, bytes key, Value value):
     return b"quicklist" if value.key_type == KeyType.TYPE_LIST else b"stream"
 
 
-cdef int describe(Context c, list arguments) except -1:
+cdef int describe(Context c, Arguments arguments) except -1:
     cdef bytes subcommand = arguments[1].lower()
     if subcommand not in (b"encoding", b"refcount", b"idletime", b"freq"):
         return other_subcommand(c, arguments)
-    if len(arguments) != 3:
+    if arguments.count != 3:
         raise wrong_arity(b"object|" + subcommand)
-    cdef Value value = c.get(arguments[2])
+    cdef Value value = c.get(arguments.at(2))
     if value is None:
         return c.reply.null()
     if subcommand == b"encoding":
-        return c.reply.bulk(encoding_of(c, arguments[2], value))
+        return c.reply.bulk(encoding_of(c, arguments.at(2), value))
     if subcommand == b"freq":
         raise ReplyError(b"ERR An LFU maxmemory policy is not selected, access frequency not tracked.")
     return c.reply.integer(subcommand == b"refcount")
@@ -109,28 +113,30 @@ cdef int64_t estimate_bytes(Tree items, int64_t samples) except -1:
     return <int64_t>(<double>nbytes / samples * items.count) if samples else 0
 
 
-cdef int memory(Context c, list arguments) except -1:
+cdef int memory(Context c, Arguments arguments) except -1:
     cdef int64_t nbytes, samples = DEFAULT_SAMPLES
     cdef Py_ssize_t i
-    if not is_option(arguments[1], "usage"):
+    if not is_option(arguments.at(1), "usage"):
         return other_subcommand(c, arguments)
-    if len(arguments) < 3:
+    if arguments.count < 3:
         raise wrong_arity(b"memory|usage")
-    for i in range(3, len(arguments), 2):
-        samples = to_integer(arguments[i + 1]) if is_option(arguments[i], "samples") and i + 1 < len(arguments) else -1
+    for i in range(3, arguments.count, 2):
+        has_samples = is_option(arguments.at(i), "samples") and i + 1 < arguments.count
+        samples = to_integer(arguments.at(i + 1)) if has_samples else -1
         if samples < 0:
             raise ReplyError(SYNTAX)
     cdef bytes key = arguments[2]
-    cdef Value value = c.get(key)
+    cdef Value value = c.get(borrow(key))
     if value is None:
         return c.reply.null()
     nbytes = len(value.data)
     if value.key_type:
-        nbytes = estimate_bytes(open_collection(c, key, value.key_type).items, samples)
+        nbytes = estimate_bytes(open_collection(c, borrow(key), value.key_type).items, samples)
     if value.key_type == KeyType.TYPE_SORTED_SET:
         nbytes *= 2                 # each member is in two trees
     return c.reply.integer(RECORD_HEADER_BYTES + len(key) + nbytes)
 
 
-register(describe, -2, 0, (2, 2, 1), "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
-register(memory, -2, 0, (2, 2, 1), "MEMORY USAGE key [SAMPLES count]: estimate the size of a key in bytes.")
+cdef CommandGroup commands = CommandGroup("generic")
+commands.add(describe, -2, 0, KeyRange(2, 2, 1), "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
+commands.add(memory, -2, 0, KeyRange(2, 2, 1), "MEMORY USAGE key [SAMPLES count]: estimate the size of a key in bytes.")

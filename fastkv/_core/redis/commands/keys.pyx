@@ -3,27 +3,30 @@
 A collection's pages do not depend on its key, so RENAME and MOVE only move the head.
 """
 
-from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint8_t, uint64_t
+from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint64_t, uint8_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.arguments cimport is_option, to_integer
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.collection cimport Collection, copy_collection, open_collection
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
     EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
 )
+from fastkv._core.redis.slices cimport are_equal, borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.leases cimport TTL_FLAG
 
-from fastkv._core.redis.command_table import ALL_KEYS, ONE_KEY, TWO_KEYS
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS
 
 cdef tuple TYPE_NAMES = (b"string", b"list", b"hash", b"set", b"zset", b"stream")
 cdef bytes SAME_OBJECT = b"ERR source and destination objects are the same"
 
 
-cdef int to_db(Context c, bytes text) except -1:
+cdef int to_db(Context c, Key text) except -1:
     cdef int64_t db = to_integer(text)
     if not INT32_MIN <= db <= INT32_MAX:
         raise ReplyError(b"ERR value is out of range, value must between -2147483648 and 2147483647")
@@ -36,58 +39,58 @@ cdef bytes type_name(uint8_t key_type):
     return TYPE_NAMES[key_type]
 
 
-cdef int delete(Context c, list arguments) except -1:
+cdef int delete(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i, count = 0
-    for i in range(1, len(arguments)):
-        if c.delete(arguments[i]):
-            c.notify(arguments[i], EVENT_DEL)
+    for i in range(1, arguments.count):
+        if c.delete(arguments.at(i)):
+            c.notify(arguments.at(i), EVENT_DEL)
             count += 1
     return c.reply.integer(count)
 
 
-cdef int exists(Context c, list arguments) except -1:
+cdef int exists(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i, count = 0
-    for i in range(1, len(arguments)):
-        count += c.inspect(arguments[i]) is not None
+    for i in range(1, arguments.count):
+        count += c.inspect(arguments.at(i)) is not None
     return c.reply.integer(count)
 
 
-cdef int type_of(Context c, list arguments) except -1:
-    cdef Value value = c.inspect(arguments[1])
+cdef int type_of(Context c, Arguments arguments) except -1:
+    cdef Value value = c.inspect(arguments.at(1))
     return c.reply.status(b"none" if value is None else type_name(value.key_type))
 
 
-cdef bint is_taken(Context c, bytes target) except -1:
+cdef bint is_taken(Context c, Key target) except -1:
     """Return whether a destination exists. Like DEL, that needs only write permission."""
     c.access = KeyAccess.WRITES
     return c.inspect(target) is not None
 
 
-cdef bint rename_key(Context c, bytes source, bytes target, bint replace) except -1:
+cdef bint rename_key(Context c, Key source, Key target, bint replace) except -1:
     cdef Value value = c.get(source)
     if value is None:
         raise ReplyError(NO_SUCH_KEY)
-    if source == target or (not replace and is_taken(c, target)):
+    if are_equal(source, target) or (not replace and is_taken(c, target)):
         return False
     c.detach(source)
-    c.put(target, value.key_type, value.data, value.lease)
+    c.put(target, value.key_type, borrow(value.data), value.lease)
     c.notify(source, EVENT_RENAME_FROM)
     c.notify(target, EVENT_RENAME_TO)
     return True
 
 
-cdef int rename(Context c, list arguments) except -1:
-    rename_key(c, arguments[1], arguments[2], True)
+cdef int rename(Context c, Arguments arguments) except -1:
+    rename_key(c, arguments.at(1), arguments.at(2), True)
     return c.reply.ok()
 
 
-cdef int renamenx(Context c, list arguments) except -1:
-    return c.reply.integer(rename_key(c, arguments[1], arguments[2], False))
+cdef int renamenx(Context c, Arguments arguments) except -1:
+    return c.reply.integer(rename_key(c, arguments.at(1), arguments.at(2), False))
 
 
-cdef int move(Context c, list arguments) except -1:
-    cdef bytes key = arguments[1]
-    cdef uint8_t source_db = c.db, target_db = to_db(c, arguments[2])
+cdef int move(Context c, Arguments arguments) except -1:
+    cdef Key key = arguments.at(1)
+    cdef uint8_t source_db = c.db, target_db = to_db(c, arguments.at(2))
     if source_db == target_db:
         raise ReplyError(SAME_OBJECT)
     cdef Value value = c.get(key)
@@ -98,13 +101,13 @@ cdef int move(Context c, list arguments) except -1:
         c.detach(key)
         c.notify(key, EVENT_MOVE_FROM)
         c.db = target_db
-        c.put(key, value.key_type, value.data, value.lease)
+        c.put(key, value.key_type, borrow(value.data), value.lease)
         c.notify(key, EVENT_MOVE_TO)
     c.db = source_db
     return c.reply.integer(moves)
 
 
-cdef bint copy_key(Context c, bytes source, uint8_t target_db, bytes target, bint replace) except -1:
+cdef bint copy_key(Context c, Key source, uint8_t target_db, Key target, bint replace) except -1:
     """Copy a key, and return whether it was copied. This may leave `target_db` selected."""
     cdef Value value = c.get(source)
     if value is None:
@@ -116,7 +119,7 @@ cdef bint copy_key(Context c, bytes source, uint8_t target_db, bytes target, bin
     # A copy gets the deadline, but not the lease: a user who may write a lease's keys may renew and revoke it.
     cdef uint64_t expiry = value.lease if value.lease & TTL_FLAG else 0
     if collection is None:
-        c.put(target, value.key_type, value.data, expiry)
+        c.put(target, value.key_type, borrow(value.data), expiry)
     else:
         collection = copy_collection(c, collection, target)
         collection.lease = expiry
@@ -125,36 +128,38 @@ cdef bint copy_key(Context c, bytes source, uint8_t target_db, bytes target, bin
     return True
 
 
-cdef int copy(Context c, list arguments) except -1:
+cdef int copy(Context c, Arguments arguments) except -1:
     cdef uint8_t source_db = c.db, target_db = c.db
     cdef bint copied, replace = False
     cdef Py_ssize_t i = 3
-    while i < len(arguments):
-        if is_option(arguments[i], "replace"):
+    while i < arguments.count:
+        if is_option(arguments.at(i), "replace"):
             replace = True
-        elif is_option(arguments[i], "db") and i + 1 < len(arguments):
+        elif is_option(arguments.at(i), "db") and i + 1 < arguments.count:
             i += 1
-            target_db = to_db(c, arguments[i])
+            target_db = to_db(c, arguments.at(i))
         else:
             raise ReplyError(SYNTAX)
         i += 1
     if source_db == target_db and arguments[1] == arguments[2]:
         raise ReplyError(SAME_OBJECT)
-    copied = copy_key(c, arguments[1], target_db, arguments[2], replace)
+    copied = copy_key(c, arguments.at(1), target_db, arguments.at(2), replace)
     c.db = source_db
     return c.reply.integer(copied)
 
 
-register(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "DEL key …: delete keys and return how many existed.")
-register(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "UNLINK key …: the same as DEL.")
-register(exists, -2, 0, ALL_KEYS, "EXISTS key …: count the keys that exist. A repeated key counts each time.")
-register(exists, -2, 0, ALL_KEYS, "TOUCH key …: the same as EXISTS.")
-register(type_of, 2, 0, ONE_KEY, "TYPE key.")
-register(rename, 3, WRITES, TWO_KEYS, "RENAME key newkey: rename a key, keeping its expiry.")
-register(renamenx, 3, WRITES, TWO_KEYS, "RENAMENX key newkey: rename a key and return 1, or return 0 if newkey exists.")
-register(
+cdef CommandGroup commands = CommandGroup("generic")
+commands.add(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "DEL key …: delete keys and return how many existed.")
+commands.add(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "UNLINK key …: the same as DEL.")
+commands.add(exists, -2, 0, ALL_KEYS, "EXISTS key …: count the keys that exist. A repeated key counts each time.")
+commands.add(exists, -2, 0, ALL_KEYS, "TOUCH key …: the same as EXISTS.")
+commands.add(type_of, 2, 0, ONE_KEY, "TYPE key.")
+commands.add(rename, 3, WRITES, TWO_KEYS, "RENAME key newkey: rename a key, keeping its expiry.")
+commands.add(
+    renamenx, 3, WRITES, TWO_KEYS, "RENAMENX key newkey: rename a key and return 1, or return 0 if newkey exists.")
+commands.add(
     move, 3, WRITES, ONE_KEY,
     "MOVE key index: move a key with its expiry and return 1, or return 0 if it is missing or the target exists.")
-register(
+commands.add(
     copy, -3, WRITES, TWO_KEYS,
     "COPY source destination [DB index] [REPLACE]: copy a key. Return 1 if it was copied, otherwise 0.")

@@ -2,22 +2,25 @@
 
 from libc.stdint cimport int64_t, uint16_t, uint8_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit
-from fastkv._core.redis.arguments cimport is_option, to_integer
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.strings cimport text_of
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
 
-from fastkv._core.redis.command_table import TWO_KEYS
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import TWO_KEYS
 
 cdef enum:
     CELLS_PER_WORK = 32
     STEP_CELLS = 1 << 16
 
 
-cdef bytes read_string(Context c, bytes key):
+cdef bytes read_string(Context c, Key key):
     cdef Value value = c.get(key)
     if value is not None and value.key_type:
         raise ReplyError(b"ERR The specified keys must contain string values")
@@ -73,21 +76,21 @@ cdef int write_matches(Context c, list runs, bint with_lengths) except -1:
     return 0
 
 
-cdef int lcs(Context c, list arguments) except -1:
-    cdef bytes first = read_string(c, arguments[1]), second = read_string(c, arguments[2])
+cdef int lcs(Context c, Arguments arguments) except -1:
+    cdef bytes first = read_string(c, arguments.at(1)), second = read_string(c, arguments.at(2))
     cdef bint only_length = False, indexes = False, with_lengths = False
     cdef int64_t min_length = 0
     cdef Py_ssize_t i = 3
-    while i < len(arguments):
-        if is_option(arguments[i], "len"):
+    while i < arguments.count:
+        if is_option(arguments.at(i), "len"):
             only_length = True
-        elif is_option(arguments[i], "idx"):
+        elif is_option(arguments.at(i), "idx"):
             indexes = True
-        elif is_option(arguments[i], "withmatchlen"):
+        elif is_option(arguments.at(i), "withmatchlen"):
             with_lengths = True
-        elif is_option(arguments[i], "minmatchlen") and i + 1 < len(arguments):
+        elif is_option(arguments.at(i), "minmatchlen") and i + 1 < arguments.count:
             i += 1
-            min_length = to_integer(arguments[i])
+            min_length = to_integer(arguments.at(i))
         else:
             raise ReplyError(SYNTAX)
         i += 1
@@ -104,4 +107,5 @@ cdef int lcs(Context c, list arguments) except -1:
     return c.reply.integer(len(common))
 
 
-register(lcs, -3, 0, TWO_KEYS, "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].")
+cdef CommandGroup commands = CommandGroup("string")
+commands.add(lcs, -3, 0, TWO_KEYS, "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].")

@@ -3,19 +3,25 @@
 from libc.stdint cimport INT64_MAX, int64_t
 
 from fastkv._core.codes cimport KeyType
+from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.arguments cimport clamp_range, is_option, to_count, to_integer, to_timeout_ms, wrong_arity
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport NO_WAIT, clamp_range, timeout_of, to_count, to_integer, wrong_arity
 from fastkv._core.redis.collection cimport Collection, open_collection, open_or_create
-from fastkv._core.redis.command_table cimport register
-from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.context cimport (
+    Context, LAST, NO_SCRIPT, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY,
+)
 from fastkv._core.redis.events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )
-from fastkv._core.redis.pops cimport block_pop, open_first, to_positive
+from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.slices cimport are_equal, empty, is_option
 from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.tree_node cimport Node
 
-from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY, TWO_KEYS
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, TWO_KEYS, CountedKeys
 
 cdef enum Side:
     LEFT
@@ -23,14 +29,13 @@ cdef enum Side:
 
 cdef enum:
     PART = 32                       # elements that are read at a time; each can be as long as a value
-    NO_WAIT = -1                    # the timeout of a command that never blocks
 
 
-cdef inline Collection open_list(Context c, bytes key):
+cdef inline Collection open_list(Context c, Key key):
     return open_collection(c, key, KeyType.TYPE_LIST)
 
 
-cdef int to_side(bytes text) except -1:
+cdef int to_side(Key text) except -1:
     if is_option(text, b"left"):
         return LEFT
     if is_option(text, b"right"):
@@ -63,47 +68,47 @@ cdef int write_range(Context c, Tree items, int side, Py_ssize_t start, Py_ssize
 
 # -- pushing -----------------------------------------------------------------------------------------------------------
 
-cdef inline int add(Tree items, int side, bytes element) except -1:
-    return items.insert_at(0 if side == LEFT else items.count, b"", element)
+cdef inline int add(Tree items, int side, Key element) except -1:
+    return items.insert(0 if side == LEFT else items.count, empty(), element)
 
 
-cdef int push(Context c, Collection target, list arguments, int side) except -1:
+cdef int push(Context c, Collection target, Arguments arguments, int side) except -1:
     cdef Py_ssize_t i
-    cdef bytes element
     if target is None:
         return c.reply.integer(0)
-    for i in range(2, len(arguments)):
-        element = arguments[i]
-        c.check_length(len(element))
-        add(target.items, side, element)
+    for i in range(2, arguments.count):
+        c.check_length(arguments.at(i).nbytes)
+        add(target.items, side, arguments.at(i))
     c.notify(target.key, EVENT_LPUSH if side == LEFT else EVENT_RPUSH)
     target.save()
     return c.reply.integer(target.items.count)
 
 
-cdef int lpush(Context c, list arguments) except -1:
-    return push(c, open_or_create(c, arguments[1], KeyType.TYPE_LIST), arguments, LEFT)
+cdef int lpush(Context c, Arguments arguments) except -1:
+    return push(c, open_or_create(c, arguments.at(1), KeyType.TYPE_LIST), arguments, LEFT)
 
 
-cdef int rpush(Context c, list arguments) except -1:
-    return push(c, open_or_create(c, arguments[1], KeyType.TYPE_LIST), arguments, RIGHT)
+cdef int rpush(Context c, Arguments arguments) except -1:
+    return push(c, open_or_create(c, arguments.at(1), KeyType.TYPE_LIST), arguments, RIGHT)
 
 
-cdef int lpushx(Context c, list arguments) except -1:
-    return push(c, open_list(c, arguments[1]), arguments, LEFT)
+cdef int lpushx(Context c, Arguments arguments) except -1:
+    return push(c, open_list(c, arguments.at(1)), arguments, LEFT)
 
 
-cdef int rpushx(Context c, list arguments) except -1:
-    return push(c, open_list(c, arguments[1]), arguments, RIGHT)
+cdef int rpushx(Context c, Arguments arguments) except -1:
+    return push(c, open_list(c, arguments.at(1)), arguments, RIGHT)
 
 
 # -- popping -----------------------------------------------------------------------------------------------------------
 
-cdef bytes take(Tree items, int side):
-    cdef Py_ssize_t position = 0 if side == LEFT else items.count - 1
-    cdef bytes element = items.value_at(position)
-    items.delete_range(position, position + 1)
-    return element
+cdef Key take(Context c, Tree items, int side) except *:
+    """Move an element to the reply, and return it from there."""
+    cdef Node path = items.seek_at(0 if side == LEFT else items.count - 1)
+    cdef Key element = items.value(path)
+    c.reply.string(element)
+    items.delete(path)
+    return Key(c.reply.data + c.reply.length - 2 - element.nbytes, element.nbytes)
 
 
 cdef int save_popped(Context c, Collection source, int side) except -1:
@@ -112,7 +117,7 @@ cdef int save_popped(Context c, Collection source, int side) except -1:
 
 
 cdef int pop_one(Context c, Collection source, int side) except -1:
-    c.reply.bulk(take(source.items, side))
+    take(c, source.items, side)
     return save_popped(c, source, side)
 
 
@@ -129,119 +134,102 @@ cdef int pop_many(Context c, Collection source, int side, int64_t count) except 
     return save_popped(c, source, side)
 
 
-cdef int pop(Context c, list arguments, int side) except -1:
+cdef int pop(Context c, Arguments arguments, int side) except -1:
     cdef Collection source
     cdef int64_t count
-    if len(arguments) > 3:
+    if arguments.count > 3:
         raise wrong_arity(arguments[0])
-    if len(arguments) == 2:
-        source = open_list(c, arguments[1])
+    if arguments.count == 2:
+        source = open_list(c, arguments.at(1))
         return c.reply.null() if source is None else pop_one(c, source, side)
-    count = to_count(arguments[2])
-    source = open_list(c, arguments[1])
+    count = to_count(arguments.at(2))
+    source = open_list(c, arguments.at(1))
     return c.reply.null_array() if source is None else pop_many(c, source, side, count)
 
 
-cdef int lpop(Context c, list arguments) except -1:
+cdef int lpop(Context c, Arguments arguments) except -1:
     return pop(c, arguments, LEFT)
 
 
-cdef int rpop(Context c, list arguments) except -1:
+cdef int rpop(Context c, Arguments arguments) except -1:
     return pop(c, arguments, RIGHT)
 
 
-cdef int pop_first(Context c, list arguments, list keys, int side, int64_t count, int64_t timeout_ms) except -1:
+cdef int pop_first(Context c, Arguments arguments, Keys keys, int side, int64_t count) except -1:
     """Pop from the first of several lists. With a `count` of 0, reply with one element instead of an array."""
-    cdef Collection source = open_first(c, keys, KeyType.TYPE_LIST)
+    cdef int64_t timeout_ms = timeout_of(c, arguments)
+    cdef Collection source = open_first(c, arguments, keys, KeyType.TYPE_LIST)
     if source is not None:
         c.reply.array(2)
-        c.reply.bulk(source.key)
+        c.reply.string(source.key)
         return pop_many(c, source, side, count) if count else pop_one(c, source, side)
-    if timeout_ms == NO_WAIT or not c.may_block:
-        return c.reply.null_array()
-    return block_pop(c, keys, KeyType.TYPE_LIST, timeout_ms, arguments)
+    return block_pop(c, arguments, keys, KeyType.TYPE_LIST, timeout_ms)
 
 
-cdef int blocking_pop(Context c, list arguments, int side) except -1:
-    cdef Py_ssize_t last = len(arguments) - 1
-    return pop_first(c, arguments, arguments[1:last], side, 0, to_timeout_ms(c, arguments[last]))
+cdef int blpop(Context c, Arguments arguments) except -1:
+    return pop_first(c, arguments, Keys(1, arguments.count - 1), LEFT, 0)
 
 
-cdef int blpop(Context c, list arguments) except -1:
-    return blocking_pop(c, arguments, LEFT)
+cdef int brpop(Context c, Arguments arguments) except -1:
+    return pop_first(c, arguments, Keys(1, arguments.count - 1), RIGHT, 0)
 
 
-cdef int brpop(Context c, list arguments) except -1:
-    return blocking_pop(c, arguments, RIGHT)
-
-
-cdef int multi_pop(Context c, list arguments, bint blocks) except -1:
+cdef int multi_pop(Context c, Arguments arguments, bint blocks) except -1:
     cdef Py_ssize_t first = 3 if blocks else 2, end
-    cdef int64_t count = 1, key_count = to_positive(arguments[first - 1], b"ERR numkeys should be greater than 0")
+    cdef int64_t count = 1, key_count = to_positive(arguments.at(first - 1), b"ERR numkeys should be greater than 0")
     cdef int side
-    if key_count >= len(arguments) - first:
+    if key_count >= arguments.count - first:
         raise ReplyError(SYNTAX)
     end = first + key_count
-    side = to_side(arguments[end])
-    if len(arguments) >= end + 3 and is_option(arguments[end + 1], b"count"):
-        count = to_positive(arguments[end + 2], b"ERR count should be greater than 0")
-        if len(arguments) > end + 3:
+    side = to_side(arguments.at(end))
+    if arguments.count >= end + 3 and is_option(arguments.at(end + 1), b"count"):
+        count = to_positive(arguments.at(end + 2), b"ERR count should be greater than 0")
+        if arguments.count > end + 3:
             raise ReplyError(SYNTAX)
-    elif len(arguments) > end + 1:
+    elif arguments.count > end + 1:
         raise ReplyError(SYNTAX)
-    return pop_first(
-        c, arguments, arguments[first:end], side, count, to_timeout_ms(c, arguments[1]) if blocks else NO_WAIT)
+    return pop_first(c, arguments, Keys(first, end), side, count)
 
 
-cdef int lmpop(Context c, list arguments) except -1:
+cdef int lmpop(Context c, Arguments arguments) except -1:
     return multi_pop(c, arguments, False)
 
 
-cdef int blmpop(Context c, list arguments) except -1:
+cdef int blmpop(Context c, Arguments arguments) except -1:
     return multi_pop(c, arguments, True)
 
 
 # -- moving ------------------------------------------------------------------------------------------------------------
 
-cdef int move(Context c, list arguments, int pop_side, int push_side, int64_t timeout_ms) except -1:
-    cdef list keys = [arguments[1]]
-    cdef Collection target, source = open_first(c, keys, KeyType.TYPE_LIST)
-    cdef bytes element, destination = arguments[2]
+cdef int move(Context c, Arguments arguments, int pop_side, int push_side) except -1:
+    cdef int64_t timeout_ms = timeout_of(c, arguments)
+    cdef Collection target, source = open_first(c, arguments, Keys(1, 2), KeyType.TYPE_LIST)
+    cdef Key destination = arguments.at(2)
     if source is None:
         if timeout_ms == NO_WAIT or not c.may_block:
             return c.reply.null()
         c.writable(destination)
-        return block_pop(c, keys, KeyType.TYPE_LIST, timeout_ms, arguments)
+        return block_pop(c, arguments, Keys(1, 2), KeyType.TYPE_LIST, timeout_ms)
     c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
-    target = source if destination == source.key else open_or_create(c, destination, KeyType.TYPE_LIST)
-    element = take(source.items, pop_side)
-    add(target.items, push_side, element)
+    target = source if are_equal(destination, source.key) else open_or_create(c, destination, KeyType.TYPE_LIST)
+    add(target.items, push_side, take(c, source.items, pop_side))
     c.notify(destination, EVENT_LPUSH if push_side == LEFT else EVENT_RPUSH)
     if target is not source:
         target.save()
-    save_popped(c, source, pop_side)
-    return c.reply.bulk(element)
+    return save_popped(c, source, pop_side)
 
 
-cdef int lmove(Context c, list arguments) except -1:
-    return move(c, arguments, to_side(arguments[3]), to_side(arguments[4]), NO_WAIT)
+cdef int lmove(Context c, Arguments arguments) except -1:
+    return move(c, arguments, to_side(arguments.at(3)), to_side(arguments.at(4)))
 
 
-cdef int blmove(Context c, list arguments) except -1:
-    return move(c, arguments, to_side(arguments[3]), to_side(arguments[4]), to_timeout_ms(c, arguments[5]))
-
-
-cdef int rpoplpush(Context c, list arguments) except -1:
-    return move(c, arguments, RIGHT, LEFT, NO_WAIT)
-
-
-cdef int brpoplpush(Context c, list arguments) except -1:
-    return move(c, arguments, RIGHT, LEFT, to_timeout_ms(c, arguments[3]))
+cdef int rpoplpush(Context c, Arguments arguments) except -1:
+    return move(c, arguments, RIGHT, LEFT)
 
 
 # -- by position -------------------------------------------------------------------------------------------------------
 
-cdef Py_ssize_t to_position(bytes text, Py_ssize_t length) except -2:
+cdef Py_ssize_t to_position(Key text, Py_ssize_t length) except -2:
     """Parse an index, which counts from the end if it is negative. Return -1 if it is out of range."""
     cdef int64_t index = to_integer(text)
     if index < 0:
@@ -249,43 +237,43 @@ cdef Py_ssize_t to_position(bytes text, Py_ssize_t length) except -2:
     return index if 0 <= index < length else -1
 
 
-cdef int llen(Context c, list arguments) except -1:
-    cdef Collection found = open_list(c, arguments[1])
+cdef int llen(Context c, Arguments arguments) except -1:
+    cdef Collection found = open_list(c, arguments.at(1))
     return c.reply.integer(0 if found is None else found.items.count)
 
 
-cdef int lindex(Context c, list arguments) except -1:
-    cdef Collection found = open_list(c, arguments[1])
-    cdef Py_ssize_t position = -1 if found is None else to_position(arguments[2], found.items.count)
+cdef int lindex(Context c, Arguments arguments) except -1:
+    cdef Collection found = open_list(c, arguments.at(1))
+    cdef Py_ssize_t position = -1 if found is None else to_position(arguments.at(2), found.items.count)
     return c.reply.bulk(None if position < 0 else found.items.value_at(position))
 
 
-cdef int lset(Context c, list arguments) except -1:
-    cdef Collection found = open_list(c, arguments[1])
+cdef int lset(Context c, Arguments arguments) except -1:
+    cdef Collection found = open_list(c, arguments.at(1))
     cdef Py_ssize_t position
     if found is None:
         raise ReplyError(NO_SUCH_KEY)
-    position = to_position(arguments[2], found.items.count)
+    position = to_position(arguments.at(2), found.items.count)
     if position < 0:
         raise ReplyError(b"ERR index out of range")
-    c.check_length(len(arguments[3]))
+    c.check_length(arguments.at(3).nbytes)
     found.items.replace_at(position, arguments[3])
     c.notify(found.key, EVENT_LSET)
     found.save()
     return c.reply.ok()
 
 
-cdef int lrange(Context c, list arguments) except -1:
-    cdef int64_t start = to_integer(arguments[2]), stop = to_integer(arguments[3])
-    cdef Collection found = open_list(c, arguments[1])
+cdef int lrange(Context c, Arguments arguments) except -1:
+    cdef int64_t start = to_integer(arguments.at(2)), stop = to_integer(arguments.at(3))
+    cdef Collection found = open_list(c, arguments.at(1))
     if found is None or not clamp_range(&start, &stop, found.items.count):
         return c.reply.array(0)
     return write_range(c, found.items, LEFT, start, stop)
 
 
-cdef int ltrim(Context c, list arguments) except -1:
-    cdef int64_t start = to_integer(arguments[2]), stop = to_integer(arguments[3])
-    cdef Collection found = open_list(c, arguments[1])
+cdef int ltrim(Context c, Arguments arguments) except -1:
+    cdef int64_t start = to_integer(arguments.at(2)), stop = to_integer(arguments.at(3))
+    cdef Collection found = open_list(c, arguments.at(1))
     if found is not None:
         clamp_range(&start, &stop, found.items.count)
         if stop < found.items.count:
@@ -321,27 +309,27 @@ cdef list search(Context c, Tree items, bytes wanted, int side, int64_t skip, in
     return positions
 
 
-cdef int lpos(Context c, list arguments) except -1:
+cdef int lpos(Context c, Arguments arguments) except -1:
     cdef int64_t rank = 1, count = -1, max_length = 0
     cdef Py_ssize_t i, position
     cdef Collection found
     cdef list positions = []
-    for i in range(3, len(arguments), 2):
-        if i + 1 == len(arguments):
+    for i in range(3, arguments.count, 2):
+        if i + 1 == arguments.count:
             raise ReplyError(SYNTAX)
-        if is_option(arguments[i], b"rank"):
-            rank = to_integer(arguments[i + 1])
+        if is_option(arguments.at(i), b"rank"):
+            rank = to_integer(arguments.at(i + 1))
             if not rank:
                 raise ReplyError(
                     b"ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
                     b"or use negative to start from the end of the list")
-        elif is_option(arguments[i], b"count"):
-            count = to_count(arguments[i + 1], b"ERR COUNT can't be negative")
-        elif is_option(arguments[i], b"maxlen"):
-            max_length = to_count(arguments[i + 1], b"ERR MAXLEN can't be negative")
+        elif is_option(arguments.at(i), b"count"):
+            count = to_count(arguments.at(i + 1), b"ERR COUNT can't be negative")
+        elif is_option(arguments.at(i), b"maxlen"):
+            max_length = to_count(arguments.at(i + 1), b"ERR MAXLEN can't be negative")
         else:
             raise ReplyError(SYNTAX)
-    found = open_list(c, arguments[1])
+    found = open_list(c, arguments.at(1))
     if found is not None:
         positions = search(
             c, found.items, arguments[2], LEFT if rank > 0 else RIGHT, magnitude(rank) - 1, 1 if count < 0 else count,
@@ -354,19 +342,19 @@ cdef int lpos(Context c, list arguments) except -1:
     return 0
 
 
-cdef int linsert(Context c, list arguments) except -1:
-    cdef bint after = is_option(arguments[2], b"after")
+cdef int linsert(Context c, Arguments arguments) except -1:
+    cdef bint after = is_option(arguments.at(2), b"after")
     cdef Collection found
     cdef list positions
-    if not after and not is_option(arguments[2], b"before"):
+    if not after and not is_option(arguments.at(2), b"before"):
         raise ReplyError(SYNTAX)
-    found = open_list(c, arguments[1])
+    found = open_list(c, arguments.at(1))
     if found is None:
         return c.reply.integer(0)
     positions = search(c, found.items, arguments[3], LEFT, 0, 1, 0)
     if not positions:
         return c.reply.integer(-1)
-    c.check_length(len(arguments[4]))
+    c.check_length(arguments.at(4).nbytes)
     found.items.insert_at(<Py_ssize_t>positions[0] + after, b"", arguments[4])
     c.notify(found.key, EVENT_LINSERT)
     found.save()
@@ -384,9 +372,9 @@ cdef int delete_positions(Tree items, list descending) except -1:
     return items.delete_range(start, stop)
 
 
-cdef int lrem(Context c, list arguments) except -1:
-    cdef int64_t count = to_integer(arguments[2])
-    cdef Collection found = open_list(c, arguments[1])
+cdef int lrem(Context c, Arguments arguments) except -1:
+    cdef int64_t count = to_integer(arguments.at(2))
+    cdef Collection found = open_list(c, arguments.at(1))
     cdef list positions
     if found is None:
         return c.reply.integer(0)
@@ -400,25 +388,30 @@ cdef int lrem(Context c, list arguments) except -1:
     return c.reply.integer(len(positions))
 
 
-register(blmove, 6, WRITES | BLOCKS | NO_SCRIPT, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.")
-register(blmpop, -5, WRITES | BLOCKS, NO_KEYS, "BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].")
-register(blpop, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BLPOP key [key ...] timeout.")
-register(brpop, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BRPOP key [key ...] timeout.")
-register(brpoplpush, 4, WRITES | BLOCKS | NO_SCRIPT, TWO_KEYS, "BRPOPLPUSH source destination timeout.")
-register(lindex, 3, 0, ONE_KEY, "LINDEX key index.")
-register(linsert, 5, WRITES | WRITE_ONLY, ONE_KEY, "LINSERT key BEFORE|AFTER pivot element.")
-register(llen, 2, 0, ONE_KEY, "LLEN key.")
-register(lmove, 5, WRITES, TWO_KEYS, "LMOVE source destination LEFT|RIGHT LEFT|RIGHT.")
-register(lmpop, -4, WRITES, NO_KEYS, "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count].")
-register(lpop, -2, WRITES, ONE_KEY, "LPOP key [count].")
-register(lpos, -3, 0, ONE_KEY, "LPOS key element [RANK rank] [COUNT count] [MAXLEN length].")
-register(lpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSH key element [element ...].")
-register(lpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSHX key element [element ...].")
-register(lrange, 4, 0, ONE_KEY, "LRANGE key start stop.")
-register(lrem, 4, WRITES | WRITE_ONLY, ONE_KEY, "LREM key count element.")
-register(lset, 4, WRITES | WRITE_ONLY, ONE_KEY, "LSET key index element.")
-register(ltrim, 4, WRITES | WRITE_ONLY, ONE_KEY, "LTRIM key start stop.")
-register(rpop, -2, WRITES, ONE_KEY, "RPOP key [count].")
-register(rpoplpush, 3, WRITES, TWO_KEYS, "RPOPLPUSH source destination.")
-register(rpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSH key element [element ...].")
-register(rpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSHX key element [element ...].")
+cdef CommandGroup commands = CommandGroup("list")
+commands.add(
+    lmove, 6, WRITES | NO_SCRIPT, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.", timeout_at=LAST)
+commands.add(
+    blmpop, -5, WRITES | POPS_ELEMENTS, CountedKeys(at=2),
+    "BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].", timeout_at=1)
+commands.add(blpop, -3, WRITES | NO_SCRIPT | POPS_LEFT, ALL_BUT_LAST, "BLPOP key [key ...] timeout.", timeout_at=LAST)
+commands.add(brpop, -3, WRITES | NO_SCRIPT | POPS_RIGHT, ALL_BUT_LAST, "BRPOP key [key ...] timeout.", timeout_at=LAST)
+commands.add(rpoplpush, 4, WRITES | NO_SCRIPT, TWO_KEYS, "BRPOPLPUSH source destination timeout.", timeout_at=LAST)
+commands.add(lindex, 3, 0, ONE_KEY, "LINDEX key index.")
+commands.add(linsert, 5, WRITES | WRITE_ONLY, ONE_KEY, "LINSERT key BEFORE|AFTER pivot element.")
+commands.add(llen, 2, 0, ONE_KEY, "LLEN key.")
+commands.add(lmove, 5, WRITES, TWO_KEYS, "LMOVE source destination LEFT|RIGHT LEFT|RIGHT.")
+commands.add(
+    lmpop, -4, WRITES | POPS_ELEMENTS, CountedKeys(at=1), "LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count].")
+commands.add(lpop, -2, WRITES | POPS_LEFT, ONE_KEY, "LPOP key [count].")
+commands.add(lpos, -3, 0, ONE_KEY, "LPOS key element [RANK rank] [COUNT count] [MAXLEN length].")
+commands.add(lpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSH key element [element ...].")
+commands.add(lpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "LPUSHX key element [element ...].")
+commands.add(lrange, 4, 0, ONE_KEY, "LRANGE key start stop.")
+commands.add(lrem, 4, WRITES | WRITE_ONLY, ONE_KEY, "LREM key count element.")
+commands.add(lset, 4, WRITES | WRITE_ONLY, ONE_KEY, "LSET key index element.")
+commands.add(ltrim, 4, WRITES | WRITE_ONLY, ONE_KEY, "LTRIM key start stop.")
+commands.add(rpop, -2, WRITES | POPS_RIGHT, ONE_KEY, "RPOP key [count].")
+commands.add(rpoplpush, 3, WRITES, TWO_KEYS, "RPOPLPUSH source destination.")
+commands.add(rpush, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSH key element [element ...].")
+commands.add(rpushx, -3, WRITES | WRITE_ONLY, ONE_KEY, "RPUSHX key element [element ...].")

@@ -6,17 +6,18 @@ As in Redis, a script that fails keeps its earlier writes. One that exceeds a li
 cimport cython
 from libc.stdint cimport int64_t
 
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
-from fastkv._core.redis.command_table cimport register
-from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, WRITES
+from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.context cimport Context, NAMES_SCRIPT, NO_SCRIPT, RUNS_SCRIPT, WRITES
 from fastkv._core.redis.lua.interpreter cimport Interpreter
 from fastkv._core.redis.workspace cimport Pages, Workspace
 
 import hashlib
 from collections import OrderedDict
 
-from fastkv._core.redis.command_table import NO_KEYS
 from fastkv._core.redis.errors import Abort, ReplyError
+from fastkv._core.redis.key_specs import CountedKeys
 
 MAX_SCRIPTS = 10_000
 MAX_SCRIPT_BYTES = 32 << 20
@@ -133,7 +134,7 @@ cdef int compile_script(Interpreter interpreter, Pages meter, Script script) exc
     return interpreter.compile(meter, script.name, script.source, script.code_offset)
 
 
-cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) except -1:
+cdef int evaluate(Context c, Arguments arguments, bint by_name, bint read_only) except -1:
     cdef Scripts scripts = <Scripts>c.shared.scripts
     cdef bytes given = arguments[1]
     cdef bint was_read_only = c.read_only
@@ -143,8 +144,8 @@ cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) excep
     cdef int function
     if by_name and len(given) != SHA_BYTES:
         raise ReplyError(NOT_CACHED)
-    key_count = to_integer(arguments[2])
-    if key_count > len(arguments) - 3:
+    key_count = to_integer(arguments.at(2))
+    if key_count > arguments.count - 3:
         raise ReplyError(b"ERR Number of keys can't be greater than number of args")
     if key_count < 0:
         raise ReplyError(b"ERR Number of keys can't be negative")
@@ -164,27 +165,32 @@ cdef int evaluate(Context c, list arguments, bint by_name, bint read_only) excep
         c.read_only, c.in_script, scripts.interpreter = was_read_only, False, interpreter
 
 
-cdef int eval_source(Context c, list arguments) except -1:
+cdef int eval_source(Context c, Arguments arguments) except -1:
     return evaluate(c, arguments, False, False)
 
 
-cdef int eval_ro(Context c, list arguments) except -1:
+cdef int eval_ro(Context c, Arguments arguments) except -1:
     return evaluate(c, arguments, False, True)
 
 
-cdef int evalsha(Context c, list arguments) except -1:
+cdef int evalsha(Context c, Arguments arguments) except -1:
     return evaluate(c, arguments, True, False)
 
 
-cdef int evalsha_ro(Context c, list arguments) except -1:
+cdef int evalsha_ro(Context c, Arguments arguments) except -1:
     return evaluate(c, arguments, True, True)
 
 
-register(eval_source, -3, WRITES | NO_SCRIPT, NO_KEYS, "EVAL script count key … argument …: run a Lua script.")
-register(eval_ro, -3, NO_SCRIPT, NO_KEYS, "EVAL_RO script count key … argument …: run a Lua script that only reads.")
-register(
-    evalsha, -3, WRITES | NO_SCRIPT | NAMES_SCRIPT, NO_KEYS,
+cdef CommandGroup commands = CommandGroup("scripting")
+commands.add(
+    eval_source, -3, WRITES | NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    "EVAL script count key … argument …: run a Lua script.")
+commands.add(
+    eval_ro, -3, NO_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
+    "EVAL_RO script count key … argument …: run a Lua script that only reads.")
+commands.add(
+    evalsha, -3, WRITES | NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
     "EVALSHA sha1 count key … argument …: run a cached Lua script.")
-register(
-    evalsha_ro, -3, NO_SCRIPT | NAMES_SCRIPT, NO_KEYS,
+commands.add(
+    evalsha_ro, -3, NO_SCRIPT | NAMES_SCRIPT | RUNS_SCRIPT, CountedKeys(at=2),
     "EVALSHA_RO sha1 count key … argument …: run a cached Lua script that only reads.")

@@ -1,32 +1,35 @@
 """Set commands."""
 
 cimport cython
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.decimal cimport read_strict_decimal
+from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_integer
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_count, to_cursor, to_integer
 from fastkv._core.redis.collection cimport (
-    Collection, HASH_BYTES, create_collection, hashed, open_collection, open_or_create, read_hashed,
+    Collection, HASH_BYTES, create_collection, hashed, open_collection, open_or_create, read_hashed, with_hash,
 )
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
     EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
 )
 from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, write_names
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
+from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
 from fastkv._core.redis.tree cimport Tree
 
-from fastkv._core.redis.command_table import ALL_KEYS, NO_KEYS, ONE_KEY, TWO_KEYS
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS, CountedKeys
 
 cdef enum:
     MAX_INTSET_MEMBERS = 512        # Redis returns a set of up to this many integers in ascending order
 
 
-cdef inline Tree read_set(Context c, bytes key):
+cdef inline Tree read_set(Context c, Key key):
     cdef Collection found = open_collection(c, key, KeyType.TYPE_SET)
     return None if found is None else found.items
 
@@ -85,33 +88,33 @@ cdef int write_members(Context c, Tree members) except -1:
 
 # -- writing -----------------------------------------------------------------------------------------------------------
 
-cdef int sadd(Context c, list arguments) except -1:
-    cdef Collection target = open_or_create(c, arguments[1], KeyType.TYPE_SET)
+cdef int sadd(Context c, Arguments arguments) except -1:
+    cdef Collection target = open_or_create(c, arguments.at(1), KeyType.TYPE_SET)
     cdef Py_ssize_t i, added = 0
-    cdef bytes member
-    for i in range(2, len(arguments)):
-        member = arguments[i]
-        c.check_length(len(member))
-        added += target.items.put(hashed(member), b"") is None
+    cdef Key member
+    for i in range(2, arguments.count):
+        c.check_length(arguments.at(i).nbytes)
+        member = with_hash(c, arguments.at(i))
+        added += target.items.set(target.items.seek(member), member, empty())
     if added:
         c.notify(target.key, EVENT_SADD)
         target.save()
     return c.reply.integer(added)
 
 
-cdef int srem(Context c, list arguments) except -1:
+cdef int srem(Context c, Arguments arguments) except -1:
     return delete_names(c, arguments, KeyType.TYPE_SET, EVENT_SREM)
 
 
-cdef int smove(Context c, list arguments) except -1:
-    cdef Collection target, source = open_collection(c, arguments[1], KeyType.TYPE_SET)
+cdef int smove(Context c, Arguments arguments) except -1:
+    cdef Collection target, source = open_collection(c, arguments.at(1), KeyType.TYPE_SET)
     cdef bytes key = hashed(arguments[3])
     if source is None:
         return c.reply.integer(0)
-    if source.key == <bytes>arguments[2]:
+    if are_equal(source.key, arguments.at(2)):
         return c.reply.integer(contains(source.items, key))
     c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
-    target = open_or_create(c, arguments[2], KeyType.TYPE_SET)
+    target = open_or_create(c, arguments.at(2), KeyType.TYPE_SET)
     if source.items.pop(key) is None:
         return c.reply.integer(0)
     c.notify(source.key, EVENT_SREM)
@@ -122,17 +125,17 @@ cdef int smove(Context c, list arguments) except -1:
     return c.reply.integer(1)
 
 
-cdef int spop(Context c, list arguments) except -1:
+cdef int spop(Context c, Arguments arguments) except -1:
     cdef Collection source
     cdef Py_ssize_t _, position
     cdef int64_t count
-    if len(arguments) > 3:
+    if arguments.count > 3:
         raise ReplyError(SYNTAX)
-    count = to_count(arguments[2]) if len(arguments) == 3 else 1
-    source = open_collection(c, arguments[1], KeyType.TYPE_SET)
+    count = to_count(arguments.at(2)) if arguments.count == 3 else 1
+    source = open_collection(c, arguments.at(1), KeyType.TYPE_SET)
     if source is None or not count:
-        return c.reply.set(0) if len(arguments) == 3 else c.reply.null()
-    if len(arguments) == 3:
+        return c.reply.set(0) if arguments.count == 3 else c.reply.null()
+    if arguments.count == 3:
         c.reply.set(min(count, source.items.count))
     c.notify(source.key, EVENT_SPOP)
     if count >= source.items.count:
@@ -148,40 +151,40 @@ cdef int spop(Context c, list arguments) except -1:
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 
-cdef int scard(Context c, list arguments) except -1:
-    return c.reply.integer(size_of(read_set(c, arguments[1])))
+cdef int scard(Context c, Arguments arguments) except -1:
+    return c.reply.integer(size_of(read_set(c, arguments.at(1))))
 
 
-cdef int sismember(Context c, list arguments) except -1:
-    return c.reply.integer(read_hashed(c, arguments[1], KeyType.TYPE_SET, 0, arguments[2]) is not None)
+cdef int sismember(Context c, Arguments arguments) except -1:
+    return c.reply.integer(read_hashed(c, arguments.at(1), KeyType.TYPE_SET, 0, arguments.at(2)).at != NULL)
 
 
-cdef int smismember(Context c, list arguments) except -1:
-    cdef Tree members = read_set(c, arguments[1])
+cdef int smismember(Context c, Arguments arguments) except -1:
+    cdef Tree members = read_set(c, arguments.at(1))
     cdef Py_ssize_t i
-    c.reply.array(len(arguments) - 2)
-    for i in range(2, len(arguments)):
+    c.reply.array(arguments.count - 2)
+    for i in range(2, arguments.count):
         c.reply.integer(contains(members, hashed(arguments[i])))
     return 0
 
 
-cdef int smembers(Context c, list arguments) except -1:
-    cdef Tree members = read_set(c, arguments[1])
+cdef int smembers(Context c, Arguments arguments) except -1:
+    cdef Tree members = read_set(c, arguments.at(1))
     c.reply.set(size_of(members))
     return 0 if members is None else write_members(c, members)
 
 
-cdef int srandmember(Context c, list arguments) except -1:
+cdef int srandmember(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t position
     cdef int64_t count
     cdef Tree members
     cdef list positions
-    if len(arguments) > 3:
+    if arguments.count > 3:
         raise ReplyError(SYNTAX)
-    count = to_sample_count(arguments[2]) if len(arguments) == 3 else 1
-    members = read_set(c, arguments[1])
+    count = to_sample_count(arguments.at(2)) if arguments.count == 3 else 1
+    members = read_set(c, arguments.at(1))
     positions = random_positions(c, size_of(members), count)
-    if len(arguments) == 3:
+    if arguments.count == 3:
         c.reply.array(len(positions))
     elif members is None:
         c.reply.null()
@@ -192,12 +195,12 @@ cdef int srandmember(Context c, list arguments) except -1:
     return 0
 
 
-cdef int sscan(Context c, list arguments) except -1:
+cdef int sscan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
-    cdef Tree members = read_set(c, arguments[1])
-    cdef bint is_intset = len(arguments) % 2 and read_intset(members) is not None
+    cdef Tree members = read_set(c, arguments.at(1))
+    cdef bint is_intset = arguments.count % 2 and read_intset(members) is not None
     cdef list whole = [b"count", b"%d" % MAX_INTSET_MEMBERS] if is_intset else []
-    cdef list found = scan_page(c, members, arguments + whole, &cursor)[::2]
+    cdef list found = scan_page(c, members, Arguments(arguments[:] + whole), &cursor)[::2]
     if is_intset:
         found.sort(key=int)
     begin_scan_reply(c, cursor, len(found))
@@ -273,10 +276,10 @@ cdef int difference(list sets, Result result) except -1:
 
 
 cdef list read_sets(Context c, list keys):
-    return [read_set(c, key) for key in keys]
+    return [read_set(c, borrow(key)) for key in keys]
 
 
-cdef int write_result(Context c, list arguments, Operation operation) except -1:
+cdef int write_result(Context c, Arguments arguments, Operation operation) except -1:
     cdef Result result = Result(c)
     cdef bytes key
     result.members = {}
@@ -287,12 +290,12 @@ cdef int write_result(Context c, list arguments, Operation operation) except -1:
     return 0
 
 
-cdef int store_result(Context c, list arguments, Operation operation, int event) except -1:
+cdef int store_result(Context c, Arguments arguments, Operation operation, int event) except -1:
     cdef list sets = read_sets(c, arguments[2:])
     cdef Result result = Result(c)
     cdef Collection target
     c.access = KeyAccess.WRITES     # the reply reveals nothing of the destination
-    target = create_collection(c, arguments[1], KeyType.TYPE_SET)
+    target = create_collection(c, arguments.at(1), KeyType.TYPE_SET)
     result.stored = target.items
     operation(sets, result)
     if result.count:
@@ -301,61 +304,62 @@ cdef int store_result(Context c, list arguments, Operation operation, int event)
     return c.reply.integer(target.items.count)
 
 
-cdef int sinter(Context c, list arguments) except -1:
+cdef int sinter(Context c, Arguments arguments) except -1:
     return write_result(c, arguments, intersection)
 
 
-cdef int sunion(Context c, list arguments) except -1:
+cdef int sunion(Context c, Arguments arguments) except -1:
     return write_result(c, arguments, union_)
 
 
-cdef int sdiff(Context c, list arguments) except -1:
+cdef int sdiff(Context c, Arguments arguments) except -1:
     return write_result(c, arguments, difference)
 
 
-cdef int sinterstore(Context c, list arguments) except -1:
+cdef int sinterstore(Context c, Arguments arguments) except -1:
     return store_result(c, arguments, intersection, EVENT_SINTERSTORE)
 
 
-cdef int sunionstore(Context c, list arguments) except -1:
+cdef int sunionstore(Context c, Arguments arguments) except -1:
     return store_result(c, arguments, union_, EVENT_SUNIONSTORE)
 
 
-cdef int sdiffstore(Context c, list arguments) except -1:
+cdef int sdiffstore(Context c, Arguments arguments) except -1:
     return store_result(c, arguments, difference, EVENT_SDIFFSTORE)
 
 
-cdef int sintercard(Context c, list arguments) except -1:
+cdef int sintercard(Context c, Arguments arguments) except -1:
     cdef bytes no_keys = b"ERR numkeys should be greater than 0"
-    cdef int64_t key_count = to_integer(arguments[1], no_keys)
+    cdef int64_t key_count = to_integer(arguments.at(1), no_keys)
     cdef Result result = Result(c)
     cdef Py_ssize_t i
     if key_count < 1:
         raise ReplyError(no_keys)
-    if key_count > len(arguments) - 2:
+    if key_count > arguments.count - 2:
         raise ReplyError(b"ERR Number of keys can't be greater than number of args")
-    for i in range(2 + key_count, len(arguments), 2):
-        if i + 1 == len(arguments) or not is_option(arguments[i], b"limit"):
+    for i in range(2 + key_count, arguments.count, 2):
+        if i + 1 == arguments.count or not is_option(arguments.at(i), b"limit"):
             raise ReplyError(SYNTAX)
-        result.limit = to_count(arguments[i + 1], b"ERR LIMIT can't be negative")
+        result.limit = to_count(arguments.at(i + 1), b"ERR LIMIT can't be negative")
     intersection(read_sets(c, arguments[2:2 + key_count]), result)
     return c.reply.integer(result.count)
 
 
-register(sadd, -3, WRITES | WRITE_ONLY, ONE_KEY, "SADD key member [member ...].")
-register(scard, 2, 0, ONE_KEY, "SCARD key.")
-register(sdiff, -2, 0, ALL_KEYS, "SDIFF key [key ...].")
-register(sdiffstore, -3, WRITES, ALL_KEYS, "SDIFFSTORE destination key [key ...].")
-register(sinter, -2, 0, ALL_KEYS, "SINTER key [key ...].")
-register(sintercard, -3, 0, NO_KEYS, "SINTERCARD numkeys key [key ...] [LIMIT limit].")
-register(sinterstore, -3, WRITES, ALL_KEYS, "SINTERSTORE destination key [key ...].")
-register(sismember, 3, 0, ONE_KEY, "SISMEMBER key member.")
-register(smembers, 2, 0, ONE_KEY, "SMEMBERS key.")
-register(smismember, -3, 0, ONE_KEY, "SMISMEMBER key member [member ...].")
-register(smove, 4, WRITES, TWO_KEYS, "SMOVE source destination member.")
-register(spop, -2, WRITES, ONE_KEY, "SPOP key [count].")
-register(srandmember, -2, 0, ONE_KEY, "SRANDMEMBER key [count].")
-register(srem, -3, WRITES | WRITE_ONLY, ONE_KEY, "SREM key member [member ...].")
-register(sscan, -3, 0, ONE_KEY, "SSCAN key cursor [MATCH pattern] [COUNT count].")
-register(sunion, -2, 0, ALL_KEYS, "SUNION key [key ...].")
-register(sunionstore, -3, WRITES, ALL_KEYS, "SUNIONSTORE destination key [key ...].")
+cdef CommandGroup commands = CommandGroup("set")
+commands.add(sadd, -3, WRITES | WRITE_ONLY, ONE_KEY, "SADD key member [member ...].")
+commands.add(scard, 2, 0, ONE_KEY, "SCARD key.")
+commands.add(sdiff, -2, 0, ALL_KEYS, "SDIFF key [key ...].")
+commands.add(sdiffstore, -3, WRITES, ALL_KEYS, "SDIFFSTORE destination key [key ...].")
+commands.add(sinter, -2, 0, ALL_KEYS, "SINTER key [key ...].")
+commands.add(sintercard, -3, 0, CountedKeys(at=1), "SINTERCARD numkeys key [key ...] [LIMIT limit].")
+commands.add(sinterstore, -3, WRITES, ALL_KEYS, "SINTERSTORE destination key [key ...].")
+commands.add(sismember, 3, 0, ONE_KEY, "SISMEMBER key member.")
+commands.add(smembers, 2, 0, ONE_KEY, "SMEMBERS key.")
+commands.add(smismember, -3, 0, ONE_KEY, "SMISMEMBER key member [member ...].")
+commands.add(smove, 4, WRITES, TWO_KEYS, "SMOVE source destination member.")
+commands.add(spop, -2, WRITES, ONE_KEY, "SPOP key [count].")
+commands.add(srandmember, -2, 0, ONE_KEY, "SRANDMEMBER key [count].")
+commands.add(srem, -3, WRITES | WRITE_ONLY, ONE_KEY, "SREM key member [member ...].")
+commands.add(sscan, -3, 0, ONE_KEY, "SSCAN key cursor [MATCH pattern] [COUNT count].")
+commands.add(sunion, -2, 0, ALL_KEYS, "SUNION key [key ...].")
+commands.add(sunionstore, -3, WRITES, ALL_KEYS, "SUNIONSTORE destination key [key ...].")

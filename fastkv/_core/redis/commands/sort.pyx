@@ -7,19 +7,22 @@ from libc.stdint cimport int64_t
 from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType, MAX_KEY_BYTES
-from fastkv._core.redis.arguments cimport is_option, to_integer
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.collection cimport (
     Collection, HASH_BYTES, SCORE_BYTES, create_collection, hashed, open_collection,
 )
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, save_result
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.events cimport EVENT_SORTSTORE
+from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.workspace cimport Value
 
-from fastkv._core.redis.command_table import ONE_KEY
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
+from fastkv._core.redis.key_specs import SortKeys
 
 cdef enum:
     BYTES_PER_WORK = 64
@@ -45,10 +48,12 @@ cdef class Pattern:
         if not self.has_star or len(self.prefix) + len(element) + len(self.suffix) > MAX_KEY_BYTES:
             return None
         key = self.prefix + element + self.suffix
-        value = c.get(key)
+        value = c.get(borrow(key))
         if value is None or value.key_type != (KeyType.TYPE_STRING if self.field is None else KeyType.TYPE_HASH):
             return None
-        return value.data if self.field is None else open_collection(c, key, KeyType.TYPE_HASH).items.get(self.field)
+        if self.field is None:
+            return value.data
+        return open_collection(c, borrow(key), KeyType.TYPE_HASH).items.get(self.field)
 
 
 cdef Pattern to_pattern(bytes text):
@@ -75,19 +80,20 @@ cdef class Options:
     cdef bint unsorted
 
 
-cdef Options parse_options(Context c, list arguments, bint may_store):
+cdef Options parse_options(Context c, Arguments arguments, bint may_store):
     cdef Options options = Options.__new__(Options)
     cdef Py_ssize_t i = 2, remaining
+    cdef Key option
     options.outputs, options.count = [], -1
-    while i < len(arguments):
+    while i < arguments.count:
         c.workspace.spend(4)
-        option, remaining = arguments[i], len(arguments) - i - 1
+        option, remaining = arguments.at(i), arguments.count - i - 1
         if is_option(option, b"asc") or is_option(option, b"desc"):
             options.descending = is_option(option, b"desc")
         elif is_option(option, b"alpha"):
             options.alpha = True
         elif remaining >= 2 and is_option(option, b"limit"):
-            options.offset, options.count = to_integer(arguments[i + 1]), to_integer(arguments[i + 2])
+            options.offset, options.count = to_integer(arguments.at(i + 1)), to_integer(arguments.at(i + 2))
             i += 2
         elif remaining and may_store and is_option(option, b"store"):
             i += 1
@@ -158,7 +164,7 @@ cdef list sort_elements(Context c, Collection source, Options options):
     return [(<tuple>row)[2] for row in sort_rows(c.workspace, rows)]
 
 
-cdef list select_elements(Context c, bytes key, Options options):
+cdef list select_elements(Context c, Key key, Options options):
     """Return the elements within LIMIT, in their final order."""
     cdef Value value = c.inspect(key)
     cdef Collection source
@@ -185,9 +191,9 @@ cdef list select_elements(Context c, bytes key, Options options):
     return elements
 
 
-cdef int sort_key(Context c, list arguments, bint may_store) except -1:
+cdef int sort_key(Context c, Arguments arguments, bint may_store) except -1:
     cdef Options options = parse_options(c, arguments, may_store)
-    cdef list elements = select_elements(c, arguments[1], options)
+    cdef list elements = select_elements(c, arguments.at(1), options)
     cdef Collection result
     cdef Pattern pattern
     if options.destination is None:
@@ -196,22 +202,23 @@ cdef int sort_key(Context c, list arguments, bint may_store) except -1:
             for pattern in options.outputs:
                 c.reply.bulk(pattern.look_up(c, element))
         return 0
-    result = create_collection(c, options.destination, KeyType.TYPE_LIST)
+    result = create_collection(c, borrow(options.destination), KeyType.TYPE_LIST)
     for element in elements:
         for pattern in options.outputs:
             result.items.insert_at(result.items.count, b"", pattern.look_up(c, element) or b"")
     return save_result(c, result, EVENT_SORTSTORE)
 
 
-cdef int sort(Context c, list arguments) except -1:
+cdef int sort(Context c, Arguments arguments) except -1:
     return sort_key(c, arguments, True)
 
 
-cdef int sort_ro(Context c, list arguments) except -1:
+cdef int sort_ro(Context c, Arguments arguments) except -1:
     return sort_key(c, arguments, False)
 
 
 cdef str USAGE = "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] [ALPHA]"
 
-register(sort, -2, WRITES, ONE_KEY, f"SORT {USAGE} [STORE destination].")
-register(sort_ro, -2, 0, ONE_KEY, f"SORT_RO {USAGE}.")
+cdef CommandGroup commands = CommandGroup("generic")
+commands.add(sort, -2, WRITES, SortKeys(1, 1, 1), f"SORT {USAGE} [STORE destination].")
+commands.add(sort_ro, -2, 0, SortKeys(1, 1, 1), f"SORT_RO {USAGE}.")

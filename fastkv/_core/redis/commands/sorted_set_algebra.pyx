@@ -5,22 +5,25 @@ from libc.math cimport isnan
 from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.redis.arguments cimport is_option, to_count, to_double, to_integer
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_count, to_double, to_integer
 from fastkv._core.redis.collection cimport (
     Collection, HASH_BYTES, create_collection, decode_score, encode_score, open_collection,
 )
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, Layout, MEMBERS, PAIRS, SCORES, append_entry, layout_for, save_result, write_header,
 )
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
+from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
 
-from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import CountedKeys
 
 # The options that a command accepts.
 cdef enum:
@@ -53,7 +56,7 @@ cdef class Source:
         return self.weight * decode_score(value) if value else self.weight
 
 
-cdef Source open_source(Context c, bytes key):
+cdef Source open_source(Context c, Key key):
     cdef Source source = Source.__new__(Source)
     cdef Value value = c.inspect(key)
     source.weight = 1
@@ -87,7 +90,7 @@ cdef inline double zero_if_nan(double score) noexcept:
     return 0 if isnan(score) else score
 
 
-cdef int to_aggregate(bytes text) except -1:
+cdef int to_aggregate(Key text) except -1:
     if is_option(text, b"sum"):
         return SUM
     if is_option(text, b"min"):
@@ -97,32 +100,32 @@ cdef int to_aggregate(bytes text) except -1:
     raise ReplyError(SYNTAX)
 
 
-cdef Query parse_query(Context c, list arguments, Py_ssize_t at, int accepted):
+cdef Query parse_query(Context c, Arguments arguments, Py_ssize_t at, int accepted):
     """Parse the arguments from `numkeys`, which is `arguments[at]`."""
     cdef Query query = Query.__new__(Query)
-    cdef int64_t key_count = to_integer(arguments[at])
+    cdef int64_t key_count = to_integer(arguments.at(at))
     cdef Py_ssize_t remaining
     cdef Source source
     if key_count < 1:
         raise ReplyError(b"ERR at least 1 input key is needed for '%b' command" % arguments[0].lower())
-    if key_count >= len(arguments) - at:
+    if key_count >= arguments.count - at:
         raise ReplyError(SYNTAX)
-    query.sources = [open_source(c, key) for key in arguments[at + 1:at + 1 + key_count]]
+    query.sources = [open_source(c, borrow(key)) for key in arguments[at + 1:at + 1 + key_count]]
     at += 1 + key_count
-    while at < len(arguments):
-        remaining = len(arguments) - at - 1
-        if accepted & WEIGHTED and remaining >= key_count and is_option(arguments[at], b"weights"):
+    while at < arguments.count:
+        remaining = arguments.count - at - 1
+        if accepted & WEIGHTED and remaining >= key_count and is_option(arguments.at(at), b"weights"):
             for source in query.sources:
                 at += 1
                 c.workspace.spend(1)
-                source.weight = to_double(arguments[at], b"ERR weight value is not a float")
-        elif accepted & WEIGHTED and remaining and is_option(arguments[at], b"aggregate"):
+                source.weight = to_double(arguments.at(at), b"ERR weight value is not a float")
+        elif accepted & WEIGHTED and remaining and is_option(arguments.at(at), b"aggregate"):
             at += 1
-            query.aggregate = <Aggregate>to_aggregate(arguments[at])
-        elif accepted & LIMITED and remaining and is_option(arguments[at], b"limit"):
+            query.aggregate = <Aggregate>to_aggregate(arguments.at(at))
+        elif accepted & LIMITED and remaining and is_option(arguments.at(at), b"limit"):
             at += 1
-            query.limit = to_count(arguments[at], b"ERR LIMIT can't be negative")
-        elif accepted & WITH_SCORES and is_option(arguments[at], b"withscores"):
+            query.limit = to_count(arguments.at(at), b"ERR LIMIT can't be negative")
+        elif accepted & WITH_SCORES and is_option(arguments.at(at), b"withscores"):
             query.with_scores = True
         else:
             raise ReplyError(SYNTAX)
@@ -229,50 +232,52 @@ cdef int write_result(Context c, dict result, bint with_scores) except -1:
     return 0
 
 
-cdef int store_result(Context c, dict result, bytes key, int event) except -1:
+cdef int store_result(Context c, dict result, Key key, int event) except -1:
     cdef Collection zset = create_collection(c, key, KeyType.TYPE_SORTED_SET)
     for score, member in in_order(c, result):
         append_entry(zset, encode_score(score) + member)
     return save_result(c, zset, event)
 
 
-cdef int zunion(Context c, list arguments) except -1:
+cdef int zunion(Context c, Arguments arguments) except -1:
     cdef Query query = parse_query(c, arguments, 1, WEIGHTED | WITH_SCORES)
     return write_result(c, union_of(c, query), query.with_scores)
 
 
-cdef int zinter(Context c, list arguments) except -1:
+cdef int zinter(Context c, Arguments arguments) except -1:
     cdef Query query = parse_query(c, arguments, 1, WEIGHTED | WITH_SCORES)
     return write_result(c, intersection_of(c, query), query.with_scores)
 
 
-cdef int zdiff(Context c, list arguments) except -1:
+cdef int zdiff(Context c, Arguments arguments) except -1:
     cdef Query query = parse_query(c, arguments, 1, WITH_SCORES)
     return write_result(c, difference_of(c, query), query.with_scores)
 
 
-cdef int zintercard(Context c, list arguments) except -1:
+cdef int zintercard(Context c, Arguments arguments) except -1:
     return c.reply.integer(len(intersection_of(c, parse_query(c, arguments, 1, LIMITED))))
 
 
-cdef int zunionstore(Context c, list arguments) except -1:
-    return store_result(c, union_of(c, parse_query(c, arguments, 2, WEIGHTED)), arguments[1], EVENT_ZUNIONSTORE)
+cdef int zunionstore(Context c, Arguments arguments) except -1:
+    return store_result(c, union_of(c, parse_query(c, arguments, 2, WEIGHTED)), arguments.at(1), EVENT_ZUNIONSTORE)
 
 
-cdef int zinterstore(Context c, list arguments) except -1:
-    return store_result(c, intersection_of(c, parse_query(c, arguments, 2, WEIGHTED)), arguments[1], EVENT_ZINTERSTORE)
+cdef int zinterstore(Context c, Arguments arguments) except -1:
+    members = intersection_of(c, parse_query(c, arguments, 2, WEIGHTED))
+    return store_result(c, members, arguments.at(1), EVENT_ZINTERSTORE)
 
 
-cdef int zdiffstore(Context c, list arguments) except -1:
-    return store_result(c, difference_of(c, parse_query(c, arguments, 2, 0)), arguments[1], EVENT_ZDIFFSTORE)
+cdef int zdiffstore(Context c, Arguments arguments) except -1:
+    return store_result(c, difference_of(c, parse_query(c, arguments, 2, 0)), arguments.at(1), EVENT_ZDIFFSTORE)
 
 
 cdef str WEIGHTED_KEYS = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]"
 
-register(zunion, -3, 0, NO_KEYS, f"ZUNION {WEIGHTED_KEYS} [WITHSCORES].")
-register(zinter, -3, 0, NO_KEYS, f"ZINTER {WEIGHTED_KEYS} [WITHSCORES].")
-register(zdiff, -3, 0, NO_KEYS, "ZDIFF numkeys key [key ...] [WITHSCORES].")
-register(zintercard, -3, 0, NO_KEYS, "ZINTERCARD numkeys key [key ...] [LIMIT limit].")
-register(zunionstore, -4, WRITES, ONE_KEY, f"ZUNIONSTORE destination {WEIGHTED_KEYS}.")
-register(zinterstore, -4, WRITES, ONE_KEY, f"ZINTERSTORE destination {WEIGHTED_KEYS}.")
-register(zdiffstore, -4, WRITES, ONE_KEY, "ZDIFFSTORE destination numkeys key [key ...].")
+cdef CommandGroup commands = CommandGroup("sorted-set")
+commands.add(zunion, -3, 0, CountedKeys(at=1), f"ZUNION {WEIGHTED_KEYS} [WITHSCORES].")
+commands.add(zinter, -3, 0, CountedKeys(at=1), f"ZINTER {WEIGHTED_KEYS} [WITHSCORES].")
+commands.add(zdiff, -3, 0, CountedKeys(at=1), "ZDIFF numkeys key [key ...] [WITHSCORES].")
+commands.add(zintercard, -3, 0, CountedKeys(at=1), "ZINTERCARD numkeys key [key ...] [LIMIT limit].")
+commands.add(zunionstore, -4, WRITES, CountedKeys(1, 1, 1, at=2), f"ZUNIONSTORE destination {WEIGHTED_KEYS}.")
+commands.add(zinterstore, -4, WRITES, CountedKeys(1, 1, 1, at=2), f"ZINTERSTORE destination {WEIGHTED_KEYS}.")
+commands.add(zdiffstore, -4, WRITES, CountedKeys(1, 1, 1, at=2), "ZDIFFSTORE destination numkeys key [key ...].")

@@ -6,9 +6,10 @@ from libc.stdint cimport int64_t
 from libc.stdlib cimport strtod
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.redis.arguments cimport clamp_range, is_option, to_integer
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport clamp_range, to_integer
 from fastkv._core.redis.collection cimport Collection, SCORE_BYTES, create_collection, encode_score, open_collection
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
 )
@@ -16,10 +17,11 @@ from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
     EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
 )
+from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
 
-from fastkv._core.redis.command_table import ONE_KEY, TWO_KEYS
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ONE_KEY, TWO_KEYS
 
 cdef enum:
     MANY_MEMBERS = 1024             # a removal of more may copy the remaining members instead
@@ -88,19 +90,19 @@ cdef class Selection:
     cdef bint with_scores
 
 
-cdef Selection select_range(Context c, list arguments, Py_ssize_t at, Kind kind, bint reverse):
+cdef Selection select_range(Context c, Arguments arguments, Py_ssize_t at, Kind kind, bint reverse):
     """Select the range that is given by the key at `arguments[at]` and the two bounds after it."""
     cdef Selection found = Selection.__new__(Selection)
     cdef bytes low = arguments[at + 1], high = arguments[at + 2]
     cdef int64_t start = 0, stop = 0
     cdef Tree entries
     if kind == BY_RANK:
-        start, stop = to_integer(low), to_integer(high)
+        start, stop = to_integer(borrow(low)), to_integer(borrow(high))
     elif kind == BY_SCORE:
         low, high = to_score_bound(high if reverse else low, False), to_score_bound(low if reverse else high, True)
     else:
         low, high = to_member_bound(high if reverse else low, False), to_member_bound(low if reverse else high, True)
-    found.zset, found.reverse = open_collection(c, arguments[at], KeyType.TYPE_SORTED_SET), reverse
+    found.zset, found.reverse = open_collection(c, arguments.at(at), KeyType.TYPE_SORTED_SET), reverse
     if found.zset is None:
         return found
     entries = found.zset.items
@@ -125,22 +127,22 @@ cdef void apply_limit(Selection found, int64_t offset, int64_t count) noexcept:
     found.stop = found.start + count
 
 
-cdef Selection select_with_options(Context c, list arguments, bint stores, Kind kind, bint reverse):
+cdef Selection select_with_options(Context c, Arguments arguments, bint stores, Kind kind, bint reverse):
     cdef bint flexible = kind == BY_OPTION, with_scores = False
     cdef Py_ssize_t i = 4 + stores
     cdef int64_t offset = 0, count = -1
     cdef Selection found
-    while i < len(arguments):
-        if not stores and is_option(arguments[i], b"withscores"):
+    while i < arguments.count:
+        if not stores and is_option(arguments.at(i), b"withscores"):
             with_scores = True
-        elif i + 2 < len(arguments) and is_option(arguments[i], b"limit"):
-            offset, count = to_integer(arguments[i + 1]), to_integer(arguments[i + 2])
+        elif i + 2 < arguments.count and is_option(arguments.at(i), b"limit"):
+            offset, count = to_integer(arguments.at(i + 1)), to_integer(arguments.at(i + 2))
             i += 2
-        elif flexible and not reverse and is_option(arguments[i], b"rev"):
+        elif flexible and not reverse and is_option(arguments.at(i), b"rev"):
             reverse = True
-        elif kind == BY_OPTION and is_option(arguments[i], b"byscore"):
+        elif kind == BY_OPTION and is_option(arguments.at(i), b"byscore"):
             kind = BY_SCORE
-        elif kind == BY_OPTION and is_option(arguments[i], b"bylex"):
+        elif kind == BY_OPTION and is_option(arguments.at(i), b"bylex"):
             kind = BY_MEMBER
         else:
             raise ReplyError(SYNTAX)
@@ -160,43 +162,43 @@ cdef Selection select_with_options(Context c, list arguments, bint stores, Kind 
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 
-cdef int read_range(Context c, list arguments, Kind kind, bint reverse) except -1:
+cdef int read_range(Context c, Arguments arguments, Kind kind, bint reverse) except -1:
     cdef Selection found = select_with_options(c, arguments, False, kind, reverse)
     cdef Layout layout = layout_for(c, found.with_scores)
     write_header(c, found.stop - found.start, layout)
     return write_range(c, found.zset, found.start, found.stop, found.reverse, layout)
 
 
-cdef int zrange(Context c, list arguments) except -1:
+cdef int zrange(Context c, Arguments arguments) except -1:
     return read_range(c, arguments, BY_OPTION, False)
 
 
-cdef int zrevrange(Context c, list arguments) except -1:
+cdef int zrevrange(Context c, Arguments arguments) except -1:
     return read_range(c, arguments, BY_RANK, True)
 
 
-cdef int zrangebyscore(Context c, list arguments) except -1:
+cdef int zrangebyscore(Context c, Arguments arguments) except -1:
     return read_range(c, arguments, BY_SCORE, False)
 
 
-cdef int zrevrangebyscore(Context c, list arguments) except -1:
+cdef int zrevrangebyscore(Context c, Arguments arguments) except -1:
     return read_range(c, arguments, BY_SCORE, True)
 
 
-cdef int zrangebylex(Context c, list arguments) except -1:
+cdef int zrangebylex(Context c, Arguments arguments) except -1:
     return read_range(c, arguments, BY_MEMBER, False)
 
 
-cdef int zrevrangebylex(Context c, list arguments) except -1:
+cdef int zrevrangebylex(Context c, Arguments arguments) except -1:
     return read_range(c, arguments, BY_MEMBER, True)
 
 
-cdef int zcount(Context c, list arguments) except -1:
+cdef int zcount(Context c, Arguments arguments) except -1:
     cdef Selection found = select_range(c, arguments, 1, BY_SCORE, False)
     return c.reply.integer(found.stop - found.start)
 
 
-cdef int zlexcount(Context c, list arguments) except -1:
+cdef int zlexcount(Context c, Arguments arguments) except -1:
     cdef Selection found = select_range(c, arguments, 1, BY_MEMBER, False)
     return c.reply.integer(found.stop - found.start)
 
@@ -211,14 +213,14 @@ cdef int copy_range(Collection source, Py_ssize_t start, Py_ssize_t stop, Collec
     return 0
 
 
-cdef int zrangestore(Context c, list arguments) except -1:
+cdef int zrangestore(Context c, Arguments arguments) except -1:
     cdef Selection found = select_with_options(c, arguments, True, BY_OPTION, False)
-    cdef Collection result = create_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    cdef Collection result = create_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     copy_range(found.zset, found.start, found.stop, result)
     return save_result(c, result, EVENT_ZRANGESTORE)
 
 
-cdef int remove_selected(Context c, list arguments, Kind kind, int event) except -1:
+cdef int remove_selected(Context c, Arguments arguments, Kind kind, int event) except -1:
     cdef Selection found = select_range(c, arguments, 1, kind, False)
     cdef Collection zset = found.zset
     cdef Py_ssize_t count = found.stop - found.start
@@ -237,29 +239,30 @@ cdef int remove_selected(Context c, list arguments, Kind kind, int event) except
     return c.reply.integer(count)
 
 
-cdef int zremrangebyrank(Context c, list arguments) except -1:
+cdef int zremrangebyrank(Context c, Arguments arguments) except -1:
     return remove_selected(c, arguments, BY_RANK, EVENT_ZREMRANGEBYRANK)
 
 
-cdef int zremrangebyscore(Context c, list arguments) except -1:
+cdef int zremrangebyscore(Context c, Arguments arguments) except -1:
     return remove_selected(c, arguments, BY_SCORE, EVENT_ZREMRANGEBYSCORE)
 
 
-cdef int zremrangebylex(Context c, list arguments) except -1:
+cdef int zremrangebylex(Context c, Arguments arguments) except -1:
     return remove_selected(c, arguments, BY_MEMBER, EVENT_ZREMRANGEBYLEX)
 
 
-register(zrange, -4, 0, ONE_KEY, "ZRANGE key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES].")
-register(zrevrange, -4, 0, ONE_KEY, "ZREVRANGE key start stop [WITHSCORES].")
-register(zrangebyscore, -4, 0, ONE_KEY, "ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count].")
-register(zrevrangebyscore, -4, 0, ONE_KEY, "ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count].")
-register(zrangebylex, -4, 0, ONE_KEY, "ZRANGEBYLEX key min max [LIMIT offset count].")
-register(zrevrangebylex, -4, 0, ONE_KEY, "ZREVRANGEBYLEX key max min [LIMIT offset count].")
-register(zcount, 4, 0, ONE_KEY, "ZCOUNT key min max.")
-register(zlexcount, 4, 0, ONE_KEY, "ZLEXCOUNT key min max.")
-register(
+cdef CommandGroup commands = CommandGroup("sorted-set")
+commands.add(zrange, -4, 0, ONE_KEY, "ZRANGE key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES].")
+commands.add(zrevrange, -4, 0, ONE_KEY, "ZREVRANGE key start stop [WITHSCORES].")
+commands.add(zrangebyscore, -4, 0, ONE_KEY, "ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count].")
+commands.add(zrevrangebyscore, -4, 0, ONE_KEY, "ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count].")
+commands.add(zrangebylex, -4, 0, ONE_KEY, "ZRANGEBYLEX key min max [LIMIT offset count].")
+commands.add(zrevrangebylex, -4, 0, ONE_KEY, "ZREVRANGEBYLEX key max min [LIMIT offset count].")
+commands.add(zcount, 4, 0, ONE_KEY, "ZCOUNT key min max.")
+commands.add(zlexcount, 4, 0, ONE_KEY, "ZLEXCOUNT key min max.")
+commands.add(
     zrangestore, -5, WRITES, TWO_KEYS,
     "ZRANGESTORE destination source start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count].")
-register(zremrangebyrank, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYRANK key start stop.")
-register(zremrangebyscore, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYSCORE key min max.")
-register(zremrangebylex, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYLEX key min max.")
+commands.add(zremrangebyrank, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYRANK key start stop.")
+commands.add(zremrangebyscore, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYSCORE key min max.")
+commands.add(zremrangebylex, 4, WRITES | WRITE_ONLY, ONE_KEY, "ZREMRANGEBYLEX key min max.")

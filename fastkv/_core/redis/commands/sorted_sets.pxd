@@ -1,5 +1,6 @@
 # What the modules for sorted sets share. See sorted_sets.pyx. An *entry* is a key of tree 0: a score and a member.
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 
@@ -19,7 +20,7 @@ cdef enum Layout:
 # Return the layout for a command with the option WITHSCORES.
 cdef Layout layout_for(Context c, bint with_scores) noexcept
 cdef int write_header(Context c, Py_ssize_t count, Layout layout) except -1
-cdef int write_entry(Context c, bytes entry, Layout layout) except -1
+cdef int write_entry(Context c, Key entry, Layout layout) except -1
 # Write the members at the positions [start, stop), without a header.
 cdef int write_range(
     Context c, Collection zset, Py_ssize_t start, Py_ssize_t stop, bint reverse, Layout layout) except -1

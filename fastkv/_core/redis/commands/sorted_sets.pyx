@@ -1,24 +1,28 @@
 """Sorted-set commands on single members, and the pops. `collection.pxd` describes the two trees of a sorted set."""
 
 from libc.math cimport isnan
-from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport KeyType
+from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.arguments cimport is_option, to_count, to_cursor, to_double, to_timeout_ms
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport timeout_of, to_count, to_cursor, to_double
 from fastkv._core.redis.collection cimport (
-    Collection, SCORE_BYTES, decode_score, encode_score, hashed, open_collection, open_or_create, read_hashed,
+    Collection, SCORE_BYTES, decode_score, hashed, open_collection, open_or_create, read_hashed, store_score, with_hash,
 )
-from fastkv._core.redis.command_table cimport register
-from fastkv._core.redis.context cimport BLOCKS, Context, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.command_table cimport CommandGroup
+from fastkv._core.redis.context cimport Context, LAST, NO_SCRIPT, POPS_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
-from fastkv._core.redis.pops cimport block_pop, open_first, to_positive
+from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
 from fastkv._core.redis.reply cimport format_double
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
+from fastkv._core.redis.slices cimport borrow, empty, is_option, skip
 from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.tree_node cimport Node
 
-from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, CountedKeys
 
 cdef enum:
     MAX_LISTPACK_MEMBERS = 128      # Redis scans a sorted set up to this size by score, and applications rely on it
@@ -52,13 +56,12 @@ cdef int write_header(Context c, Py_ssize_t count, Layout layout) except -1:
     return c.reply.array(2 * count if layout == FLAT else count)
 
 
-cdef int write_entry(Context c, bytes entry, Layout layout) except -1:
-    cdef const uint8_t* at = entry
-    c.workspace.spend(2)
+cdef int write_entry(Context c, Key entry, Layout layout) except -1:
+    c.workspace.work += 2           # a pause would invalidate the entry
     if layout == PAIRS:
         c.reply.array(2)
-    c.reply.bulk_span(at + SCORE_BYTES, len(entry) - SCORE_BYTES)
-    return 0 if layout == MEMBERS else c.reply.number(decode_score(at))
+    c.reply.string(skip(entry, SCORE_BYTES))
+    return 0 if layout == MEMBERS else c.reply.number(decode_score(entry.at))
 
 
 cdef int write_range(
@@ -74,7 +77,7 @@ cdef int write_range(
             entries = zset.items.keys(start, min(start + BATCH_ENTRIES, stop))
             start += len(entries)
         for entry in entries:
-            write_entry(c, entry, layout)
+            write_entry(c, borrow(entry), layout)
     return 0
 
 
@@ -103,9 +106,9 @@ cdef int save_result(Context c, Collection result, int event) except -1:
 
 # -- adding and removing -----------------------------------------------------------------------------------------------
 
-cdef int add_option(bytes argument) noexcept:
+cdef int add_option(Key argument) noexcept:
     """Return the flag for an option of ZADD, or 0."""
-    if (<const char*>argument)[0] <= c"9":
+    if not argument.nbytes or argument.at[0] <= c"9":
         return 0
     return (
         NX * is_option(argument, b"nx") | XX * is_option(argument, b"xx") | GT * is_option(argument, b"gt")
@@ -126,19 +129,19 @@ cdef int check_add_options(int options, Py_ssize_t remaining) except -1:
     return 0
 
 
-cdef int set_score(Context c, Collection zset, bytes member, double* score, int options) except -1:
+cdef int set_score(Context c, Collection zset, Key member, double* score, int options) except -1:
     """Add or update a member, and return the Outcome. With INCR, `score` becomes the sum."""
     cdef Tree scores = zset.tree(SCORES)
-    cdef bytes name = hashed(member), old
-    cdef bint is_unconditional = not options & ~CH
-    cdef double current
-    old = scores.put(name, encode_score(score[0])) if is_unconditional else scores.get(name)
-    if options & (XX if old is None else NX):
+    cdef Key name = with_hash(c, member)
+    cdef Node path = scores.seek(name)
+    cdef uint8_t[SCORE_BYTES] encoded
+    cdef double current = 0
+    if options & (NX if path.found else XX):
         return SKIPPED
-    if old is None:
-        c.check_length(len(member))
+    if not path.found:
+        c.check_length(member.nbytes)
     else:
-        current = decode_score(old)
+        current = decode_score(scores.value(path).at)
         if options & INCR:
             score[0] += current
             if isnan(score[0]):
@@ -147,32 +150,33 @@ cdef int set_score(Context c, Collection zset, bytes member, double* score, int 
             return SKIPPED
         if score[0] == current:
             return UNCHANGED
-        zset.items.pop(old + member)
-    if not is_unconditional:
-        scores.put(name, encode_score(score[0]))
-    zset.items.put(encode_score(score[0]) + member, b"")
-    return ADDED if old is None else UPDATED
+    cdef bint is_new = scores.set(path, name, store_score(encoded, score[0]))
+    if not is_new:
+        zset.items.discard(c.join(store_score(encoded, current), member))
+    cdef Key entry = c.join(store_score(encoded, score[0]), member)
+    zset.items.set(zset.items.seek(entry), entry, empty())
+    return ADDED if is_new else UPDATED
 
 
-cdef int add(Context c, list arguments, int options) except -1:
+cdef int add(Context c, Arguments arguments, int options) except -1:
     cdef Py_ssize_t first = 2, added = 0, updated = 0, i
     cdef int outcome = SKIPPED
     cdef double score = 0
     cdef Collection zset
-    while first < len(arguments) and add_option(arguments[first]):
-        options |= add_option(arguments[first])
+    while first < arguments.count and add_option(arguments.at(first)):
+        options |= add_option(arguments.at(first))
         first += 1
-    check_add_options(options, len(arguments) - first)
-    for i in range(first, len(arguments), 2):       # an invalid score is reported before WRONGTYPE
+    check_add_options(options, arguments.count - first)
+    for i in range(first, arguments.count, 2):       # an invalid score is reported before WRONGTYPE
         c.workspace.spend(1)
-        to_double(arguments[i])
+        to_double(arguments.at(i))
     if options & INCR:
         c.access = KeyAccess.READS
-    zset = open_or_create(c, arguments[1], KeyType.TYPE_SORTED_SET)
-    for i in range(first, len(arguments), 2):
+    zset = open_or_create(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
+    for i in range(first, arguments.count, 2):
         c.workspace.spend(1)
-        score = to_double(arguments[i])
-        outcome = set_score(c, zset, arguments[i + 1], &score, options)
+        score = to_double(arguments.at(i))
+        outcome = set_score(c, zset, arguments.at(i + 1), &score, options)
         added += outcome == ADDED
         updated += outcome == UPDATED
     if added or updated:
@@ -183,16 +187,16 @@ cdef int add(Context c, list arguments, int options) except -1:
     return c.reply.integer(added + updated if options & CH else added)
 
 
-cdef int zadd(Context c, list arguments) except -1:
+cdef int zadd(Context c, Arguments arguments) except -1:
     return add(c, arguments, 0)
 
 
-cdef int zincrby(Context c, list arguments) except -1:
+cdef int zincrby(Context c, Arguments arguments) except -1:
     return add(c, arguments, INCR)
 
 
-cdef int zrem(Context c, list arguments) except -1:
-    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+cdef int zrem(Context c, Arguments arguments) except -1:
+    cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef Py_ssize_t removed = 0
     cdef bytes member, score
     if zset is None:
@@ -216,30 +220,30 @@ cdef bytes find_score(Collection zset, bytes member):
     return None if zset is None else zset.tree(SCORES).get(hashed(member))
 
 
-cdef int write_score(Context c, bytes score) except -1:
-    return c.reply.null() if score is None else c.reply.number(decode_score(score))
+cdef int write_score(Context c, Key key, Key member) except -1:
+    cdef Key score = read_hashed(c, key, KeyType.TYPE_SORTED_SET, SCORES, member)
+    return c.reply.null() if score.at == NULL else c.reply.number(decode_score(score.at))
 
 
-cdef int zcard(Context c, list arguments) except -1:
-    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+cdef int zcard(Context c, Arguments arguments) except -1:
+    cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     return c.reply.integer(0 if zset is None else zset.items.count)
 
 
-cdef int zscore(Context c, list arguments) except -1:
-    return write_score(c, read_hashed(c, arguments[1], KeyType.TYPE_SORTED_SET, SCORES, arguments[2]))
+cdef int zscore(Context c, Arguments arguments) except -1:
+    return write_score(c, arguments.at(1), arguments.at(2))
 
 
-cdef int zmscore(Context c, list arguments) except -1:
-    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
-    c.reply.array(len(arguments) - 2)
-    for member in arguments[2:]:
-        c.workspace.spend(1)
-        write_score(c, find_score(zset, member))
+cdef int zmscore(Context c, Arguments arguments) except -1:
+    cdef Py_ssize_t i
+    c.reply.array(arguments.count - 2)
+    for i in range(2, arguments.count):
+        write_score(c, arguments.at(1), arguments.at(i))
     return 0
 
 
-cdef int rank(Context c, list arguments, bint reverse) except -1:
-    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+cdef int rank(Context c, Arguments arguments, bint reverse) except -1:
+    cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef bytes member = arguments[2], score = find_score(zset, member)
     cdef Py_ssize_t position
     if score is None:
@@ -248,29 +252,29 @@ cdef int rank(Context c, list arguments, bint reverse) except -1:
     return c.reply.integer(zset.items.count - 1 - position if reverse else position)
 
 
-cdef int zrank(Context c, list arguments) except -1:
+cdef int zrank(Context c, Arguments arguments) except -1:
     return rank(c, arguments, False)
 
 
-cdef int zrevrank(Context c, list arguments) except -1:
+cdef int zrevrank(Context c, Arguments arguments) except -1:
     return rank(c, arguments, True)
 
 
-cdef int64_t to_sample_size(list arguments) except? -1:
+cdef int64_t to_sample_size(Arguments arguments) except? -1:
     """Parse `count [WITHSCORES]`."""
-    cdef int64_t count = to_sample_count(arguments[2])
-    if len(arguments) > 4 or len(arguments) == 4 and not is_option(arguments[3], b"withscores"):
+    cdef int64_t count = to_sample_count(arguments.at(2))
+    if arguments.count > 4 or arguments.count == 4 and not is_option(arguments.at(3), b"withscores"):
         raise ReplyError(SYNTAX)
-    if len(arguments) == 4 and max(count, -count) > INT64_MAX // 2:
+    if arguments.count == 4 and max(count, -count) > INT64_MAX // 2:
         raise ReplyError(b"ERR value is out of range")
     return count
 
 
-cdef int zrandmember(Context c, list arguments) except -1:
-    cdef bint has_count = len(arguments) > 2
+cdef int zrandmember(Context c, Arguments arguments) except -1:
+    cdef bint has_count = arguments.count > 2
     cdef int64_t count = to_sample_size(arguments) if has_count else 1
-    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
-    cdef Layout layout = layout_for(c, len(arguments) == 4)
+    cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
+    cdef Layout layout = layout_for(c, arguments.count == 4)
     cdef list positions
     if zset is None:
         return c.reply.array(0) if has_count else c.reply.null()
@@ -278,13 +282,14 @@ cdef int zrandmember(Context c, list arguments) except -1:
     if has_count:
         write_header(c, len(positions), layout)
     for position in positions:
-        write_entry(c, zset.items.key_at(position), layout)
+        entry = zset.items.key_at(position)
+        write_entry(c, borrow(entry), layout)
     return 0
 
 
-cdef int zscan(Context c, list arguments) except -1:
+cdef int zscan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
-    cdef Collection zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef list found = scan_page(c, None if zset is None else zset.tree(SCORES), arguments, &cursor)
     cdef list entries = list(zip(found[1::2], found[::2]))
     cdef bytes score, member
@@ -303,12 +308,14 @@ cdef int zscan(Context c, list arguments) except -1:
 cdef int pop_members(Context c, Collection zset, Py_ssize_t count, bint highest, Layout layout) except -1:
     """Remove at least one member from an end, and write them without a header."""
     cdef Py_ssize_t start = zset.items.count - count if highest else 0
-    cdef bytes entry
+    cdef Node path
+    cdef Key entry
     if count == 1:                  # the usual case reads its entry only once
-        entry = zset.items.key_at(start)
+        path = zset.items.seek_at(start)
+        entry = zset.items.key(path)
         write_entry(c, entry, layout)
-        zset.tree(SCORES).pop(hashed(entry[SCORE_BYTES:]))
-        zset.items.delete_range(start, start + 1)
+        zset.tree(SCORES).discard(with_hash(c, skip(entry, SCORE_BYTES)))
+        zset.items.delete(path)
     else:
         write_range(c, zset, start, start + count, highest, layout)
         remove_range(zset, start, start + count)
@@ -316,102 +323,103 @@ cdef int pop_members(Context c, Collection zset, Py_ssize_t count, bint highest,
     return zset.save()
 
 
-cdef int pop(Context c, list arguments, bint highest) except -1:
+cdef int pop(Context c, Arguments arguments, bint highest) except -1:
     cdef int64_t count = 1
     cdef Layout layout = FLAT
     cdef Collection zset
-    if len(arguments) > 3:
+    if arguments.count > 3:
         raise ReplyError(SYNTAX)
-    if len(arguments) == 3:
-        count, layout = to_count(arguments[2]), layout_for(c, True)
-    zset = open_collection(c, arguments[1], KeyType.TYPE_SORTED_SET)
+    if arguments.count == 3:
+        count, layout = to_count(arguments.at(2)), layout_for(c, True)
+    zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     count = 0 if zset is None else min(count, zset.items.count)
     write_header(c, count, layout)
     return pop_members(c, zset, count, highest, layout) if count else 0
 
 
-cdef int zpopmin(Context c, list arguments) except -1:
+cdef int zpopmin(Context c, Arguments arguments) except -1:
     return pop(c, arguments, False)
 
 
-cdef int zpopmax(Context c, list arguments) except -1:
+cdef int zpopmax(Context c, Arguments arguments) except -1:
     return pop(c, arguments, True)
 
 
-cdef int wait_for_members(Context c, list keys, int64_t timeout_ms, list arguments) except -1:
-    return block_pop(c, keys, KeyType.TYPE_SORTED_SET, timeout_ms, arguments) if c.may_block else c.reply.null_array()
-
-
-cdef int blocking_pop(Context c, list arguments, bint highest) except -1:
-    cdef int64_t timeout_ms = to_timeout_ms(c, arguments[len(arguments) - 1])
-    cdef list keys = arguments[1:len(arguments) - 1]
-    cdef Collection zset = open_first(c, keys, KeyType.TYPE_SORTED_SET)
+cdef int blocking_pop(Context c, Arguments arguments, bint highest) except -1:
+    cdef int64_t timeout_ms = timeout_of(c, arguments)
+    cdef Keys keys = Keys(1, arguments.count - 1)
+    cdef Collection zset = open_first(c, arguments, keys, KeyType.TYPE_SORTED_SET)
     if zset is None:
-        return wait_for_members(c, keys, timeout_ms, arguments)
+        return block_pop(c, arguments, keys, KeyType.TYPE_SORTED_SET, timeout_ms)
     c.reply.array(3)
-    c.reply.bulk(zset.key)
+    c.reply.string(zset.key)
     return pop_members(c, zset, 1, highest, FLAT)
 
 
-cdef int bzpopmin(Context c, list arguments) except -1:
+cdef int bzpopmin(Context c, Arguments arguments) except -1:
     return blocking_pop(c, arguments, False)
 
 
-cdef int bzpopmax(Context c, list arguments) except -1:
+cdef int bzpopmax(Context c, Arguments arguments) except -1:
     return blocking_pop(c, arguments, True)
 
 
-cdef int multi_pop(Context c, list arguments, bint blocking) except -1:
+cdef int multi_pop(Context c, Arguments arguments, bint blocking) except -1:
     cdef Py_ssize_t first = 2 + blocking, end
-    cdef int64_t key_count = to_positive(arguments[first - 1], b"ERR numkeys should be greater than 0")
+    cdef int64_t key_count = to_positive(arguments.at(first - 1), b"ERR numkeys should be greater than 0")
     cdef int64_t count = 1, timeout_ms
     cdef bint highest
     cdef Collection zset
-    if key_count >= len(arguments) - first:
+    if key_count >= arguments.count - first:
         raise ReplyError(SYNTAX)
     end = first + key_count
-    highest = is_option(arguments[end], b"max")
-    if not highest and not is_option(arguments[end], b"min"):
+    highest = is_option(arguments.at(end), b"max")
+    if not highest and not is_option(arguments.at(end), b"min"):
         raise ReplyError(SYNTAX)
-    if len(arguments) > end + 2 and is_option(arguments[end + 1], b"count"):
-        count = to_positive(arguments[end + 2], b"ERR count should be greater than 0")
+    if arguments.count > end + 2 and is_option(arguments.at(end + 1), b"count"):
+        count = to_positive(arguments.at(end + 2), b"ERR count should be greater than 0")
         end += 2
-    if len(arguments) > end + 1:
+    if arguments.count > end + 1:
         raise ReplyError(SYNTAX)
-    timeout_ms = to_timeout_ms(c, arguments[1]) if blocking else 0
-    keys = arguments[first:first + key_count]
-    zset = open_first(c, keys, KeyType.TYPE_SORTED_SET)
+    timeout_ms = timeout_of(c, arguments)
+    cdef Keys keys = Keys(first, first + key_count)
+    zset = open_first(c, arguments, keys, KeyType.TYPE_SORTED_SET)
     if zset is None:
-        return wait_for_members(c, keys, timeout_ms, arguments) if blocking else c.reply.null_array()
+        return block_pop(c, arguments, keys, KeyType.TYPE_SORTED_SET, timeout_ms)
     count = min(count, zset.items.count)
     c.reply.array(2)
-    c.reply.bulk(zset.key)
+    c.reply.string(zset.key)
     c.reply.array(count)
     return pop_members(c, zset, count, highest, PAIRS)
 
 
-cdef int zmpop(Context c, list arguments) except -1:
+cdef int zmpop(Context c, Arguments arguments) except -1:
     return multi_pop(c, arguments, False)
 
 
-cdef int bzmpop(Context c, list arguments) except -1:
+cdef int bzmpop(Context c, Arguments arguments) except -1:
     return multi_pop(c, arguments, True)
 
 
-register(
+cdef CommandGroup commands = CommandGroup("sorted-set")
+commands.add(
     zadd, -4, WRITES | WRITE_ONLY, ONE_KEY, "ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...].")
-register(zincrby, 4, WRITES, ONE_KEY, "ZINCRBY key increment member.")
-register(zrem, -3, WRITES | WRITE_ONLY, ONE_KEY, "ZREM key member [member ...].")
-register(zcard, 2, 0, ONE_KEY, "ZCARD key.")
-register(zscore, 3, 0, ONE_KEY, "ZSCORE key member.")
-register(zmscore, -3, 0, ONE_KEY, "ZMSCORE key member [member ...].")
-register(zrank, 3, 0, ONE_KEY, "ZRANK key member.")
-register(zrevrank, 3, 0, ONE_KEY, "ZREVRANK key member.")
-register(zrandmember, -2, 0, ONE_KEY, "ZRANDMEMBER key [count [WITHSCORES]].")
-register(zscan, -3, 0, ONE_KEY, "ZSCAN key cursor [MATCH pattern] [COUNT count].")
-register(zpopmin, -2, WRITES, ONE_KEY, "ZPOPMIN key [count].")
-register(zpopmax, -2, WRITES, ONE_KEY, "ZPOPMAX key [count].")
-register(zmpop, -4, WRITES, NO_KEYS, "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
-register(bzpopmin, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BZPOPMIN key [key ...] timeout.")
-register(bzpopmax, -3, WRITES | BLOCKS | NO_SCRIPT, (1, -2, 1), "BZPOPMAX key [key ...] timeout.")
-register(bzmpop, -5, WRITES | BLOCKS, NO_KEYS, "BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count].")
+commands.add(zincrby, 4, WRITES, ONE_KEY, "ZINCRBY key increment member.")
+commands.add(zrem, -3, WRITES | WRITE_ONLY, ONE_KEY, "ZREM key member [member ...].")
+commands.add(zcard, 2, 0, ONE_KEY, "ZCARD key.")
+commands.add(zscore, 3, 0, ONE_KEY, "ZSCORE key member.")
+commands.add(zmscore, -3, 0, ONE_KEY, "ZMSCORE key member [member ...].")
+commands.add(zrank, 3, 0, ONE_KEY, "ZRANK key member.")
+commands.add(zrevrank, 3, 0, ONE_KEY, "ZREVRANK key member.")
+commands.add(zrandmember, -2, 0, ONE_KEY, "ZRANDMEMBER key [count [WITHSCORES]].")
+commands.add(zscan, -3, 0, ONE_KEY, "ZSCAN key cursor [MATCH pattern] [COUNT count].")
+commands.add(zpopmin, -2, WRITES | POPS_MEMBERS, ONE_KEY, "ZPOPMIN key [count].")
+commands.add(zpopmax, -2, WRITES | POPS_MEMBERS, ONE_KEY, "ZPOPMAX key [count].")
+commands.add(zmpop, -4, WRITES | POPS_MEMBERS, CountedKeys(at=1), "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
+commands.add(
+    bzpopmin, -3, WRITES | NO_SCRIPT | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMIN key [key ...] timeout.", timeout_at=LAST)
+commands.add(
+    bzpopmax, -3, WRITES | NO_SCRIPT | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMAX key [key ...] timeout.", timeout_at=LAST)
+commands.add(
+    bzmpop, -5, WRITES | POPS_MEMBERS, CountedKeys(at=2),
+    "BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count].", timeout_at=1)

@@ -2,21 +2,24 @@
 
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
-from fastkv._core.redis.arguments cimport format_integer, is_option, to_integer, wrong_arity
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport format_integer, to_integer, wrong_arity
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.stream_state cimport (
     Consumer, Group, ID_BYTES, MAX_ID, MIN_ID, NODE_ENTRIES, Pending, Span, Stream, UNKNOWN, after, limit_span,
     new_pending, open_stream, to_end, to_id, to_id_or_extreme, to_start, try_id, write_entry, write_id,
 )
 from fastkv._core.redis.commands.streams cimport ReadRequest, move_header, parse_read
-from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
     EVENT_XGROUP_CREATE, EVENT_XGROUP_DELCONSUMER, EVENT_XGROUP_DESTROY, EVENT_XGROUP_SETID,
 )
 from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.slices cimport borrow, is_option
 
-from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ONE_KEY, KeyRange, StreamKeys
 
 cdef enum:
     DEFAULT_CLAIM_COUNT = 100
@@ -40,19 +43,19 @@ cdef dict XINFO = {
 }
 
 
-cdef bytes find_subcommand(dict subcommands, list arguments):
+cdef bytes find_subcommand(dict subcommands, Arguments arguments):
     """Return the name of the subcommand in lower case, after checking its number of arguments."""
     cdef bytes name = arguments[1][:128].lower()
     cdef int arity
     if name not in subcommands:
         raise ReplyError(b"ERR unknown subcommand '%b'. Try %b HELP." % (arguments[1][:128], arguments[0].upper()))
     arity = subcommands[name][0]
-    if len(arguments) != arity if arity > 0 else len(arguments) < -arity:
+    if arguments.count != arity if arity > 0 else arguments.count < -arity:
         raise wrong_arity(arguments[0] + b"|" + name)
     return name
 
 
-cdef object invalid_options(list arguments):
+cdef object invalid_options(Arguments arguments):
     return ReplyError(
         b"ERR unknown subcommand or wrong number of arguments for '%b'. Try %b HELP." % (
             arguments[1], arguments[0].upper()))
@@ -70,13 +73,14 @@ cdef Group require_group(Stream stream, bytes name):
     """Return the group that a subcommand names."""
     cdef Group group = stream.find_group(name)
     if group is None:
-        raise ReplyError(b"NOGROUP No such consumer group '%b' for key name '%b'" % (name, stream.collection.key))
+        raise ReplyError(
+            b"NOGROUP No such consumer group '%b' for key name '%b'" % (name, key_bytes(stream.collection.key)))
     return group
 
 
-cdef Group open_group(Context c, list arguments):
+cdef Group open_group(Context c, Arguments arguments):
     """Return the group of a command whose arguments start with a key and a group."""
-    cdef Stream stream = open_stream(c, arguments[1])
+    cdef Stream stream = open_stream(c, arguments.at(1))
     cdef Group group = None if stream is None else stream.find_group(arguments[2])
     if group is None:
         raise ReplyError(b"NOGROUP No such key '%b' or consumer group '%b'" % (arguments[1], arguments[2]))
@@ -104,7 +108,7 @@ cdef int finish_array(Reply reply, Py_ssize_t start, Py_ssize_t count) except -1
 
 # -- XGROUP ------------------------------------------------------------------------------------------------------------
 
-cdef int xgroup(Context c, list arguments) except -1:
+cdef int xgroup(Context c, Arguments arguments) except -1:
     cdef bytes action = find_subcommand(XGROUP, arguments)
     cdef int64_t entries_read = UNKNOWN
     cdef bint creates_stream = False
@@ -112,18 +116,18 @@ cdef int xgroup(Context c, list arguments) except -1:
     cdef Stream stream
     if action == b"help":
         return write_help(c.reply, XGROUP, b"XGROUP")
-    while i < len(arguments):
-        if action == b"create" and is_option(arguments[i], "mkstream"):
+    while i < arguments.count:
+        if action == b"create" and is_option(arguments.at(i), "mkstream"):
             creates_stream = True
-        elif i + 1 < len(arguments) and is_option(arguments[i], "entriesread"):
+        elif i + 1 < arguments.count and is_option(arguments.at(i), "entriesread"):
             i += 1
-            entries_read = to_integer(arguments[i])
+            entries_read = to_integer(arguments.at(i))
             if entries_read < UNKNOWN:
                 raise ReplyError(b"ERR value for ENTRIESREAD must be positive or -1")
         else:
             raise invalid_options(arguments)
         i += 1
-    stream = open_stream(c, arguments[2], creates_stream)
+    stream = open_stream(c, arguments.at(2), creates_stream)
     if stream is None:
         raise ReplyError(
             b"ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the "
@@ -141,10 +145,10 @@ cdef int xgroup(Context c, list arguments) except -1:
     return save_changes(stream)
 
 
-cdef int create_group(Context c, Stream stream, list arguments, int64_t entries_read) except -1:
-    if len(arguments) > 8:
+cdef int create_group(Context c, Stream stream, Arguments arguments, int64_t entries_read) except -1:
+    if arguments.count > 8:
         raise invalid_options(arguments)
-    cdef bytes last_id = stream.last_id if arguments[4] == b"$" else to_id(arguments[4])
+    cdef bytes last_id = stream.last_id() if arguments[4] == b"$" else to_id(arguments[4])
     if stream.find_group(arguments[3]) is not None:
         raise ReplyError(b"BUSYGROUP Consumer Group name already exists")
     stream.create_group(arguments[3], last_id, entries_read)
@@ -159,10 +163,10 @@ cdef int destroy_group(Context c, Group group) except -1:
     return c.reply.integer(group is not None)
 
 
-cdef int set_group_id(Context c, Group group, list arguments, int64_t entries_read) except -1:
-    if len(arguments) > 7:
+cdef int set_group_id(Context c, Group group, Arguments arguments, int64_t entries_read) except -1:
+    if arguments.count > 7:
         raise invalid_options(arguments)
-    group.last_id = group.stream.last_id if arguments[4] == b"$" else to_id_or_extreme(arguments[4])
+    group.last_id = group.stream.last_id() if arguments[4] == b"$" else to_id_or_extreme(arguments[4])
     group.entries_read = entries_read
     group.store()
     c.notify(group.stream.collection.key, EVENT_XGROUP_SETID)
@@ -186,7 +190,7 @@ cdef int delete_consumer(Context c, Group group, bytes name) except -1:
 
 # -- delivery ----------------------------------------------------------------------------------------------------------
 
-cdef Group open_for_reading(Context c, ReadRequest request, bytes key):
+cdef Group open_for_reading(Context c, ReadRequest request, Key key):
     cdef Stream stream = request.open(c, key)
     cdef Group group = None if stream is None else stream.find_group(request.group)
     if group is not None:
@@ -194,7 +198,8 @@ cdef Group open_for_reading(Context c, ReadRequest request, bytes key):
         return group
     if not request.is_retry:
         raise ReplyError(
-            b"NOGROUP No such key '%b' or consumer group '%b' in XREADGROUP with GROUP option" % (key, request.group))
+            b"NOGROUP No such key '%b' or consumer group '%b' in XREADGROUP with GROUP option"
+            % (key_bytes(key), request.group))
     if stream is None:
         raise ReplyError(b"UNBLOCKED the stream key no longer exists")
     raise ReplyError(b"NOGROUP the consumer group this client was blocked on no longer exists")
@@ -246,7 +251,7 @@ cdef inline int64_t incremented(int64_t count) noexcept:
     return <int64_t>(<uint64_t>count + 1)       # RETRYCOUNT can set the highest number
 
 
-cdef int xreadgroup(Context c, list arguments) except -1:
+cdef int xreadgroup(Context c, Arguments arguments) except -1:
     cdef ReadRequest request = parse_read(c, arguments, True)
     cdef dict groups = {}           # by key, which may be repeated
     cdef Py_ssize_t i
@@ -258,7 +263,7 @@ cdef int xreadgroup(Context c, list arguments) except -1:
         key, text = request.keys[i], request.ids[i]
         group = groups.get(key)
         if group is None:
-            group = groups[key] = open_for_reading(c, request, key)
+            group = groups[key] = open_for_reading(c, request, borrow(key))
         if text == b"$":
             raise ReplyError(
                 b"ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this "
@@ -275,12 +280,12 @@ cdef int xreadgroup(Context c, list arguments) except -1:
     return request.finish(c, 0)
 
 
-cdef int xack(Context c, list arguments) except -1:
-    cdef Stream stream = open_stream(c, arguments[1])
+cdef int xack(Context c, Arguments arguments) except -1:
+    cdef Stream stream = open_stream(c, arguments.at(1))
     cdef Group group = None if stream is None else stream.find_group(arguments[2])
     cdef Py_ssize_t i, count = 0
     if group is not None:
-        for i in range(3, len(arguments)):
+        for i in range(3, arguments.count):
             c.workspace.spend(2)
             count += group.acknowledge(to_id(arguments[i]))
         save_changes(stream)
@@ -314,7 +319,7 @@ cdef int summarize_pending(Context c, Group group) except -1:
     return finish_array(reply, start, listed)
 
 
-cdef int xpending(Context c, list arguments) except -1:
+cdef int xpending(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t position, at = 3, listed = 0, reply_start = c.reply.length
     cdef int64_t count, min_idle_ms = 0
     cdef Consumer consumer = None
@@ -322,19 +327,19 @@ cdef int xpending(Context c, list arguments) except -1:
     cdef Pending pending
     cdef Group group
     cdef Span span
-    if len(arguments) == 3:
+    if arguments.count == 3:
         return summarize_pending(c, open_group(c, arguments))
-    if not 6 <= len(arguments) <= 9:
+    if not 6 <= arguments.count <= 9:
         raise ReplyError(SYNTAX)
-    if is_option(arguments[3], "idle"):
-        min_idle_ms, at = to_integer(arguments[4]), 5
-        if len(arguments) < 8:
+    if is_option(arguments.at(3), "idle"):
+        min_idle_ms, at = to_integer(arguments.at(4)), 5
+        if arguments.count < 8:
             raise ReplyError(SYNTAX)
-    count = to_integer(arguments[at + 2])
+    count = to_integer(arguments.at(at + 2))
     start = to_start(arguments[at])
     end = to_end(arguments[at + 1])
     group = open_group(c, arguments)
-    if at + 3 < len(arguments):
+    if at + 3 < arguments.count:
         consumer = group.find_consumer(arguments[at + 3])
         if consumer is None:
             return c.reply.array(0)
@@ -374,21 +379,22 @@ cdef int transfer(Context c, Claim claim, Group group, Pending pending, Consumer
     return write_entry(c.reply, pending.entry_id, group.stream.entries.get(pending.entry_id))
 
 
-cdef bytes parse_claim(Context c, list arguments, Py_ssize_t i, Claim* claim):
+cdef bytes parse_claim(Context c, Arguments arguments, Py_ssize_t i, Claim* claim):
     """Parse the options of XCLAIM, which start at `i`, and return its LASTID."""
     cdef int64_t idle_ms, now_ms = c.workspace.now_ms
-    cdef bytes word, last_id = MIN_ID
+    cdef bytes last_id = MIN_ID
+    cdef Key word
     cdef bint has_value
-    while i < len(arguments):
-        word, has_value = arguments[i], i + 1 < len(arguments)
+    while i < arguments.count:
+        word, has_value = arguments.at(i), i + 1 < arguments.count
         i += 2
         if has_value and is_option(word, "idle"):
-            idle_ms = to_integer(arguments[i - 1], b"ERR Invalid IDLE option argument for XCLAIM")
+            idle_ms = to_integer(arguments.at(i - 1), b"ERR Invalid IDLE option argument for XCLAIM")
             claim.delivered_ms = now_ms - max(idle_ms, 0)
         elif has_value and is_option(word, "time"):
-            claim.delivered_ms = to_integer(arguments[i - 1], b"ERR Invalid TIME option argument for XCLAIM")
+            claim.delivered_ms = to_integer(arguments.at(i - 1), b"ERR Invalid TIME option argument for XCLAIM")
         elif has_value and is_option(word, "retrycount"):
-            claim.deliveries = to_integer(arguments[i - 1], b"ERR Invalid RETRYCOUNT option argument for XCLAIM")
+            claim.deliveries = to_integer(arguments.at(i - 1), b"ERR Invalid RETRYCOUNT option argument for XCLAIM")
         elif has_value and is_option(word, "lastid"):
             last_id = to_id(arguments[i - 1])
         elif is_option(word, "force"):
@@ -396,13 +402,13 @@ cdef bytes parse_claim(Context c, list arguments, Py_ssize_t i, Claim* claim):
         elif is_option(word, "justid"):
             claim.only_ids, i = True, i - 1
         else:
-            raise ReplyError(b"ERR Unrecognized XCLAIM option '%b'" % word)
+            raise ReplyError(b"ERR Unrecognized XCLAIM option '%b'" % key_bytes(word))
     if not 0 <= claim.delivered_ms <= now_ms:
         claim.delivered_ms = now_ms
     return last_id
 
 
-cdef int xclaim(Context c, list arguments) except -1:
+cdef int xclaim(Context c, Arguments arguments) except -1:
     cdef Group group = open_group(c, arguments)
     cdef Claim claim = Claim(0, c.workspace.now_ms, -1, False, False)
     cdef Py_ssize_t i, claimed = 0, reply_start = c.reply.length
@@ -410,8 +416,8 @@ cdef int xclaim(Context c, list arguments) except -1:
     cdef bytes entry_id, last_id
     cdef Pending pending
     cdef list ids = []
-    claim.min_idle_ms = to_integer(arguments[4], b"ERR Invalid min-idle-time argument for XCLAIM")
-    for i in range(5, len(arguments)):
+    claim.min_idle_ms = to_integer(arguments.at(4), b"ERR Invalid min-idle-time argument for XCLAIM")
+    for i in range(5, arguments.count):
         c.workspace.spend(1)
         entry_id = try_id(arguments[i])
         if entry_id is None:
@@ -439,17 +445,17 @@ cdef int xclaim(Context c, list arguments) except -1:
     return finish_array(c.reply, reply_start, claimed)
 
 
-cdef int64_t parse_autoclaim(list arguments, Claim* claim) except -1:
+cdef int64_t parse_autoclaim(Arguments arguments, Claim* claim) except -1:
     """Parse the options of XAUTOCLAIM, and return its COUNT."""
     cdef int64_t count = DEFAULT_CLAIM_COUNT
     cdef Py_ssize_t i = 6
-    while i < len(arguments):
-        if i + 1 < len(arguments) and is_option(arguments[i], "count"):
+    while i < arguments.count:
+        if i + 1 < arguments.count and is_option(arguments.at(i), "count"):
             i += 1
-            count = to_integer(arguments[i], b"ERR COUNT must be > 0")
+            count = to_integer(arguments.at(i), b"ERR COUNT must be > 0")
             if not 0 < count <= INT64_MAX // ID_BYTES:
                 raise ReplyError(b"ERR COUNT must be > 0")
-        elif is_option(arguments[i], "justid"):
+        elif is_option(arguments.at(i), "justid"):
             claim.only_ids = True
         else:
             raise ReplyError(SYNTAX)
@@ -457,9 +463,9 @@ cdef int64_t parse_autoclaim(list arguments, Claim* claim) except -1:
     return count
 
 
-cdef int xautoclaim(Context c, list arguments) except -1:
+cdef int xautoclaim(Context c, Arguments arguments) except -1:
     cdef Claim claim = Claim(0, c.workspace.now_ms, -1, False, False)
-    claim.min_idle_ms = to_integer(arguments[4], b"ERR Invalid min-idle-time argument for XAUTOCLAIM")
+    claim.min_idle_ms = to_integer(arguments.at(4), b"ERR Invalid min-idle-time argument for XAUTOCLAIM")
     cdef bytes entry_id, start = to_start(arguments[5])
     cdef int64_t count = parse_autoclaim(arguments, &claim), attempts = count * ATTEMPTS_PER_CLAIM
     cdef Group group = open_group(c, arguments)
@@ -587,25 +593,25 @@ cdef int write_entry_field(Reply reply, bytes name, Stream stream, Py_ssize_t po
     return write_entry(reply, stream.entries.key_at(position), stream.entries.value_at(position))
 
 
-cdef int describe(Reply reply, Stream stream, list arguments) except -1:
+cdef int describe(Reply reply, Stream stream, Arguments arguments) except -1:
     cdef Py_ssize_t position, length = stream.entries.count, nodes = (length + NODE_ENTRIES - 1) // NODE_ENTRIES
     cdef Span groups = stream.group_span()
-    cdef bint is_full = len(arguments) > 3
+    cdef bint is_full = arguments.count > 3
     cdef int64_t count = -1
-    if is_full and (len(arguments) not in (4, 6) or not is_option(arguments[3], "full")):
+    if is_full and (arguments.count not in (4, 6) or not is_option(arguments.at(3), "full")):
         raise invalid_options(arguments)
-    if len(arguments) == 6:
-        if not is_option(arguments[4], "count"):
+    if arguments.count == 6:
+        if not is_option(arguments.at(4), "count"):
             raise invalid_options(arguments)
-        count = to_integer(arguments[5])
+        count = to_integer(arguments.at(5))
     if count < 0:
         count = DEFAULT_INFO_COUNT
     reply.map(9 if is_full else 10)
     write_integer_field(reply, b"length", length)
     write_integer_field(reply, b"radix-tree-keys", nodes)       # estimates, for clients that require these fields
     write_integer_field(reply, b"radix-tree-nodes", nodes + 1)
-    write_id_field(reply, b"last-generated-id", stream.last_id)
-    write_id_field(reply, b"max-deleted-entry-id", stream.max_deleted_id)
+    write_id_field(reply, b"last-generated-id", stream.last_id())
+    write_id_field(reply, b"max-deleted-entry-id", stream.max_deleted_id())
     write_integer_field(reply, b"entries-added", <int64_t>stream.entries_added)
     write_id_field(reply, b"recorded-first-entry-id", stream.first_id())
     if not is_full:
@@ -621,11 +627,11 @@ cdef int describe(Reply reply, Stream stream, list arguments) except -1:
     return 0
 
 
-cdef int xinfo(Context c, list arguments) except -1:
+cdef int xinfo(Context c, Arguments arguments) except -1:
     cdef bytes subject = find_subcommand(XINFO, arguments)
     if subject == b"help":
         return write_help(c.reply, XINFO, b"XINFO")
-    cdef Stream stream = open_stream(c, arguments[2])
+    cdef Stream stream = open_stream(c, arguments.at(2))
     if stream is None:
         raise ReplyError(NO_SUCH_KEY)
     if subject == b"consumers":
@@ -633,17 +639,20 @@ cdef int xinfo(Context c, list arguments) except -1:
     return list_groups(c.reply, stream) if subject == b"groups" else describe(c.reply, stream, arguments)
 
 
-register(
-    xgroup, -2, WRITES | WRITE_ONLY, (2, 2, 1),
+cdef CommandGroup commands = CommandGroup("stream")
+commands.add(
+    xgroup, -2, WRITES | WRITE_ONLY, KeyRange(2, 2, 1),
     "XGROUP CREATE|SETID|DESTROY|CREATECONSUMER|DELCONSUMER key group [argument ...].")
-register(
-    xreadgroup, -7, WRITES | BLOCKS, NO_KEYS,
-    "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...].")
-register(xack, -4, WRITES | WRITE_ONLY, ONE_KEY, "XACK key group id [id ...].")
-register(xpending, -3, 0, ONE_KEY, "XPENDING key group [[IDLE milliseconds] start end count [consumer]].")
-register(
+commands.add(
+    xreadgroup, -7, WRITES, StreamKeys(),
+    "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...].",
+    timeout_at=AFTER_BLOCK)
+commands.add(xack, -4, WRITES | WRITE_ONLY, ONE_KEY, "XACK key group id [id ...].")
+commands.add(xpending, -3, 0, ONE_KEY, "XPENDING key group [[IDLE milliseconds] start end count [consumer]].")
+commands.add(
     xclaim, -6, WRITES, ONE_KEY,
     "XCLAIM key group consumer min-idle-time id [id ...] [IDLE milliseconds] [TIME unix-milliseconds] "
     "[RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id].")
-register(xautoclaim, -6, WRITES, ONE_KEY, "XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID].")
-register(xinfo, -2, 0, (2, 2, 1), "XINFO STREAM|GROUPS|CONSUMERS key [argument ...].")
+commands.add(
+    xautoclaim, -6, WRITES, ONE_KEY, "XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID].")
+commands.add(xinfo, -2, 0, KeyRange(2, 2, 1), "XINFO STREAM|GROUPS|CONSUMERS key [argument ...].")

@@ -1,8 +1,10 @@
 # The IDs, entries and consumer groups of a stream. See stream_state.pyx.
 
 cimport cython
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.reply cimport Reply
@@ -21,11 +23,18 @@ cdef struct Span:
     Py_ssize_t stop
 
 
+# An ID as numbers. Most functions take its encoding instead, which is its key in a tree.
+cdef struct Id:
+    uint64_t ms
+    uint64_t sequence
+
+
 cdef bytes MIN_ID, MAX_ID
 
-cdef bytes make_id(uint64_t ms, uint64_t sequence)
-cdef uint64_t id_ms(bytes entry_id) noexcept
-cdef uint64_t id_sequence(bytes entry_id) noexcept
+cdef Key store_id(uint8_t* out, Id entry_id) noexcept
+cdef bytes encode_id(Id entry_id)
+# Return the ID at the end of `key`.
+cdef Id decode_id(bytes key) noexcept
 # Return the lowest bound that is greater than an ID. It sorts before the next ID.
 cdef bytes after(bytes entry_id)
 # Parse `ms` or `ms-sequence`. `try_id` returns None instead of raising ReplyError.
@@ -37,11 +46,12 @@ cdef bytes to_id_or_extreme(bytes text, uint64_t default_sequence=*)
 cdef bytes to_start(bytes text)
 cdef bytes to_end(bytes text)
 
-# Return the stored form of the fields and values in `arguments[first:]`.
-cdef bytes pack_fields(Context c, list arguments, Py_ssize_t first)
+# Return the stored form of the fields and values in `arguments[first:]`, in `Context.scratch`.
+cdef Key pack_fields(Context c, Arguments arguments, Py_ssize_t first) except *
 # Format or write the ID at the end of `key`.
 cdef bytes format_id(bytes key)
 cdef int write_id(Reply reply, bytes key) except -1
+cdef int write_numbers(Reply reply, Id entry_id) except -1
 # Write an entry. `fields` is None if it has been deleted.
 cdef int write_entry(Reply reply, bytes entry_id, bytes fields) except -1
 # Return the positions of the keys in [start, end).
@@ -55,13 +65,15 @@ cdef class Stream:
     cdef Context c
     cdef Collection collection
     cdef Tree entries
-    cdef bytes last_id
-    cdef bytes max_deleted_id
+    cdef Id last
+    cdef Id max_deleted
     cdef uint64_t entries_added
     cdef uint64_t last_number       # of a group or consumer
     cdef bint groups_changed
 
     cdef int save(self) except -1
+    cdef bytes last_id(self)
+    cdef bytes max_deleted_id(self)
     # Return the ID of the first entry, or MIN_ID.
     cdef bytes first_id(self)
     # Return the positions of the first `count` entries after an ID, or of all for 0.
@@ -138,5 +150,5 @@ cdef class Group:
 
 
 # Return the stream at a key. If it is missing, return None, or with `create` an empty stream that is not saved yet.
-cdef Stream open_stream(Context c, bytes key, bint create=*)
+cdef Stream open_stream(Context c, Key key, bint create=*)
 cdef Pending new_pending(bytes entry_id)

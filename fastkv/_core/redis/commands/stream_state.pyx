@@ -13,18 +13,21 @@ numbered, which keeps their names out of the keys of pending entries.
 """
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc cimport errno
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint64_t, uint8_t
 from libc.stdlib cimport strtoull
-from libc.string cimport memchr, memcpy
+from libc.string cimport memchr
 
+from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u8
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collection cimport open_collection, open_or_create
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.events cimport EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.slices cimport borrow
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.state.pages cimport load_big_endian, store_big_endian
 
@@ -35,12 +38,12 @@ cdef enum:
     NUMBER_BYTES = 8
     META_BYTES = 48
     MAX_ID_TEXT_BYTES = 127
+    PRINTED_ID_BYTES = 48
     ENTRIES_PER_READ = 32
 
 MIN_ID = bytes(ID_BYTES)
 MAX_ID = b"\xff" * ID_BYTES
 cdef bytes AFTER_ALL = after(MAX_ID)
-cdef bytes EMPTY_META = bytes(META_BYTES)
 
 
 # -- numbers and IDs ---------------------------------------------------------------------------------------------------
@@ -55,19 +58,23 @@ cdef inline uint64_t number_at(bytes data, Py_ssize_t offset) noexcept:
     return load_big_endian(<const uint8_t*>data + offset)
 
 
-cdef bytes make_id(uint64_t ms, uint64_t sequence):
+cdef Key store_id(uint8_t* out, Id entry_id) noexcept:
+    store_big_endian(out, entry_id.ms)
+    store_big_endian(out + NUMBER_BYTES, entry_id.sequence)
+    return Key(out, ID_BYTES)
+
+
+cdef inline Id load_id(const uint8_t* at) noexcept:
+    return Id(load_big_endian(at), load_big_endian(at + NUMBER_BYTES))
+
+
+cdef bytes encode_id(Id entry_id):
     cdef uint8_t[ID_BYTES] packed
-    store_big_endian(packed, ms)
-    store_big_endian(packed + NUMBER_BYTES, sequence)
-    return (<const char*>packed)[:ID_BYTES]
+    return key_bytes(store_id(packed, entry_id))
 
 
-cdef uint64_t id_ms(bytes entry_id) noexcept:
-    return number_at(entry_id, len(entry_id) - ID_BYTES)
-
-
-cdef uint64_t id_sequence(bytes entry_id) noexcept:
-    return number_at(entry_id, len(entry_id) - NUMBER_BYTES)
+cdef Id decode_id(bytes key) noexcept:
+    return load_id(<const uint8_t*>key + len(key) - ID_BYTES)
 
 
 cdef bytes after(bytes entry_id):
@@ -91,7 +98,7 @@ cdef bytes try_id(bytes text, uint64_t default_sequence=0):
     dash = <const char*>memchr(start, b"-", len(text))
     if not parse_number(start, end if dash == NULL else dash, &ms):
         return None
-    return make_id(ms, sequence) if dash == NULL or parse_number(dash + 1, end, &sequence) else None
+    return encode_id(Id(ms, sequence)) if dash == NULL or parse_number(dash + 1, end, &sequence) else None
 
 
 cdef bytes to_id(bytes text, uint64_t default_sequence=0):
@@ -132,34 +139,35 @@ cdef char* prepend_digits(char* at, uint64_t number) noexcept:
             return at
 
 
-cdef bytes format_id(bytes key):
-    cdef char[48] text
-    cdef char* end = &text[0] + sizeof(text)
-    cdef char* at = prepend_digits(end, id_sequence(key)) - 1
+cdef Key print_id(char* buffer, Id entry_id) noexcept:
+    cdef char* end = buffer + PRINTED_ID_BYTES
+    cdef char* at = prepend_digits(end, entry_id.sequence) - 1
     at[0] = b"-"
-    at = prepend_digits(at, id_ms(key))
-    return at[:end - at]
+    at = prepend_digits(at, entry_id.ms)
+    return Key(<const uint8_t*>at, end - at)
+
+
+cdef bytes format_id(bytes key):
+    cdef char[PRINTED_ID_BYTES] text
+    return key_bytes(print_id(text, decode_id(key)))
+
+
+cdef int write_numbers(Reply reply, Id entry_id) except -1:
+    cdef char[PRINTED_ID_BYTES] text
+    return reply.string(print_id(text, entry_id))
 
 
 cdef int write_id(Reply reply, bytes key) except -1:
-    return reply.bulk(format_id(key))
+    return write_numbers(reply, decode_id(key))
 
 
 # -- entries -----------------------------------------------------------------------------------------------------------
 
-cdef inline Py_ssize_t varint_bytes(size_t number) noexcept:
-    cdef Py_ssize_t nbytes = 1
+cdef inline int write_varint(WriteBuffer out, size_t number) except -1:
     while number >= 0x80:
-        number, nbytes = number >> 7, nbytes + 1
-    return nbytes
-
-
-cdef inline uint8_t* write_varint(uint8_t* at, size_t number) noexcept:
-    while number >= 0x80:
-        at[0] = <uint8_t>(number | 0x80)
-        number, at = number >> 7, at + 1
-    at[0] = <uint8_t>number
-    return at + 1
+        out.put_u8(<uint8_t>(number | 0x80))
+        number >>= 7
+    return out.put_u8(<uint8_t>number)
 
 
 cdef Py_ssize_t read_varint(Cursor* cursor) except -1:
@@ -179,22 +187,17 @@ cdef Py_ssize_t read_field(Cursor* cursor, const uint8_t** field) except -1:
     return nbytes
 
 
-cdef bytes pack_fields(Context c, list arguments, Py_ssize_t first):
-    cdef Py_ssize_t i, nbytes = varint_bytes(len(arguments) - first)
-    cdef bytes field, packed
-    cdef uint8_t* at
-    for i in range(first, len(arguments)):
-        field = arguments[i]
-        c.check_length(len(field))
-        nbytes += varint_bytes(len(field)) + len(field)
-    packed = PyBytes_FromStringAndSize(NULL, nbytes)
-    at = write_varint(<uint8_t*>PyBytes_AS_STRING(packed), len(arguments) - first)
-    for i in range(first, len(arguments)):
-        field = arguments[i]
-        at = write_varint(at, len(field))
-        memcpy(at, <const char*>field, len(field))
-        at += len(field)
-    return packed
+cdef Key pack_fields(Context c, Arguments arguments, Py_ssize_t first) except *:
+    cdef Py_ssize_t i
+    cdef Key field
+    c.scratch.length = 0
+    write_varint(c.scratch, arguments.count - first)
+    for i in range(first, arguments.count):
+        field = arguments.at(i)
+        c.check_length(field.nbytes)
+        write_varint(c.scratch, field.nbytes)
+        c.scratch.put(field.at, field.nbytes)
+    return Key(c.scratch.data, c.scratch.length)
 
 
 cdef list unpack_fields(bytes packed):
@@ -222,7 +225,7 @@ cdef int write_entry(Reply reply, bytes entry_id, bytes fields) except -1:
     reply.array(count)
     for _ in range(count):
         nbytes = read_field(&cursor, &field)
-        reply.bulk_span(field, nbytes)
+        reply.string(Key(field, nbytes))
     return 0
 
 
@@ -241,7 +244,7 @@ cdef int delete_span(Tree tree, Span span) except -1:
 
 # -- streams -----------------------------------------------------------------------------------------------------------
 
-cdef Stream open_stream(Context c, bytes key, bint create=False):
+cdef Stream open_stream(Context c, Key key, bint create=False):
     cdef Stream stream = Stream.__new__(Stream)
     if create:
         stream.collection = open_or_create(c, key, KeyType.TYPE_STREAM)
@@ -250,32 +253,40 @@ cdef Stream open_stream(Context c, bytes key, bint create=False):
     if stream.collection is None:
         return None
     stream.c, stream.entries = c, stream.collection.items
-    decode_meta(stream, stream.collection.meta or EMPTY_META)
+    if stream.collection.meta_len:
+        decode_meta(stream, Key(&stream.collection.meta[0], stream.collection.meta_len))
     return stream
 
 
-cdef int decode_meta(Stream stream, bytes meta) except -1:
-    if len(meta) != META_BYTES:
+cdef int decode_meta(Stream stream, Key meta) except -1:
+    if meta.nbytes != META_BYTES:
         raise ValueError("the head of a stream is corrupt")
-    stream.last_id, stream.max_deleted_id = meta[:ID_BYTES], meta[ID_BYTES:2 * ID_BYTES]
-    stream.entries_added, stream.last_number = number_at(meta, 32), number_at(meta, 40)
+    stream.last, stream.max_deleted = load_id(meta.at), load_id(meta.at + ID_BYTES)
+    stream.entries_added, stream.last_number = load_big_endian(meta.at + 32), load_big_endian(meta.at + 40)
     return 0
 
 
 @cython.final
+@cython.freelist(4)
 @cython.no_gc
 cdef class Stream:
     """A stream, opened by one command."""
 
     cdef int save(self) except -1:
-        cdef uint8_t[META_BYTES] meta
-        memcpy(meta, <const char*>self.last_id, ID_BYTES)
-        memcpy(meta + ID_BYTES, <const char*>self.max_deleted_id, ID_BYTES)
+        cdef uint8_t* meta = self.collection.meta
+        store_id(meta, self.last)
+        store_id(meta + ID_BYTES, self.max_deleted)
         store_big_endian(meta + 32, self.entries_added)
         store_big_endian(meta + 40, self.last_number)
-        self.collection.meta = (<const char*>meta)[:META_BYTES]
+        self.collection.meta_len = META_BYTES
         self.collection.store.changed = True        # XSETID has an event even if the head is the same
         return self.collection.save()
+
+    cdef bytes last_id(self):
+        return encode_id(self.last)
+
+    cdef bytes max_deleted_id(self):
+        return encode_id(self.max_deleted)
 
     cdef bytes first_id(self):
         return self.entries.key_at(0) if self.entries.count else MIN_ID
@@ -283,7 +294,7 @@ cdef class Stream:
     cdef Span span_after(self, bytes entry_id, int64_t count) except *:
         cdef Py_ssize_t stop = self.entries.count
         return limit_span(
-            Span(self.entries.lower_bound(after(entry_id)) if entry_id < self.last_id else stop, stop), count)
+            Span(self.entries.lower_bound(after(entry_id)) if entry_id < self.last_id() else stop, stop), count)
 
     cdef int write_entries(self, Span span, bint reverse=False) except -1:
         cdef Py_ssize_t i, at, count, before = 0
@@ -305,20 +316,20 @@ cdef class Stream:
         return 0
 
     cdef bint has_gap_from(self, bytes entry_id) except -1:
-        if not self.entries.count or self.max_deleted_id == MIN_ID:
+        if not self.entries.count or self.max_deleted_id() == MIN_ID:
             return False
-        return entry_id <= self.max_deleted_id and self.first_id() <= self.max_deleted_id
+        return entry_id <= self.max_deleted_id() and self.first_id() <= self.max_deleted_id()
 
     cdef int64_t count_added_until(self, bytes entry_id) except? -1:
         cdef bytes first_id
         if not self.entries_added:
             return 0
-        if entry_id > self.last_id:
+        if entry_id > self.last_id():
             return UNKNOWN
-        if entry_id == self.last_id or not self.entries.count:
+        if entry_id == self.last_id() or not self.entries.count:
             return <int64_t>self.entries_added
         first_id = self.first_id()
-        if entry_id > first_id or self.max_deleted_id >= first_id:
+        if entry_id > first_id or self.max_deleted_id() >= first_id:
             return UNKNOWN
         return <int64_t>(self.entries_added - self.entries.count + (entry_id == first_id))
 
@@ -514,7 +525,8 @@ def describe_stream(bytes head not None, pages, bint with_entries=True):
     cdef Pending pending
     cdef bytes key, value
     cdef dict groups = {}
-    decode_meta(stream, head_meta(head))
+    meta = head_meta(head)
+    decode_meta(stream, borrow(meta))
     names = read_tree(head, pages, 1)
     for key, value in names:
         if key.startswith(b"g"):
@@ -534,7 +546,7 @@ def describe_stream(bytes head not None, pages, bint with_entries=True):
             "deliveries": pending.deliveries,
         })
     return {
-        "last_id": format_id(stream.last_id), "max_deleted_id": format_id(stream.max_deleted_id),
+        "last_id": format_id(stream.last_id()), "max_deleted_id": format_id(stream.max_deleted_id()),
         "entries_added": stream.entries_added, "entries": read_entries(head, pages) if with_entries else [],
         "groups": list(groups.values()),
     }

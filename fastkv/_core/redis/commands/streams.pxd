@@ -3,14 +3,16 @@
 cimport cython
 from libc.stdint cimport int64_t, uint8_t
 
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.commands.stream_state cimport Stream
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.reply cimport Reply
-from fastkv._core.redis.commands.stream_state cimport Stream
 
 
 @cython.final
 cdef class ReadRequest:
-    cdef list arguments
+    cdef Arguments arguments
     cdef list keys
     cdef list ids                   # as text, one for each key
     cdef int64_t count              # 0 is unlimited
@@ -23,13 +25,13 @@ cdef class ReadRequest:
     cdef Py_ssize_t served          # the number of streams in the reply
 
     # Return a stream, or None. A retry also returns None for a key of another type.
-    cdef Stream open(self, Context c, bytes key)
+    cdef Stream open(self, Context c, Key key)
     # Write what precedes the entries of a stream.
-    cdef int begin_stream(self, Reply reply, bytes key) except -1
+    cdef int begin_stream(self, Reply reply, Key key) except -1
     # Complete the reply, or block until a key has `key_type`.
     cdef int finish(self, Context c, uint8_t key_type) except -1
 
 
-cdef ReadRequest parse_read(Context c, list arguments, bint for_group)
+cdef ReadRequest parse_read(Context c, Arguments arguments, bint for_group)
 # Move the end of a reply, from `header`, to `start`. This writes a header whose count was not known in advance.
 cdef int move_header(Reply reply, Py_ssize_t start, Py_ssize_t header) except -1

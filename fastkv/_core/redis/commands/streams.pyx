@@ -1,23 +1,26 @@
 """Stream commands, except those of consumer groups."""
 
 cimport cython
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint64_t, uint8_t
 from libc.string cimport memcpy, memmove
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.redis.arguments cimport is_option, to_integer, to_timeout_ms, wrong_arity
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport to_integer, to_timeout_ms, wrong_arity
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.stream_state cimport (
-    MIN_ID, NODE_ENTRIES, Span, Stream, find_span, format_id, id_ms, id_sequence, make_id, open_stream,
-    pack_fields, to_end, to_id, to_start, write_id,
+    ID_BYTES, Id, MIN_ID, NODE_ENTRIES, Span, Stream, decode_id, encode_id, find_span, format_id, open_stream,
+    pack_fields, store_id, to_end, to_id, to_start, write_numbers,
 )
-from fastkv._core.redis.context cimport BLOCKS, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
 from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.slices cimport are_equal, borrow, is_option, is_word
 from fastkv._core.redis.workspace cimport Value
 
-from fastkv._core.redis.command_table import NO_KEYS, ONE_KEY
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ONE_KEY, StreamKeys
 
 cdef enum:
     DEFAULT_TRIM_LIMIT = 100 * NODE_ENTRIES
@@ -30,6 +33,7 @@ cdef bytes RETRY = b"\0retry"
 # -- adding and deleting -----------------------------------------------------------------------------------------------
 
 @cython.final
+@cython.freelist(2)
 @cython.no_gc
 cdef class AddOptions:
     """The options of XADD or XTRIM."""
@@ -45,39 +49,39 @@ cdef class AddOptions:
     cdef Py_ssize_t first_field
 
 
-cdef Py_ssize_t parse_threshold(AddOptions options, list arguments, Py_ssize_t i) except -1:
+cdef Py_ssize_t parse_threshold(AddOptions options, Arguments arguments, Py_ssize_t i) except -1:
     """Parse MAXLEN or MINID at `i`, and return the index of its last argument."""
-    cdef bint by_length = is_option(arguments[i], "maxlen")
-    cdef bytes mode = arguments[i + 1]
+    cdef bint by_length = is_option(arguments.at(i), "maxlen")
+    cdef Key mode = arguments.at(i + 1)
     if options.trims:
         raise ReplyError(b"ERR syntax error, MAXLEN and MINID options at the same time are not compatible")
     options.trims = True
-    if i + 2 < len(arguments) and (mode == b"~" or mode == b"="):
-        options.approximate = mode == b"~"
+    if i + 2 < arguments.count and (is_word(mode, "~") or is_word(mode, "=")):
+        options.approximate = is_word(mode, "~")
         i += 1
     if not by_length:
         options.min_id = to_id(arguments[i + 1])
         return i + 1
-    options.max_length = to_integer(arguments[i + 1])
+    options.max_length = to_integer(arguments.at(i + 1))
     if options.max_length < 0:
         raise ReplyError(b"ERR The MAXLEN argument must be >= 0.")
     return i + 1
 
 
-cdef AddOptions parse_add(list arguments, bint adds):
+cdef AddOptions parse_add(Arguments arguments, bint adds):
     cdef AddOptions options = AddOptions.__new__(AddOptions)
     cdef Py_ssize_t i = 2
     cdef bint has_limit = False, has_value
-    cdef bytes word
-    while i < len(arguments):
-        word, has_value = arguments[i], i + 1 < len(arguments)
-        if adds and word == b"*":
+    cdef Key word
+    while i < arguments.count:
+        word, has_value = arguments.at(i), i + 1 < arguments.count
+        if adds and is_word(word, "*"):
             break
         if has_value and (is_option(word, "maxlen") or is_option(word, "minid")):
             i = parse_threshold(options, arguments, i)
         elif has_value and is_option(word, "limit"):
             i += 1
-            options.limit, has_limit = to_integer(arguments[i]), True
+            options.limit, has_limit = to_integer(arguments.at(i)), True
             if options.limit < 0:
                 raise ReplyError(b"ERR The LIMIT argument must be >= 0.")
         elif not adds:
@@ -85,8 +89,9 @@ cdef AddOptions parse_add(list arguments, bint adds):
         elif is_option(word, "nomkstream"):
             options.must_exist = True
         else:
-            options.any_sequence = word.endswith(b"-*")
-            options.entry_id = to_id(word[:len(word) - 1] + b"0" if options.any_sequence else word)
+            text = key_bytes(word)
+            options.any_sequence = text.endswith(b"-*")
+            options.entry_id = to_id(text[:len(text) - 1] + b"0" if options.any_sequence else text)
             break
         i += 1
     if options.limit and not options.trims:
@@ -116,120 +121,122 @@ cdef Py_ssize_t trim(Context c, Stream stream, AddOptions options) except -1:
     return count
 
 
-cdef bytes choose_id(Context c, bytes last_id, AddOptions options):
-    cdef uint64_t ms = id_ms(last_id), sequence = id_sequence(last_id)
+cdef Id choose_id(Context c, Id last, AddOptions options) except *:
+    cdef uint64_t ms = last.ms, sequence = last.sequence
     if ms == UINT64_MAX and sequence == UINT64_MAX:
         raise ReplyError(b"ERR The stream has exhausted the last possible ID, unable to add more items")
     if options.entry_id is None:
         if c.workspace.now_ms > ms:
-            return make_id(c.workspace.now_ms, 0)
-        return make_id(ms + (sequence == UINT64_MAX), sequence + 1)
-    if options.any_sequence and id_ms(options.entry_id) == ms and sequence < UINT64_MAX:
-        return make_id(ms, sequence + 1)
-    if options.entry_id <= last_id:
+            return Id(c.workspace.now_ms, 0)
+        return Id(ms + (sequence == UINT64_MAX), sequence + 1)
+    if options.any_sequence and decode_id(options.entry_id).ms == ms and sequence < UINT64_MAX:
+        return Id(ms, sequence + 1)
+    if options.entry_id <= encode_id(last):
         raise ReplyError(b"ERR The ID specified in XADD is equal or smaller than the target stream top item")
-    return options.entry_id
+    return decode_id(options.entry_id)
 
 
-cdef int xadd(Context c, list arguments) except -1:
+cdef int xadd(Context c, Arguments arguments) except -1:
     cdef AddOptions options = parse_add(arguments, True)
-    cdef Py_ssize_t count = len(arguments) - options.first_field
+    cdef Py_ssize_t count = arguments.count - options.first_field
+    cdef uint8_t[ID_BYTES] key
     cdef Stream stream
     if count < 2 or count % 2:
         raise wrong_arity(b"xadd")
     if options.entry_id is not None and options.entry_id == MIN_ID and not options.any_sequence:
         raise ReplyError(b"ERR The ID specified in XADD must be greater than 0-0")
-    stream = open_stream(c, arguments[1], not options.must_exist)
+    stream = open_stream(c, arguments.at(1), not options.must_exist)
     if stream is None:
         return c.reply.null()
-    stream.last_id = choose_id(c, stream.last_id, options)
-    stream.entries.insert_at(stream.entries.count, stream.last_id, pack_fields(c, arguments, options.first_field))
+    stream.last = choose_id(c, stream.last, options)
+    stream.entries.insert(
+        stream.entries.count, store_id(key, stream.last), pack_fields(c, arguments, options.first_field))
     stream.entries_added += 1
-    c.notify(arguments[1], EVENT_XADD)
+    c.notify(arguments.at(1), EVENT_XADD)
     if options.trims:
         trim(c, stream, options)
     stream.save()
-    return write_id(c.reply, stream.last_id)
+    return write_numbers(c.reply, stream.last)
 
 
-cdef int xtrim(Context c, list arguments) except -1:
+cdef int xtrim(Context c, Arguments arguments) except -1:
     cdef AddOptions options = parse_add(arguments, False)
-    cdef Stream stream = open_stream(c, arguments[1])
+    cdef Stream stream = open_stream(c, arguments.at(1))
     cdef Py_ssize_t deleted = 0 if stream is None else trim(c, stream, options)
     if deleted:
         stream.save()
     return c.reply.integer(deleted)
 
 
-cdef int xdel(Context c, list arguments) except -1:
-    cdef Stream stream = open_stream(c, arguments[1])
+cdef int xdel(Context c, Arguments arguments) except -1:
+    cdef Stream stream = open_stream(c, arguments.at(1))
     cdef Py_ssize_t i, deleted = 0
     cdef bytes entry_id
     if stream is None:
         return c.reply.integer(0)
-    for i in range(2, len(arguments)):
+    for i in range(2, arguments.count):
         entry_id = to_id(arguments[i])
         c.workspace.spend(2)
         if stream.entries.pop(entry_id) is not None:
-            stream.max_deleted_id = max(stream.max_deleted_id, entry_id)
+            stream.max_deleted = decode_id(max(stream.max_deleted_id(), entry_id))
             deleted += 1
     if deleted:
-        c.notify(arguments[1], EVENT_XDEL)
+        c.notify(arguments.at(1), EVENT_XDEL)
         stream.save()
     return c.reply.integer(deleted)
 
 
-cdef int xsetid(Context c, list arguments) except -1:
+cdef int xsetid(Context c, Arguments arguments) except -1:
     cdef bytes last_id = to_id(arguments[2]), max_deleted_id = MIN_ID
     cdef int64_t entries_added = -1
     cdef Py_ssize_t i
     cdef Stream stream
-    for i in range(3, len(arguments), 2):
-        if i + 1 < len(arguments) and is_option(arguments[i], "entriesadded"):
-            entries_added = to_integer(arguments[i + 1])
+    for i in range(3, arguments.count, 2):
+        if i + 1 < arguments.count and is_option(arguments.at(i), "entriesadded"):
+            entries_added = to_integer(arguments.at(i + 1))
             if entries_added < 0:
                 raise ReplyError(b"ERR entries_added must be positive")
-        elif i + 1 < len(arguments) and is_option(arguments[i], "maxdeletedid"):
+        elif i + 1 < arguments.count and is_option(arguments.at(i), "maxdeletedid"):
             max_deleted_id = to_id(arguments[i + 1])
             if last_id < max_deleted_id:
                 raise ReplyError(b"ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
         else:
             raise ReplyError(SYNTAX)
-    stream = open_stream(c, arguments[1])
+    stream = open_stream(c, arguments.at(1))
     if stream is None:
         raise ReplyError(NO_SUCH_KEY)
     if stream.entries.count and last_id < stream.entries.key_at(stream.entries.count - 1):
         raise ReplyError(b"ERR The ID specified in XSETID is smaller than the target stream top item")
     if 0 <= entries_added < stream.entries.count:
         raise ReplyError(b"ERR The entries_added specified in XSETID is smaller than the target stream length")
-    stream.last_id = last_id
+    stream.last = decode_id(last_id)
     if entries_added >= 0:
         stream.entries_added = entries_added
     if max_deleted_id != MIN_ID:
-        stream.max_deleted_id = max_deleted_id
-    c.notify(arguments[1], EVENT_XSETID)
+        stream.max_deleted = decode_id(max_deleted_id)
+    c.notify(arguments.at(1), EVENT_XSETID)
     stream.save()
     return c.reply.ok()
 
 
 # -- ranges ------------------------------------------------------------------------------------------------------------
 
-cdef int xlen(Context c, list arguments) except -1:
-    cdef Stream stream = open_stream(c, arguments[1])
+cdef int xlen(Context c, Arguments arguments) except -1:
+    cdef Stream stream = open_stream(c, arguments.at(1))
     return c.reply.integer(0 if stream is None else stream.entries.count)
 
 
-cdef int reply_range(Context c, list arguments, bint reverse) except -1:
+cdef int reply_range(Context c, Arguments arguments, bint reverse) except -1:
     cdef bytes start = to_start(arguments[2 + reverse]), end = to_end(arguments[3 - reverse])
     cdef int64_t count = -1
     cdef Py_ssize_t i
     cdef Stream stream
     cdef Span span
-    for i in range(4, len(arguments), 2):
-        if i + 1 == len(arguments) or not is_option(arguments[i], "count"):
+    for i in range(4, arguments.count, 2):
+        if i + 1 == arguments.count or not is_option(arguments.at(i), "count"):
             raise ReplyError(SYNTAX)
-        count = max(to_integer(arguments[i + 1]), 0)
-    stream = open_stream(c, arguments[1])
+        count = max(to_integer(arguments.at(i + 1)), 0)
+    stream = open_stream(c, arguments.at(1))
     if stream is None:
         return c.reply.array(0)
     if not count:
@@ -240,11 +247,11 @@ cdef int reply_range(Context c, list arguments, bint reverse) except -1:
     return stream.write_entries(span, reverse)
 
 
-cdef int forward_range(Context c, list arguments) except -1:
+cdef int forward_range(Context c, Arguments arguments) except -1:
     return reply_range(c, arguments, False)
 
 
-cdef int reverse_range(Context c, list arguments) except -1:
+cdef int reverse_range(Context c, Arguments arguments) except -1:
     return reply_range(c, arguments, True)
 
 
@@ -262,16 +269,16 @@ cdef int move_header(Reply reply, Py_ssize_t start, Py_ssize_t header) except -1
 cdef class ReadRequest:
     """An XREAD or XREADGROUP command, and the progress of its reply."""
 
-    cdef Stream open(self, Context c, bytes key):
+    cdef Stream open(self, Context c, Key key):
         cdef Value value = c.inspect(key) if self.is_retry else None
         c.workspace.spend(4)
         return None if value is not None and value.key_type != KeyType.TYPE_STREAM else open_stream(c, key)
 
-    cdef int begin_stream(self, Reply reply, bytes key) except -1:
+    cdef int begin_stream(self, Reply reply, Key key) except -1:
         self.served += 1
         if reply.protocol == 2:
             reply.array(2)
-        return reply.bulk(key)
+        return reply.string(key)
 
     cdef int finish(self, Context c, uint8_t key_type) except -1:
         cdef Py_ssize_t header = c.reply.length
@@ -281,7 +288,7 @@ cdef class ReadRequest:
             return move_header(c.reply, self.reply_start, header)
         if self.timeout_ms < 0 or not c.may_block:
             return c.reply.null_array()
-        retry = self.arguments[:len(self.arguments) - len(self.ids)] + self.ids
+        retry = self.arguments[:self.arguments.count - len(self.ids)] + self.ids
         if not self.is_retry:
             retry.insert(1, RETRY)
         return c.block(self.keys, key_type, self.timeout_ms, retry)
@@ -291,25 +298,25 @@ cdef object group_option(bytes name):
     return ReplyError(b"ERR The %b option is only supported by XREADGROUP. You called XREAD instead." % name)
 
 
-cdef ReadRequest parse_read(Context c, list arguments, bint for_group):
+cdef ReadRequest parse_read(Context c, Arguments arguments, bint for_group):
     cdef ReadRequest request = ReadRequest.__new__(ReadRequest)
     cdef Py_ssize_t i = 1, left
-    cdef bytes word
+    cdef Key word
     request.arguments, request.timeout_ms, request.reply_start = arguments, -1, c.reply.length
     while True:
-        if i == len(arguments):
+        if i == arguments.count:
             raise ReplyError(SYNTAX)
-        word, left = arguments[i], len(arguments) - i - 1
+        word, left = arguments.at(i), arguments.count - i - 1
         i += 1
         if left and is_option(word, "streams"):
             break
         if left and is_option(word, "block"):
             if not c.may_block and c.in_script:
                 raise ReplyError(b"ERR %b command is not allowed with BLOCK option from scripts" % arguments[0])
-            request.timeout_ms = to_timeout_ms(c, arguments[i], False)
+            request.timeout_ms = to_timeout_ms(c, arguments.at(i), False)
             i += 1
         elif left and is_option(word, "count"):
-            request.count = max(to_integer(arguments[i]), 0)
+            request.count = max(to_integer(arguments.at(i)), 0)
             i += 1
         elif left >= 2 and is_option(word, "group"):
             if not for_group:
@@ -320,7 +327,7 @@ cdef ReadRequest parse_read(Context c, list arguments, bint for_group):
             if not for_group:
                 raise group_option(b"NOACK")
             request.no_ack = True
-        elif word == RETRY:
+        elif are_equal(word, borrow(RETRY)):
             request.is_retry = True
         else:
             raise ReplyError(SYNTAX)
@@ -332,16 +339,17 @@ cdef ReadRequest parse_read(Context c, list arguments, bint for_group):
     return request
 
 
-cdef int xread(Context c, list arguments) except -1:
+cdef int xread(Context c, Arguments arguments) except -1:
     cdef ReadRequest request = parse_read(c, arguments, False)
     cdef Py_ssize_t i
     cdef Stream stream
-    cdef bytes text, entry_id
+    cdef bytes key, text, entry_id
     cdef Span span
     for i in range(len(request.keys)):
-        stream, text = request.open(c, request.keys[i]), request.ids[i]
+        key, text = request.keys[i], request.ids[i]
+        stream = request.open(c, borrow(key))
         if text == b"$":            # a retry must wait for the same entries
-            request.ids[i] = format_id(MIN_ID if stream is None else stream.last_id)
+            request.ids[i] = format_id(MIN_ID if stream is None else stream.last_id())
             continue
         if text == b">":
             raise ReplyError(
@@ -351,18 +359,21 @@ cdef int xread(Context c, list arguments) except -1:
         if stream is not None:
             span = stream.span_after(entry_id, request.count)
             if span.start < span.stop:
-                request.begin_stream(c.reply, request.keys[i])
+                request.begin_stream(c.reply, borrow(key))
                 stream.write_entries(span)
     return request.finish(c, KeyType.TYPE_STREAM)
 
 
-register(
+cdef CommandGroup commands = CommandGroup("stream")
+commands.add(
     xadd, -5, WRITES | WRITE_ONLY, ONE_KEY,
     "XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...].")
-register(xtrim, -4, WRITES | WRITE_ONLY, ONE_KEY, "XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count].")
-register(xdel, -3, WRITES | WRITE_ONLY, ONE_KEY, "XDEL key id [id ...].")
-register(xsetid, -3, WRITES | WRITE_ONLY, ONE_KEY, "XSETID key id [ENTRIESADDED count] [MAXDELETEDID id].")
-register(xlen, 2, 0, ONE_KEY, "XLEN key.")
-register(forward_range, -4, 0, ONE_KEY, "XRANGE key start end [COUNT count].")
-register(reverse_range, -4, 0, ONE_KEY, "XREVRANGE key end start [COUNT count].")
-register(xread, -4, BLOCKS, NO_KEYS, "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].")
+commands.add(xtrim, -4, WRITES | WRITE_ONLY, ONE_KEY, "XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count].")
+commands.add(xdel, -3, WRITES | WRITE_ONLY, ONE_KEY, "XDEL key id [id ...].")
+commands.add(xsetid, -3, WRITES | WRITE_ONLY, ONE_KEY, "XSETID key id [ENTRIESADDED count] [MAXDELETEDID id].")
+commands.add(xlen, 2, 0, ONE_KEY, "XLEN key.")
+commands.add(forward_range, -4, 0, ONE_KEY, "XRANGE key start end [COUNT count].")
+commands.add(reverse_range, -4, 0, ONE_KEY, "XREVRANGE key end start [COUNT count].")
+commands.add(
+    xread, -4, 0, StreamKeys(),
+    "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].", timeout_at=AFTER_BLOCK)

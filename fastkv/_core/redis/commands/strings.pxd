@@ -2,6 +2,7 @@
 
 from libc.stdint cimport int64_t
 
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.workspace cimport Value
 
@@ -18,6 +19,6 @@ cdef inline bytes text_of(Value value):
 # Return a copy of `data`, padded with zero bytes to at least `nbytes`. The caller may modify it until it is stored.
 cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes)
 # Store the successor of a string, which keeps its expiry. `old` may be None.
-cdef int update(Context c, bytes key, Value old, bytes data, int event) except -1
+cdef int update(Context c, Key key, Value old, Key data, int event) except -1
 # Like `clamp_range`, but as GETRANGE does it: an end before the string's start selects its first element.
 cdef bint clamp_span(int64_t* start, int64_t* stop, int64_t length) noexcept

@@ -1,15 +1,16 @@
 """String commands: GET, SET and their variants, substrings, and the INCR family."""
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t, uint8_t
 from libc.string cimport memcpy, memset
 
 from fastkv._core.codes cimport KeyType
+from fastkv._core.decimal cimport write_decimal
+from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
-from fastkv._core.redis.arguments cimport (
-    format_integer, format_long_double, is_option, to_integer, to_long_double, wrong_arity,
-)
-from fastkv._core.redis.command_table cimport register
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.arguments cimport format_long_double, to_integer, to_long_double, wrong_arity
+from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport (
     ABSOLUTE, IN_MS, lease_until, make_persistent, set_deadline, to_deadline_ms,
 )
@@ -17,10 +18,11 @@ from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.events cimport (
     EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
 )
+from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value
 
-from fastkv._core.redis.command_table import ALL_KEYS, ONE_KEY
 from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, KeyRange
 
 # The options of SET and GETEX.
 cdef enum:
@@ -46,8 +48,8 @@ cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes):
     return copy
 
 
-cdef int update(Context c, bytes key, Value old, bytes data, int event) except -1:
-    c.put(key, KeyType.TYPE_STRING, data, 0 if old is None else old.lease, True)
+cdef int update(Context c, Key key, Value old, Key data, int event) except -1:
+    c.update(key, KeyType.TYPE_STRING, data, 0 if old is None else old.lease)
     return c.notify(key, event)
 
 
@@ -59,29 +61,29 @@ cdef bint clamp_span(int64_t* start, int64_t* stop, int64_t length) noexcept:
 
 # -- options -----------------------------------------------------------------------------------------------------------
 
-cdef int option_flag(bytes option) noexcept:
-    if len(option) == 2:
+cdef int option_flag(Key option) noexcept:
+    if option.nbytes == 2:
         if is_option(option, "nx"):
             return NX
         if is_option(option, "px"):
             return PX
         return EX if is_option(option, "ex") else XX if is_option(option, "xx") else 0
-    if len(option) == 4:
+    if option.nbytes == 4:
         return EXAT if is_option(option, "exat") else PXAT if is_option(option, "pxat") else 0
     if is_option(option, "get"):
         return GET
     return KEEPTTL if is_option(option, "keepttl") else PERSIST if is_option(option, "persist") else 0
 
 
-cdef int to_options(list arguments, Py_ssize_t at, int allowed, Py_ssize_t* time_at) except -1:
+cdef int to_options(Arguments arguments, Py_ssize_t at, int allowed, Py_ssize_t* time_at) except -1:
     """Parse the options from position `at`. Set `time_at` to the position of the time, if there is one."""
     cdef int flag, expiries, options = 0
-    while at < len(arguments):
-        flag = option_flag(arguments[at]) & allowed
+    while at < arguments.count:
+        flag = option_flag(arguments.at(at)) & allowed
         if flag & TIMED:
             at += 1
             time_at[0] = at
-        if not flag or at == len(arguments):
+        if not flag or at == arguments.count:
             raise ReplyError(SYNTAX)
         options |= flag
         at += 1
@@ -97,42 +99,35 @@ cdef inline int time_form(int options) noexcept:
 
 # -- whole values ------------------------------------------------------------------------------------------------------
 
-cdef Value reply_with(Context c, bytes key):
+cdef Value reply_with(Context c, Key key):
     """Reply with a string or null, and return it."""
-    cdef Value value = c.get_typed(key, KeyType.TYPE_STRING)
-    c.reply.bulk(None if value is None else value.data)
+    cdef Value value = c.inspect_typed(key, KeyType.TYPE_STRING)
+    c.reply.string(nothing() if value is None else value.stored)
     return value
 
 
-cdef inline int write(Context c, bytes key, bytes data, uint64_t lease) except -1:
+cdef inline int write(Context c, Key key, Key data, uint64_t lease) except -1:
     c.put(key, KeyType.TYPE_STRING, data, lease)
     return c.notify(key, EVENT_SET)
 
 
-cdef int write_until(Context c, bytes key, bytes data, int64_t deadline_ms) except -1:
+cdef int write_until(Context c, Key key, Key data, int64_t deadline_ms) except -1:
     if deadline_ms <= <int64_t>c.workspace.now_ms:
         return c.notify(key, EVENT_DEL) if c.delete(key) else 0
     write(c, key, data, lease_until(deadline_ms))
     return c.notify(key, EVENT_EXPIRE)
 
 
-cdef int get(Context c, list arguments) except -1:
-    reply_with(c, arguments[1])
+cdef int get(Context c, Arguments arguments) except -1:
+    reply_with(c, arguments.at(1))
     return 0
 
 
-cdef int store(Context c, list arguments) except -1:
-    if len(arguments) > 3:
-        return store_with_options(c, arguments)
-    write(c, arguments[1], arguments[2], 0)
-    return c.reply.ok()
-
-
-cdef int store_with_options(Context c, list arguments) except -1:
-    cdef bytes key = arguments[1]
+cdef int store(Context c, Arguments arguments) except -1:
+    cdef Key key = arguments.at(1)
     cdef Py_ssize_t time_at = 0
     cdef int options = to_options(arguments, 3, ~PERSIST, &time_at)
-    cdef int64_t deadline_ms = to_deadline_ms(c, arguments[time_at], time_form(options), b"set") if time_at else 0
+    cdef int64_t deadline_ms = to_deadline_ms(c, arguments.at(time_at), time_form(options)) if time_at else 0
     cdef Value old = None
     if options & GET:
         c.access = KeyAccess.READS
@@ -142,82 +137,82 @@ cdef int store_with_options(Context c, list arguments) except -1:
     if options & (XX if old is None else NX):
         return 0 if options & GET else c.reply.null()
     if time_at:
-        write_until(c, key, arguments[2], deadline_ms)
+        write_until(c, key, arguments.at(2), deadline_ms)
     else:
-        write(c, key, arguments[2], old.lease if options & KEEPTTL and old is not None else 0)
+        write(c, key, arguments.at(2), old.lease if options & KEEPTTL and old is not None else 0)
     return 0 if options & GET else c.reply.ok()
 
 
-cdef int setnx(Context c, list arguments) except -1:
-    if c.inspect(arguments[1]) is not None:
+cdef int setnx(Context c, Arguments arguments) except -1:
+    if c.inspect(arguments.at(1)) is not None:
         return c.reply.integer(0)
-    write(c, arguments[1], arguments[2], 0)
+    write(c, arguments.at(1), arguments.at(2), 0)
     return c.reply.integer(1)
 
 
-cdef int setex(Context c, list arguments) except -1:
-    write_until(c, arguments[1], arguments[3], to_deadline_ms(c, arguments[2], 0, b"setex"))
+cdef int setex(Context c, Arguments arguments) except -1:
+    write_until(c, arguments.at(1), arguments.at(3), to_deadline_ms(c, arguments.at(2), 0))
     return c.reply.ok()
 
 
-cdef int psetex(Context c, list arguments) except -1:
-    write_until(c, arguments[1], arguments[3], to_deadline_ms(c, arguments[2], IN_MS, b"psetex"))
+cdef int psetex(Context c, Arguments arguments) except -1:
+    write_until(c, arguments.at(1), arguments.at(3), to_deadline_ms(c, arguments.at(2), IN_MS))
     return c.reply.ok()
 
 
-cdef int getset(Context c, list arguments) except -1:
-    reply_with(c, arguments[1])
-    return write(c, arguments[1], arguments[2], 0)
+cdef int getset(Context c, Arguments arguments) except -1:
+    reply_with(c, arguments.at(1))
+    return write(c, arguments.at(1), arguments.at(2), 0)
 
 
-cdef int getdel(Context c, list arguments) except -1:
-    reply_with(c, arguments[1])
-    return c.notify(arguments[1], EVENT_DEL) if c.delete(arguments[1]) else 0
+cdef int getdel(Context c, Arguments arguments) except -1:
+    reply_with(c, arguments.at(1))
+    return c.notify(arguments.at(1), EVENT_DEL) if c.delete(arguments.at(1)) else 0
 
 
-cdef int getex(Context c, list arguments) except -1:
+cdef int getex(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t time_at = 0
     cdef int options = to_options(arguments, 2, TIMED | PERSIST, &time_at)
-    cdef Value value = reply_with(c, arguments[1])
+    cdef Value value = reply_with(c, arguments.at(1))
     if value is not None and time_at:
-        set_deadline(c, arguments[1], value, to_deadline_ms(c, arguments[time_at], time_form(options), b"getex"))
+        set_deadline(c, arguments.at(1), value, to_deadline_ms(c, arguments.at(time_at), time_form(options)))
     elif value is not None and options:
-        make_persistent(c, arguments[1], value)
+        make_persistent(c, arguments.at(1), value)
     return 0
 
 
 # -- multiple keys -----------------------------------------------------------------------------------------------------
 
-cdef int mget(Context c, list arguments) except -1:
+cdef int mget(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i
     cdef Value value
-    c.reply.array(len(arguments) - 1)
-    for i in range(1, len(arguments)):
-        value = c.get(arguments[i])
-        c.reply.bulk(None if value is None or value.key_type else value.data)
+    c.reply.array(arguments.count - 1)
+    for i in range(1, arguments.count):
+        value = c.inspect(arguments.at(i))
+        c.reply.string(nothing() if value is None or value.key_type else value.stored)
     return 0
 
 
-cdef int write_pairs(Context c, list arguments) except -1:
+cdef int write_pairs(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i
-    for i in range(1, len(arguments), 2):
-        write(c, arguments[i], arguments[i + 1], 0)
+    for i in range(1, arguments.count, 2):
+        write(c, arguments.at(i), arguments.at(i + 1), 0)
     return 0
 
 
-cdef int mset(Context c, list arguments) except -1:
-    if not len(arguments) % 2:
+cdef int mset(Context c, Arguments arguments) except -1:
+    if not arguments.count % 2:
         raise wrong_arity(b"mset")
     write_pairs(c, arguments)
     return c.reply.ok()
 
 
-cdef int msetnx(Context c, list arguments) except -1:
+cdef int msetnx(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i
-    if not len(arguments) % 2:
+    if not arguments.count % 2:
         raise wrong_arity(b"msetnx")
-    for i in range(1, len(arguments), 2):
-        if c.inspect(arguments[i]) is not None:
+    for i in range(1, arguments.count, 2):
+        if c.inspect(arguments.at(i)) is not None:
             return c.reply.integer(0)
     write_pairs(c, arguments)
     return c.reply.integer(1)
@@ -225,107 +220,112 @@ cdef int msetnx(Context c, list arguments) except -1:
 
 # -- substrings --------------------------------------------------------------------------------------------------------
 
-cdef int length(Context c, list arguments) except -1:
-    return c.reply.integer(len(text_of(c.get_typed(arguments[1], KeyType.TYPE_STRING))))
+cdef int length(Context c, Arguments arguments) except -1:
+    return c.reply.integer(len(text_of(c.get_typed(arguments.at(1), KeyType.TYPE_STRING))))
 
 
-cdef int append(Context c, list arguments) except -1:
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+cdef int append(Context c, Arguments arguments) except -1:
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef bytes data = text_of(value), more = arguments[2]
     c.check_length(len(data) + len(more))
-    update(c, arguments[1], value, data + more, EVENT_APPEND)
-    return c.reply.integer(len(data) + len(more))
+    data += more
+    update(c, arguments.at(1), value, borrow(data), EVENT_APPEND)
+    return c.reply.integer(len(data))
 
 
-cdef int getrange(Context c, list arguments) except -1:
-    cdef int64_t start = to_integer(arguments[2]), stop = to_integer(arguments[3])
-    cdef bytes data = text_of(c.get_typed(arguments[1], KeyType.TYPE_STRING))
+cdef int getrange(Context c, Arguments arguments) except -1:
+    cdef int64_t start = to_integer(arguments.at(2)), stop = to_integer(arguments.at(3))
+    cdef bytes data = text_of(c.get_typed(arguments.at(1), KeyType.TYPE_STRING))
     if stop < start < 0 or not clamp_span(&start, &stop, len(data)):
         return c.reply.bulk(b"")
     return c.reply.bulk(data[start:stop])
 
 
-cdef int setrange(Context c, list arguments) except -1:
-    cdef int64_t offset = to_integer(arguments[2])
+cdef int setrange(Context c, Arguments arguments) except -1:
+    cdef int64_t offset = to_integer(arguments.at(2))
     if offset < 0:
         raise ReplyError(b"ERR offset is out of range")
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef bytes data = text_of(value), part = arguments[3]
     if part:
         if offset > REDIS_VALUE_BYTES - len(part):
             raise ReplyError(b"ERR string exceeds maximum allowed size (proto-max-bulk-len)")
         data = padded_copy(c, data, offset + len(part))
         memcpy(<char*>data + offset, <const char*>part, len(part))
-        update(c, arguments[1], value, data, EVENT_SETRANGE)
+        update(c, arguments.at(1), value, borrow(data), EVENT_SETRANGE)
     return c.reply.integer(len(data))
 
 
 # -- counters ----------------------------------------------------------------------------------------------------------
 
-cdef int add(Context c, bytes key, int64_t increment) except -1:
+cdef int add(Context c, Key key, int64_t increment) except -1:
     c.access = <int>KeyAccess.READS | <int>KeyAccess.WRITES     # so that a denial names all that is missing
-    cdef Value value = c.get_typed(key, KeyType.TYPE_STRING)
-    cdef int64_t number = 0 if value is None else to_integer(value.data)
+    cdef Value value = c.inspect_typed(key, KeyType.TYPE_STRING)
+    cdef int64_t number = 0 if value is None else to_integer(value.stored)
+    cdef uint8_t[24] text
     if number > INT64_MAX - increment if increment > 0 else number < INT64_MIN - increment:
         raise ReplyError(b"ERR increment or decrement would overflow")
-    update(c, key, value, format_integer(number + increment), EVENT_INCRBY)
+    update(c, key, value, Key(&text[0], write_decimal(number + increment, text)), EVENT_INCRBY)
     return c.reply.integer(number + increment)
 
 
-cdef int incr(Context c, list arguments) except -1:
-    return add(c, arguments[1], 1)
+cdef int incr(Context c, Arguments arguments) except -1:
+    return add(c, arguments.at(1), 1)
 
 
-cdef int decr(Context c, list arguments) except -1:
-    return add(c, arguments[1], -1)
+cdef int decr(Context c, Arguments arguments) except -1:
+    return add(c, arguments.at(1), -1)
 
 
-cdef int incrby(Context c, list arguments) except -1:
-    return add(c, arguments[1], to_integer(arguments[2]))
+cdef int incrby(Context c, Arguments arguments) except -1:
+    return add(c, arguments.at(1), to_integer(arguments.at(2)))
 
 
-cdef int decrby(Context c, list arguments) except -1:
-    cdef int64_t decrement = to_integer(arguments[2])
+cdef int decrby(Context c, Arguments arguments) except -1:
+    cdef int64_t decrement = to_integer(arguments.at(2))
     if decrement == INT64_MIN:      # its negation does not fit into 64 bits
         raise ReplyError(b"ERR decrement would overflow")
-    return add(c, arguments[1], -decrement)
+    return add(c, arguments.at(1), -decrement)
 
 
-cdef int incrbyfloat(Context c, list arguments) except -1:
-    cdef Value value = c.get_typed(arguments[1], KeyType.TYPE_STRING)
+cdef int incrbyfloat(Context c, Arguments arguments) except -1:
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef long double number = 0 if value is None else to_long_double(value.data)
     cdef bytes text = format_long_double(number + to_long_double(arguments[2]))
     c.workspace.spend(len(text))    # thousands of digits take long to format
-    update(c, arguments[1], value, text, EVENT_INCRBYFLOAT)
+    update(c, arguments.at(1), value, borrow(text), EVENT_INCRBYFLOAT)
     return c.reply.bulk(text)
 
 
-register(get, 2, 0, ONE_KEY, "GET key.")
-register(store, -3, WRITES | WRITE_ONLY, ONE_KEY, "SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].")
-register(setnx, 3, WRITES | WRITE_ONLY, ONE_KEY, "SETNX key value: set the key and return 1, or return 0 if it exists.")
-register(setex, 4, WRITES | WRITE_ONLY, ONE_KEY, "SETEX key seconds value.")
-register(psetex, 4, WRITES | WRITE_ONLY, ONE_KEY, "PSETEX key milliseconds value.")
-register(getset, 3, WRITES, ONE_KEY, "GETSET key value: set the key and return its previous value.")
-register(getdel, 2, WRITES, ONE_KEY, "GETDEL key: delete the key and return its value.")
-register(
+cdef CommandGroup commands = CommandGroup("string")
+commands.add(get, 2, 0, ONE_KEY, "GET key.")
+commands.add(
+    store, -3, WRITES | WRITE_ONLY, ONE_KEY, "SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].")
+commands.add(
+    setnx, 3, WRITES | WRITE_ONLY, ONE_KEY, "SETNX key value: set the key and return 1, or return 0 if it exists.")
+commands.add(setex, 4, WRITES | WRITE_ONLY, ONE_KEY, "SETEX key seconds value.")
+commands.add(psetex, 4, WRITES | WRITE_ONLY, ONE_KEY, "PSETEX key milliseconds value.")
+commands.add(getset, 3, WRITES, ONE_KEY, "GETSET key value: set the key and return its previous value.")
+commands.add(getdel, 2, WRITES, ONE_KEY, "GETDEL key: delete the key and return its value.")
+commands.add(
     getex, -2, WRITES, ONE_KEY,
     "GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: return the value and change its expiry.")
-register(mget, -2, 0, ALL_KEYS, "MGET key ….")
-register(mset, -3, WRITES | WRITE_ONLY, (1, -1, 2), "MSET key value ….")
-register(
-    msetnx, -3, WRITES | WRITE_ONLY, (1, -1, 2),
+commands.add(mget, -2, 0, ALL_KEYS, "MGET key ….")
+commands.add(mset, -3, WRITES | WRITE_ONLY, KeyRange(1, -1, 2), "MSET key value ….")
+commands.add(
+    msetnx, -3, WRITES | WRITE_ONLY, KeyRange(1, -1, 2),
     "MSETNX key value …: set all keys and return 1, or set none and return 0 if any exists.")
-register(length, 2, 0, ONE_KEY, "STRLEN key.")
-register(append, 3, WRITES, ONE_KEY, "APPEND key value: append to the value and return its new length.")
-register(
+commands.add(length, 2, 0, ONE_KEY, "STRLEN key.")
+commands.add(append, 3, WRITES, ONE_KEY, "APPEND key value: append to the value and return its new length.")
+commands.add(
     getrange, 4, 0, ONE_KEY,
     "GETRANGE key start end: return a substring. Bounds are inclusive; negative ones count from the end.")
-register(getrange, 4, 0, ONE_KEY, "SUBSTR key start end: the former name of GETRANGE.")
-register(
+commands.add(getrange, 4, 0, ONE_KEY, "SUBSTR key start end: the former name of GETRANGE.")
+commands.add(
     setrange, 4, WRITES, ONE_KEY,
     "SETRANGE key offset value: overwrite part of the value, padding with zero bytes. Return the new length.")
-register(incr, 2, WRITES, ONE_KEY, "INCR key.")
-register(decr, 2, WRITES, ONE_KEY, "DECR key.")
-register(incrby, 3, WRITES, ONE_KEY, "INCRBY key increment.")
-register(decrby, 3, WRITES, ONE_KEY, "DECRBY key decrement.")
-register(incrbyfloat, 3, WRITES, ONE_KEY, "INCRBYFLOAT key increment: add to a float and return the new value.")
+commands.add(incr, 2, WRITES, ONE_KEY, "INCR key.")
+commands.add(decr, 2, WRITES, ONE_KEY, "DECR key.")
+commands.add(incrby, 3, WRITES, ONE_KEY, "INCRBY key increment.")
+commands.add(decrby, 3, WRITES, ONE_KEY, "DECRBY key decrement.")
+commands.add(incrbyfloat, 3, WRITES, ONE_KEY, "INCRBYFLOAT key increment: add to a float and return the new value.")

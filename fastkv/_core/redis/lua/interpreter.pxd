@@ -2,6 +2,8 @@
 
 cimport cython
 
+from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.lua.capi cimport Function
 from fastkv._core.redis.lua.limits cimport Vm
@@ -14,7 +16,8 @@ cdef struct Run:
     const char* name
     const char* source
     size_t source_bytes
-    void* arguments                 # the list
+    const Key* arguments
+    Py_ssize_t argument_count
     Py_ssize_t key_count
     int function                    # its index in the registry
     int client_protocol
@@ -29,6 +32,7 @@ cdef class Interpreter:
     cdef dict functions             # by the script's name: its index in the registry
     cdef size_t base_bytes          # the memory of the libraries and the compiled scripts
     cdef Context context
+    cdef Arguments called           # of the command that the script calls
     cdef Pages meter
     cdef object interruption
     cdef double charged_s           # the CPU time up to which the script's work has been counted, or 0
@@ -38,7 +42,7 @@ cdef class Interpreter:
     # Compile a script from an offset on, unless that has been done. Raises ReplyError if it is invalid.
     cdef int compile(self, Pages meter, bytes name, bytes source, Py_ssize_t offset) except -1
     # Run the function that `compile` returned and write its reply. Keys and arguments start at index 3.
-    cdef int execute(self, Context c, bytes name, int function, list arguments, Py_ssize_t key_count) except -1
+    cdef int execute(self, Context c, bytes name, int function, Arguments arguments, Py_ssize_t key_count) except -1
     cdef int call_limited(self, Pages meter, Function function) except -1
     cdef int charge_time(self) except -1
     cdef void clean_up(self) noexcept

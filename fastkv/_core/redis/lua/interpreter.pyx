@@ -6,8 +6,10 @@ from libc.stdint cimport uint8_t
 from libc.string cimport memcpy, strcmp, strlen
 
 from fastkv._core.frontend.acl cimport Denial
+from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.lua.binary cimport open_bit, open_struct
@@ -18,8 +20,8 @@ from fastkv._core.redis.lua.cjson cimport open_cjson, reset_cjson
 from fastkv._core.redis.lua.cmsgpack cimport open_cmsgpack
 from fastkv._core.redis.lua.conversion cimport Protocols, push_error, push_field, push_reply, put_reply, wrap_in_table
 from fastkv._core.redis.lua.limits cimport (
-    BYTES_PER_WORK, INTERRUPTED, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, compile_text, define, open_vm,
-    put, release_text, run_limited, spend, vm_of,
+    BYTES_PER_WORK, INTERRUPTED, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, compile_text, define, open_vm, put,
+    release_text, run_limited, spend, vm_of,
 )
 from fastkv._core.redis.lua.sandbox cimport ERROR_HANDLER, GLOBAL_VALUES, open_standard_libraries, protect_globals
 from fastkv._core.redis.reply cimport format_double
@@ -29,15 +31,6 @@ import hashlib
 import logging
 
 from fastkv._core.redis.errors import ReplyError, over_limit
-
-
-cdef extern from "Python.h" nogil:
-    # These macros only read memory, so frames that Lua may leave can use them.
-    void* list_item "PyList_GET_ITEM"(void* items, Py_ssize_t index)
-    Py_ssize_t list_size "PyList_GET_SIZE"(void* items)
-    const char* bytes_data "PyBytes_AS_STRING"(void* data)
-    Py_ssize_t bytes_size "PyBytes_GET_SIZE"(void* data)
-
 
 log = logging.getLogger(__name__)
 
@@ -72,29 +65,30 @@ cdef bint is_late(Vm* vm) noexcept with gil:
     return vm.outcome != RUNNING
 
 
-cdef list read_arguments(State L, Vm* vm):
+cdef Arguments read_arguments(State L, Vm* vm):
     """Return the arguments of a Lua function, which are strings and numbers."""
-    cdef list arguments = []
+    cdef Arguments arguments = (<Interpreter>vm.owner).called
     cdef size_t nbytes = 0, total = 0
     cdef const char* text
     cdef int i
+    arguments.clear()
     for i in range(1, lua.gettop(L) + 1):
         if lua.type(L, i) == NUMBER:
-            arguments.append(format_double(lua.tonumber(L, i)))
+            arguments.add_owned(format_double(lua.tonumber(L, i)))
             continue
         text = lua.tolstring(L, i, &nbytes)
         total += nbytes
-        (<Interpreter>vm.owner).meter.check(Limit.INTERMEDIATE_MEMORY, total)      # each argument is a copy
-        arguments.append(text[:nbytes])
+        (<Interpreter>vm.owner).meter.check(Limit.INTERMEDIATE_MEMORY, total)      # the command may copy them
+        arguments.add(Key(<const uint8_t*>text, nbytes))
     vm.work += total // BYTES_PER_WORK
     return arguments
 
 
-cdef const char* refusal(Context c, Command command, list arguments) except? NULL:
+cdef const char* refusal(Context c, Command command, Arguments arguments) except? NULL:
     """Return the error reply if a script may not execute a command, or NULL."""
     if command is None and (<bytes>arguments[0]).lower() not in CONNECTION_COMMANDS:
         return "-ERR Unknown Redis command called from script\r\n"
-    if command is not None and not command.accepts(len(arguments)):
+    if command is not None and not command.accepts(arguments.count):
         return "-ERR Wrong number of args calling Redis command from script\r\n"
     if command is None or command.traits & NO_SCRIPT:
         return "-ERR This Redis command is not allowed from script\r\n"
@@ -109,10 +103,10 @@ cdef const char* execute_command(State L, Run* run) noexcept with gil:
     cdef Py_ssize_t start = c.reply.length
     cdef const char* refused
     cdef Command command
-    cdef list arguments
+    cdef Arguments arguments
     try:
         arguments = read_arguments(L, &run.vm)
-        command = find_command(<bytes>arguments[0], len(<bytes>arguments[0]))
+        command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
         refused = refusal(c, command, arguments)
         if refused != NULL:
             return refused
@@ -125,15 +119,14 @@ cdef const char* execute_command(State L, Run* run) noexcept with gil:
         return NULL
 
 
-cdef bint is_permitted(Context c, Command command, list arguments) except -1:
-    cdef int first, last, step, access = KeyAccess.WRITES if command.traits & WRITES else 0
+cdef bint is_permitted(Context c, Command command, Arguments arguments) except -1:
+    cdef int access = KeyAccess.WRITES if command.traits & WRITES else 0
     cdef Denial denial
     cdef bytes key
-    first, last, step = command.key_spec
     if not command.traits & WRITE_ONLY:
         access |= KeyAccess.READS
-    if c.grants is not None and first:
-        for key in arguments[first:last + 1 if last > 0 else len(arguments) + last + 1:step]:
+    if c.grants is not None and command.accepts(arguments.count):
+        for key in command.keys.find(arguments) or ():
             if not c.grants.allow_key(access, c.db, key, len(key), &denial):
                 return False
     return True
@@ -142,9 +135,10 @@ cdef bint is_permitted(Context c, Command command, list arguments) except -1:
 cdef int check_permission(State L, Vm* vm) noexcept with gil:
     """Return whether the user may execute a command, or -1 if it is unknown."""
     cdef Command command
+    cdef Arguments arguments
     try:
         arguments = read_arguments(L, vm)
-        command = find_command(<bytes>arguments[0], len(<bytes>arguments[0]))
+        command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
         return -1 if command is None else is_permitted((<Interpreter>vm.owner).context, command, arguments)
     except BaseException as error:
         interrupt(vm, error)
@@ -420,12 +414,12 @@ cdef int compile_script(State L) noexcept nogil:
 
 cdef void define_array(State L, Run* run, const char* name, Py_ssize_t start, Py_ssize_t stop) noexcept nogil:
     cdef Py_ssize_t i
-    cdef void* argument
+    cdef Key argument
     lua.createtable(L, <int>(stop - start), 0)
     for i in range(start, stop):
-        argument = list_item(run.arguments, i)
-        spend(L, &run.vm, 1 + bytes_size(argument) // BYTES_PER_WORK)
-        lua.pushlstring(L, bytes_data(argument), bytes_size(argument))
+        argument = run.arguments[i]
+        spend(L, &run.vm, 1 + argument.nbytes // BYTES_PER_WORK)
+        lua.pushlstring(L, <const char*>argument.at, argument.nbytes)
         lua.rawseti(L, -2, <int>(i - start + 1))
     lua.setfield(L, -2, name)
 
@@ -436,7 +430,7 @@ cdef int run_script(State L) noexcept nogil:
     reset_cjson(&run.vm)
     lua.rawgeti(L, REGISTRY, GLOBAL_VALUES)
     define_array(L, run, "KEYS", FIRST_KEY, FIRST_KEY + run.key_count)
-    define_array(L, run, "ARGV", FIRST_KEY + run.key_count, list_size(run.arguments))
+    define_array(L, run, "ARGV", FIRST_KEY + run.key_count, run.argument_count)
     lua.rawgeti(L, REGISTRY, ERROR_HANDLER)
     lua.rawgeti(L, REGISTRY, run.function)
     status = lua.pcall(L, 0, 1, -2)
@@ -456,6 +450,7 @@ cdef class Interpreter:
     """A Lua state. It runs one script at a time, and keeps all that it has compiled."""
 
     def __cinit__(self):
+        self.called = Arguments()
         load_api()
         self.functions = {}
         self.run.vm.owner, self.run.vm.is_late = <void*>self, is_late
@@ -483,10 +478,11 @@ cdef class Interpreter:
             self.clean_up()
         return self.run.function
 
-    cdef int execute(self, Context c, bytes name, int function, list arguments, Py_ssize_t key_count) except -1:
+    cdef int execute(self, Context c, bytes name, int function, Arguments arguments, Py_ssize_t key_count) except -1:
         cdef Run* run = &self.run
         cdef uint8_t db = c.db
-        run.name, run.function, run.arguments, run.key_count = name, function, <void*>arguments, key_count
+        run.name, run.function, run.key_count = name, function, key_count
+        run.arguments, run.argument_count = <const Key*>arguments.slices.data, arguments.count
         run.client_protocol, run.script_protocol, run.vm.random_state = c.reply.protocol, 2, c.random()
         self.context, run.logged_lines = c, 0
         try:

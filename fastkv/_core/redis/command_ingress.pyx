@@ -8,12 +8,15 @@ cimport cython
 from libc.stdint cimport uint16_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport Status
+from fastkv._core.codes cimport EFFECTS_MIN_VERSION, PIPELINING_MIN_VERSION, Status
 from fastkv._core.cursor cimport cursor_left
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Sink, Waiter
-from fastkv._core.redis.engine cimport Engine, MAX_FETCHES, Position, SLICE_BYTES, skip_position, start_position
-from fastkv._core.redis.requests cimport CommandBatch, RECORD_CLIENT, deliver_reply
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.engine cimport (
+    Engine, MAX_FETCHES, Position, SLICE_BYTES, continues_client, skip_position, start_position,
+)
+from fastkv._core.redis.requests cimport CommandBatch, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memtable cimport PREFETCH_BATCH
@@ -28,6 +31,10 @@ cdef enum:
     READ_SHARE = 3                  # reads get this fraction of a slice, whatever other work has used
 
 
+cdef inline Py_ssize_t size_of(CommandBatch batch) noexcept:
+    return batch.requests.length + batch.member_bytes
+
+
 @cython.final
 cdef class CommandIngress:
     """`read_time()` returns the cluster time, and whether the log can delete the keys that have expired by then."""
@@ -36,17 +43,32 @@ cdef class CommandIngress:
         self.ingress, self.engine, self.read_time = ingress, engine, read_time
         self.reader, self.read_limit = engine.copy_for(ingress.table), ingress.table.slice_work // READ_SHARE
         self.writes, self.wakes, self.paused = CommandBatch(), True, deque()
+        self.arguments, self.replies = Arguments(), Arguments()
 
     cpdef int refusal(self, bint writes) noexcept:
         """Return the Status with which a request is refused now, or OK."""
         cdef int status = self.ingress.refuse_writes if writes else self.ingress.refuse_reads
         cdef CommandBatch batch = self.writes if writes else self.reads
-        if status == Status.OK and self.is_open(batch) and batch.requests.length > self.ingress.open_limit_bytes:
+        if status == Status.OK and self.is_open(batch) and size_of(batch) > self.ingress.open_limit_bytes:
             return Status.OVERLOADED
         return status
 
     cdef bint is_open(self, CommandBatch batch) noexcept:
         return batch is self.writes or batch is self.reads and self.read_round is self.ingress.reads
+
+    cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept:
+        """Long pipelines leave half of a batch to other connections, which would be refused."""
+        if batch is self.writes and not self.wakes:
+            self.ingress.clock_read = False     # the node will not run and reset this
+        if batch is self.writes and not self.has_effects():
+            return False            # the requests of the batch would not be executed in order
+        return self.is_open(batch) and 2 * (size_of(batch) + nbytes) <= self.ingress.open_limit_bytes
+
+    cdef bint has_effects(self) noexcept:
+        return self.ingress.protocol_version >= EFFECTS_MIN_VERSION
+
+    cdef bint can_try_blocking(self) noexcept:
+        return self.ingress.protocol_version >= PIPELINING_MIN_VERSION
 
     cpdef CommandBatch open_writes(self):
         """Return the open batch for the leader, or None if writes are refused."""
@@ -101,10 +123,11 @@ cdef class CommandIngress:
     @property
     def has_writes(self):
         """Whether the batch for the leader has requests."""
-        return self.writes.waiters.count > 0
+        return self.writes.waiters.count > 0 or len(self.writes.members) > 0
 
     def take_writes(self):
         """Return the batch for the leader, and open a new one."""
+        self.writes.close()
         taken, self.writes = self.writes, CommandBatch()
         return taken
 
@@ -135,6 +158,7 @@ cdef class ReadJob:
         cdef Py_ssize_t nbytes = 0
         cdef ReadJob later
         if self.position.cursor.at == NULL:
+            self.batch.close()
             start_position(&self.position, self.batch.requests.data, self.batch.requests.length)
         now_ms, can_expire = self.owner.read_time()
         if 0 < self.waits_until_ms < now_ms:
@@ -180,7 +204,7 @@ cdef class ReadJob:
         cdef ReadJob later = ReadJob(self.owner, self.batch, self.stale)
         later.position, later.waits_until_ms, later.long_read_ms = self.position, self.waits_until_ms, self.long_read_ms
         skip_position(&self.position)
-        while cursor_left(&self.position.cursor) and self.position.cursor.at[0] != RECORD_CLIENT:
+        while continues_client(&self.position):
             skip_position(&self.position)
         later.position.cursor.end, later.stop = self.position.cursor.at, self.position.index
         return later
@@ -219,6 +243,7 @@ cdef class ReadJob:
         cdef Waiter* waiter
         cdef Py_ssize_t index
         if not self.stop:
+            self.batch.close()
             self.batch.waiters.fail(status, self.position.index)
         for index in range(self.position.index, self.stop):
             waiter = &self.batch.waiters.items[index]

@@ -3,6 +3,7 @@
 cimport cython
 
 from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.engine cimport Engine
 from fastkv._core.redis.requests cimport CommandBatch
 
@@ -18,14 +19,21 @@ cdef class CommandIngress:
     cdef object read_time
     cdef object paused                  # the jobs that wait for a later slice, oldest first
     cdef Py_ssize_t read_limit          # the table's `work` up to which reads continue in this iteration
+    cdef Arguments arguments            # for the connection that is dispatching
+    cdef Arguments replies              # for the one that is writing the replies of a transaction
     cdef public bint wakes              # whether a request for the leader wakes the node
 
     # Return the open batch to which to add a request, or None if requests are refused; `refusal` then has the Status.
-    # Writes need a cluster at EFFECTS_MIN_VERSION. Reads may join them, to keep their order.
+    # Reads may join writes, to keep their order.
     cpdef CommandBatch open_writes(self)
     cpdef CommandBatch open_reads(self)
     cpdef int refusal(self, bint writes) noexcept
     # Return whether a batch is still open.
     cdef bint is_open(self, CommandBatch batch) noexcept
+    # Return whether a connection that has requests in a batch may add one of this size.
+    cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept
+    # What the cluster's protocol version allows.
+    cdef bint has_effects(self) noexcept
+    cdef bint can_try_blocking(self) noexcept
     # Serve a batch from this node's local state: now, or once its records are in memory.
     cpdef object serve_stale(self, CommandBatch batch)

@@ -1,0 +1,24 @@
+from enum import IntEnum
+from typing import Any
+
+from fastkv._core.frontend.base_connection import BaseConnection
+
+class MessageRoute(IntEnum):
+    NO_MESSAGES = 0
+    BY_LINKS = 1
+    BY_LOG = 2
+
+class Mode(IntEnum):
+    FAST_PATH = 0x01
+    TRANSACTIONS = 0x02
+    STALE_READS = 0x04
+    KEEPS_POPS = 0x08
+
+class Dispatcher(BaseConnection):
+    session: Any
+    route: MessageRoute
+    wrote: bool
+    used_db: bool
+    finds_elements: bool
+    @property
+    def is_queueing(self) -> bool: ...

@@ -1,0 +1,488 @@
+"""The *fast path* of a Redis connection: it sends commands to the engine without Python objects, and orders replies.
+
+| Command | What happens |
+|---|---|
+| on keys | it joins the connection's pipeline. A read after a write goes to the leader with it |
+| SELECT, PING, ECHO | this node executes it, and the reply waits for its turn |
+| MULTI … EXEC | the commands are queued here, and join the pipeline as one request |
+| one that may block | it is tried in the pipeline, and passed to the owner only if it has to wait |
+| PUBLISH | this node sends the message when its turn comes. After a script, it joins that in the log |
+
+Everything else, including most errors, is left to the owner (`api/redis/server.py`), one command at a time.
+
+A connection that uses stale reads still reads its own writes. A follower may answer a write before applying it, so
+reads after a write are linearizable until one of them is answered.
+"""
+
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport Status
+from fastkv._core.cursor cimport Cursor, cursor_init
+from fastkv._core.decimal cimport write_decimal
+from fastkv._core.frontend.base_connection cimport BaseConnection
+from fastkv._core.frontend.request_metrics cimport record_reply
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.command_table cimport EXEC_METRIC, MULTI_METRIC, find_command
+from fastkv._core.redis.context cimport (
+    SCANS, Command, LOCAL, NAMES_SCRIPT, NESTED, POPS_ELEMENTS, RUNS_SCRIPT, WRITES,
+)
+from fastkv._core.redis.engine cimport Engine
+from fastkv._core.redis.pipeline cimport (
+    EMPTY, JOINED, MESSAGE, MIGHT_BLOCK, ORDINARY, Pipeline, Request, RequestKind, SENT, STOPPING, TRANSACTION,
+    WOULD_BLOCK,
+)
+from fastkv._core.redis.requests cimport (
+    CommandBatch, ENCODED_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, borrow_arguments, read_arguments, write_arguments,
+    write_borrowed,
+)
+from fastkv._core.redis.slices cimport borrow, is_option
+
+from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
+from fastkv._core.redis.commands import load
+from fastkv._core.redis.requests import decode_list
+
+cdef enum:
+    MAX_REQUESTS = 1 << 12          # without a reply
+    MAX_TRAILER_BYTES = 1 << 18
+    LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
+
+load()
+cdef Command PUBLISH = find_command(b"publish", 7), SELECT = find_command(b"select", 6), PING = find_command(b"ping", 4)
+cdef Arguments PLACEHOLDER = Arguments([b"ping"])
+
+
+cdef class Dispatcher(BaseConnection):
+    """The base of `RedisConnection`, which describes the owner."""
+
+    def __cinit__(self):
+        self.pipeline, self.queued_commands = Pipeline(), WriteBuffer()
+
+    @property
+    def is_queueing(self):
+        """Whether the client has begun a transaction of which the owner does not know."""
+        return self.queue.is_open
+
+    cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *:
+        cdef Key name = arguments.at(0)
+        cdef Command command = find_command(name.at, name.nbytes)
+        if self.pipeline.trailers.length > MAX_TRAILER_BYTES:
+            return NOT_YET
+        if command is None and arguments.count == 1 and is_option(name, "multi"):
+            return open_queue(self)
+        if command is None and arguments.count == 1 and is_option(name, "exec"):
+            return send_queue(self)
+        if command is None or not is_supported(self, command, arguments):
+            return FOR_OWNER
+        if self.queue.is_open:
+            return add_to_queue(self, command, arguments, nbytes)
+        if command is PUBLISH:
+            return send_message(self, arguments, nbytes)
+        if command.traits & LOCAL:
+            return run_locally(self, command, arguments)
+        if command.timeout_at and command.find_timeout(arguments):
+            return try_blocking(self, command, arguments, nbytes, is_last)
+        return send_command(self, command, arguments, nbytes, ORDINARY)
+
+    cdef int resume(self) except -1:
+        cdef bint writes = self.pipeline.writes
+        cdef CommandBatch batch = self.commands.open_writes() if writes else self.commands.open_reads()
+        if batch is not None:
+            return self.pipeline.join(batch, self, self.client, writes)
+        while self.pipeline.stage != EMPTY:
+            self.fail_oldest(self.commands.refusal(writes), b"")
+        return 0
+
+    cdef int hand_over_queue(self) except -1:
+        if self.queue.is_open:
+            commands, has_failed = queued(self), self.queue.has_failed
+            close_queue(self)
+            self.owner.continue_transaction(self, commands, has_failed)
+        return 0
+
+    cdef int write_reply(
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
+        const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
+    ) except -1:
+        cdef Pipeline pipeline = self.pipeline
+        if request_id < pipeline.head:      # it has timed out
+            return 0
+        self.mark_dirty()
+        if not flags & ENCODED_REPLY and is_stopped_by(pipeline, request_id, status, body_bytes):
+            return pipeline.skipped(request_id)
+        while pipeline.head < request_id:   # a stopped pipeline cannot resume if a later request may have run
+            assert pipeline.stage == STOPPING
+            self.fail_oldest(Status.OVERLOADED, b"")
+        if flags & ENCODED_REPLY:
+            return answer_oldest(self, status, Key(body, body_bytes))
+        return self.fail_oldest(status, key_bytes(Key(body, body_bytes)))
+
+    cdef int fail_oldest(self, uint16_t status, bytes text) except -1:
+        cdef Request request = self.pipeline.request(self.pipeline.head)[0]
+        if request.kind == MESSAGE and self.grants is None:     # it has waited only for its turn
+            return publish_oldest(self)
+        if request.kind == MESSAGE and status == Status.OUTCOME_UNKNOWN:
+            status, text = Status.TIMEOUT, b""
+        self.pipeline.messages.pop(self.pipeline.head, None)
+        if request.ticket and status == Status.OUTCOME_UNKNOWN:
+            self.owner.pops.give_back(request.ticket)
+        cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION)
+        self.reply_first(borrow(error))
+        return finish_oldest(self, status)
+
+    cdef int reply_last(self, Key reply) except -1:
+        if self.pipeline.stage == EMPTY:
+            return self.reply_first(reply)
+        return self.pipeline.trailers.put(reply.at, reply.nbytes)
+
+    cdef int reply_first(self, Key reply) except -1:
+        if self.transport is None:
+            return 0
+        if reply.nbytes <= LONG_REPLY_BYTES:
+            return self.out.put(reply.at, reply.nbytes)
+        self.send()
+        return self.enqueue(key_bytes(reply))
+
+    cdef bytes without_resend(self, bytes error):
+        raise NotImplementedError(type(self).__name__)
+
+    cdef bint is_gone(self) except -1:
+        raise NotImplementedError(type(self).__name__)
+
+
+# -- commands ----------------------------------------------------------------------------------------------------------
+
+cdef inline bint is_supported(Dispatcher self, Command command, Arguments arguments) except -1:
+    if not command.accepts(arguments.count):
+        return False
+    if command is PUBLISH:          # the nodes' own channels start with a zero byte
+        return not arguments.at(1).nbytes or arguments.at(1).at[0] != 0
+    if command.traits & NAMES_SCRIPT:       # the owner fetches it from another node
+        return self.commands.engine.scripts.source(key_bytes(arguments.at(1))) is not None
+    return not command.traits & NESTED
+
+
+cdef inline bint may_publish(int traits) noexcept:
+    return traits & (RUNS_SCRIPT | WRITES) == RUNS_SCRIPT | WRITES
+
+
+cdef inline bint has_room(Dispatcher self, bint writes, Py_ssize_t nbytes) noexcept:
+    """Return whether a request can go to the engine before the earlier ones have their replies."""
+    cdef Pipeline pipeline = self.pipeline
+    if pipeline.stage != JOINED:
+        return pipeline.stage == EMPTY
+    if writes and not pipeline.writes or pipeline.end - pipeline.first >= MAX_REQUESTS:
+        return False
+    return self.commands.can_extend(pipeline.batch, nbytes)
+
+
+cdef Request* add_request(
+    Dispatcher self, RequestKind kind, uint8_t metric, bint writes, Py_ssize_t nbytes, CommandBatch batch,
+) except? NULL:
+    """Add a request for which there is room, by default to the open batch. Or reply with an error, and return NULL."""
+    cdef Pipeline pipeline = self.pipeline
+    if not is_within_rate(self):
+        refuse(self, metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
+        return NULL
+    if pipeline.stage == EMPTY:
+        if batch is None:
+            batch = self.commands.open_writes() if writes else self.commands.open_reads()
+        if batch is None:
+            refuse(self, metric, self.commands.refusal(writes), b"")
+            return NULL
+        pipeline.join(batch, self, self.client, writes)
+    pipeline.batch.member_bytes += nbytes
+    self.wrote |= writes
+    return pipeline.add(kind, metric, self.client.db)
+
+
+cdef Verdict send_command(
+    Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes, RequestKind kind,
+) except *:
+    cdef bint writes = command.traits & WRITES != 0 or kind == MIGHT_BLOCK
+    cdef CommandBatch stale = None
+    if may_publish(command.traits) and self.route == BY_LINKS:
+        return AFTER_MESSAGES
+    if not has_room(self, writes, nbytes):
+        return NOT_YET
+    if command.traits & SCANS and self.pipeline.stage != EMPTY and self.pipeline.writes:
+        return NOT_YET              # on the leader, it would delay all writes
+    if self.mode & STALE_READS and self.pipeline.stage == EMPTY:
+        stale = None if writes or self.wrote or command.traits & SCANS else CommandBatch()
+    self.used_db = True
+    cdef Request* request = add_request(self, kind, command.metric, writes, nbytes, stale)
+    if request == NULL:
+        return DISPATCHED
+    if command.traits & RUNS_SCRIPT:
+        note_script(self, command, arguments)
+    if self.mode & KEEPS_POPS and command.traits & POPS_ELEMENTS:
+        request.ticket, prefix = self.owner.pops.new_ticket()
+        arguments = Arguments(prefix + arguments[:])
+    write_command(self.pipeline.records, arguments)
+    if stale is not None:
+        self.commands.serve_stale(stale)
+    return DISPATCHED
+
+
+cdef inline int write_command(WriteBuffer out, Arguments arguments) except -1:
+    out.extend(1)[0] = RECORD_COMMAND
+    return write_borrowed(out, arguments)
+
+
+cdef int note_script(Dispatcher self, Command command, arguments) except -1:
+    if may_publish(command.traits):
+        self.route = BY_LOG
+    if command.traits & NAMES_SCRIPT:
+        self.pipeline.scripts = self.pipeline.scripts or set()
+        self.pipeline.scripts.add(arguments[1].lower())
+    return 0
+
+
+cdef Verdict try_blocking(
+    Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes, bint is_last,
+) except *:
+    if self.pipeline.stage == EMPTY and is_last and not self.finds_elements:
+        return FOR_OWNER            # it will probably wait again, and to try would only delay that
+    if not self.commands.can_try_blocking() or self.commands.refusal(True) or self.is_gone():
+        return FOR_OWNER
+    return send_command(self, command, arguments, nbytes, MIGHT_BLOCK)
+
+
+cdef Verdict run_locally(Dispatcher self, Command command, Arguments arguments) except *:
+    cdef Engine engine = self.commands.reader
+    if not engine.execute_local(&self.client, command, arguments):
+        return FOR_OWNER
+    if command is SELECT:
+        self.session.select(self.client.db)
+    if command is PING and arguments.count == 1:        # health checks are not limited
+        record_reply(&self.stats.counts, command.metric, Status.OK, self.stats.counts.now_us)
+        self.reply_last(Key(engine.reply.data, engine.reply.length))
+    elif is_within_rate(self) or command is SELECT:
+        answer(self, command.metric, Key(engine.reply.data, engine.reply.length))
+    else:
+        refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
+    engine.reply.clear()
+    return DISPATCHED
+
+
+cdef Verdict send_message(Dispatcher self, Arguments arguments, Py_ssize_t nbytes) except *:
+    """With a user, the reply to the placeholder also proves that this node has the current permissions."""
+    cdef Pipeline pipeline = self.pipeline
+    cdef bytes reply
+    if self.route == BY_LOG:
+        return FOR_OWNER if pipeline.stage == EMPTY else send_command(self, PUBLISH, arguments, nbytes, ORDINARY)
+    if self.owner.should_delay_publish():
+        return FOR_OWNER
+    if not has_room(self, False, nbytes):
+        return NOT_YET
+    self.route = BY_LINKS
+    if pipeline.stage != EMPTY or self.grants is not None:
+        if add_request(self, MESSAGE, PUBLISH.metric, False, nbytes, None) != NULL:
+            pipeline.messages[pipeline.end - 1] = [(0, arguments[1], arguments[2])]
+            write_command(pipeline.records, PLACEHOLDER)
+    elif is_within_rate(self):
+        reply = self.owner.publish(self.session, arguments[1], arguments[2])
+        answer(self, PUBLISH.metric, borrow(reply))
+    else:
+        refuse(self, PUBLISH.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
+    return DISPATCHED
+
+
+# -- transactions ------------------------------------------------------------------------------------------------------
+
+cdef Verdict open_queue(Dispatcher self) except *:
+    if self.queue.is_open or not self.mode & TRANSACTIONS or not self.commands.has_effects():
+        return FOR_OWNER
+    self.queue.is_open = True
+    is_within_rate(self)            # to refuse it would change what the following commands mean
+    answer(self, MULTI_METRIC, borrow(b"+OK\r\n"))
+    return DISPATCHED
+
+
+cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments, Py_ssize_t nbytes) except *:
+    if command is SELECT or self.queued_commands.length + nbytes > self.queue_limit_bytes:
+        return FOR_OWNER
+    if not is_within_rate(self):
+        self.queue.has_failed = True
+        refuse(self, command.metric, Status.OVERLOADED, RATE_LIMITED_MESSAGE)
+        return DISPATCHED
+    write_borrowed(self.queued_commands, arguments)
+    self.queue.count += 1
+    self.queue.message_count += command is PUBLISH
+    if command is PUBLISH or command.traits & LOCAL:
+        self.queue.local_count += 1
+    else:
+        self.queue.traits, self.used_db = self.queue.traits | command.traits, True
+    answer(self, command.metric, borrow(b"+QUEUED\r\n"))
+    return DISPATCHED
+
+
+cdef Verdict send_queue(Dispatcher self) except *:
+    cdef Queue queue = self.queue
+    cdef bint has_script = may_publish(queue.traits)
+    cdef bint logs_messages = queue.message_count and (has_script or self.route == BY_LOG)
+    cdef bint writes = queue.traits & WRITES != 0 or logs_messages
+    if not queue.is_open or queue.has_failed:
+        return FOR_OWNER
+    if queue.local_count == queue.count and self.pipeline.stage == EMPTY:
+        return FOR_OWNER            # it needs no leader
+    if has_script and self.route == BY_LINKS:
+        return AFTER_MESSAGES
+    if not has_room(self, writes, self.queued_commands.length):
+        return NOT_YET
+    if add_request(self, TRANSACTION, EXEC_METRIC, writes, self.queued_commands.length, None) != NULL:
+        if queue.traits & RUNS_SCRIPT:
+            for arguments in queued(self):
+                note_script(self, command_of(arguments), arguments)
+        if logs_messages:
+            self.route = BY_LOG
+        elif queue.message_count:
+            hold_messages(self)
+        self.pipeline.records.put_u8(RECORD_TRANSACTION)
+        self.pipeline.records.put_u32(0)        # no watches
+        self.pipeline.records.put_u32(<uint32_t>queue.count)
+        self.pipeline.records.put(self.queued_commands.data, self.queued_commands.length)
+    close_queue(self)
+    return DISPATCHED
+
+
+cdef int hold_messages(Dispatcher self) except -1:
+    """Replace each queued PUBLISH with a placeholder, and keep its message until the transaction has committed."""
+    cdef list commands = queued(self), messages = []
+    self.queued_commands.length = 0
+    for position, arguments in enumerate(commands):
+        if command_of(arguments) is PUBLISH:
+            messages.append((position, arguments[1], arguments[2]))
+            write_borrowed(self.queued_commands, PLACEHOLDER)
+        else:
+            write_arguments(self.queued_commands, arguments)
+    self.pipeline.messages[self.pipeline.end - 1], self.route = messages, BY_LINKS
+    return 0
+
+
+cdef inline Command command_of(list arguments):
+    return find_command(<bytes>arguments[0], len(<bytes>arguments[0]))
+
+
+cdef list queued(Dispatcher self):
+    cdef Cursor cursor
+    cursor_init(&cursor, self.queued_commands.data, self.queued_commands.length)
+    return [read_arguments(&cursor) for _ in range(self.queue.count)]
+
+
+cdef inline void close_queue(Dispatcher self) noexcept:
+    self.queue, self.queued_commands.length = Queue(False, False, 0, 0, 0, 0), 0
+
+
+# -- this node's replies -----------------------------------------------------------------------------------------------
+
+cdef inline bint is_within_rate(Dispatcher self) except -1:
+    """Count a command against the rate limits. It must be answered either way."""
+    return not self.limited or self.begin_request()
+
+
+cdef inline int count_reply(Dispatcher self, uint8_t metric, uint16_t status, uint32_t received_us) except -1:
+    record_reply(&self.stats.counts, metric, status, received_us)
+    return self.end_request() if self.in_flight else 0
+
+
+cdef inline int answer(Dispatcher self, uint8_t metric, Key reply) except -1:
+    count_reply(self, metric, Status.OK, self.stats.counts.now_us)
+    return self.reply_last(reply)
+
+
+cdef int refuse(Dispatcher self, uint8_t metric, uint16_t status, bytes text) except -1:
+    cdef bytes error = encode_error(self, status, text, self.queue.is_open)
+    if metric == EXEC_METRIC and text:
+        error = self.owner.abort_transaction(error)
+    count_reply(self, metric, status, self.stats.counts.now_us)
+    return self.reply_last(borrow(error))
+
+
+cdef bytes encode_error(Dispatcher self, uint16_t status, bytes text, bint in_transaction):
+    """A client would resend a part of a transaction on its own."""
+    return self.without_resend(self.owner.encode_error(status, text, may_retry=not in_transaction))
+
+
+# -- the engine's replies ----------------------------------------------------------------------------------------------
+
+cdef bint is_stopped_by(Pipeline pipeline, uint64_t number, uint16_t status, Py_ssize_t text_bytes) noexcept:
+    """Return whether a failed request will be sent again. Only the engine's statuses have no text."""
+    cdef Request* request = pipeline.request(number)
+    cdef bint would_block = status == Status.TIMEOUT and not text_bytes
+    cdef bint is_refused = status == Status.OVERLOADED and text_bytes       # as after a change of permissions
+    if pipeline.stage == SENT and request.kind == MIGHT_BLOCK and (would_block or is_refused):
+        request.kind = WOULD_BLOCK
+        return True
+    return status == Status.OVERLOADED and (not text_bytes or pipeline.stage == STOPPING)
+
+
+cdef inline int finish_oldest(Dispatcher self, uint16_t status) except -1:
+    cdef Request* request = self.pipeline.request(self.pipeline.head)
+    count_reply(self, request.metric, status, request.received_us)
+    return self.pipeline.finish_oldest(self.out)
+
+
+cdef int answer_oldest(Dispatcher self, uint16_t status, Key reply) except -1:
+    cdef Request request = self.pipeline.request(self.pipeline.head)[0]
+    self.wrote &= self.pipeline.writes
+    if request.kind == MESSAGE:
+        return publish_oldest(self)
+    if request.kind == TRANSACTION:
+        write_transaction(self, status, reply)
+    elif status == Status.OK and (request.ticket or request.kind == MIGHT_BLOCK):
+        write_popped(self, request, reply)
+    else:
+        self.reply_first(reply)
+    return finish_oldest(self, status)
+
+
+cdef int publish_oldest(Dispatcher self) except -1:
+    _, channel, message = self.pipeline.messages.pop(self.pipeline.head)[0]
+    cdef bytes reply = self.owner.publish(self.session, channel, message)
+    self.reply_first(borrow(reply))
+    return finish_oldest(self, Status.PERMISSION_DENIED if reply.startswith(b"-") else Status.OK)
+
+
+cdef int write_transaction(Dispatcher self, uint16_t status, Key payload) except -1:
+    cdef list messages = self.pipeline.messages.pop(self.pipeline.head, None) if self.pipeline.messages else None
+    cdef list replies
+    cdef bytes whole
+    if status != Status.OK:
+        whole = self.owner.abort_transaction(key_bytes(payload))
+    elif messages is not None:
+        replies = decode_list(key_bytes(payload))
+        for position, channel, message in messages:
+            replies[position] = self.owner.publish(self.session, channel, message)
+        whole = b"".join([b"*%d\r\n" % len(replies), *replies])
+    else:
+        return write_array(self, payload)
+    return self.reply_first(borrow(whole))
+
+
+cdef int write_array(Dispatcher self, Key encoded_list) except -1:
+    cdef Arguments replies = self.commands.replies
+    cdef uint8_t[24] header
+    cdef Py_ssize_t i
+    cdef Cursor cursor
+    cursor_init(&cursor, encoded_list.at, encoded_list.nbytes)
+    borrow_arguments(&cursor, replies)
+    header[0] = b"*"
+    self.reply_first(Key(&header[0], 1 + write_decimal(replies.count, header + 1)))
+    self.reply_first(borrow(b"\r\n"))
+    for i in range(replies.count):
+        self.reply_first(replies.at(i))
+    return 0
+
+
+cdef int write_popped(Dispatcher self, Request request, Key reply) except -1:
+    self.finds_elements |= request.kind == MIGHT_BLOCK
+    if request.kind == MIGHT_BLOCK and self.is_gone() and self.owner.pops.undo(
+            request.ticket, request.db, self.pipeline.oldest_command(), key_bytes(reply)):
+        self.close()
+    elif request.ticket:
+        self.owner.pops.send(self, request.ticket, key_bytes(reply))
+    else:
+        self.reply_first(reply)
+    return 0

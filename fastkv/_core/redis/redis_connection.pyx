@@ -1,0 +1,590 @@
+"""A Redis client's connection. Its commands appear to execute strictly in order.
+
+This module decides when the next command may start, and how the connection ends. `dispatcher.pyx` sends most commands
+to the engine. The others go to the owner, once all earlier ones have their replies.
+
+Many clients send a whole pipeline before they read, and resend it if sending blocks. So the connection keeps receiving
+while commands wait, up to `pipeline_limit_bytes`. If the client still reads nothing then, the connection *rejects* its
+backlog: it only counts the commands, and replies with an error for each once the client reads (docs/adr/0047).
+A shutdown rejects the rest of a pipeline in the same way, and waits until the client has sent all of it.
+
+`api/redis/errors.py` explains how clients are kept from retrying a write automatically.
+"""
+
+from asyncio import get_running_loop
+
+cimport cython
+from cpython.pyport cimport PY_SSIZE_T_MAX
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
+
+from fastkv._core.codes cimport Status
+from fastkv._core.frontend.acl cimport Denial, KeyRange
+from fastkv._core.frontend.base_connection cimport BaseConnection
+from fastkv._core.frontend.rate_limit cimport RateLimiter
+from fastkv._core.frontend.recv_buffer cimport READ_BYTES
+from fastkv._core.frontend.replies cimport Outbox
+from fastkv._core.frontend.request_metrics cimport read_clock
+from fastkv._core.frontend.resp cimport RequestReader
+from fastkv._core.internal_key cimport Key
+from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.command_ingress cimport CommandIngress
+from fastkv._core.redis.dispatcher cimport (
+    AFTER_MESSAGES, DISPATCHED, Dispatcher, FAST_PATH, FOR_OWNER, NOT_YET, Verdict,
+)
+from fastkv._core.redis.pipeline cimport EMPTY, JOINED, Pipeline, Request, STOPPED, WOULD_BLOCK
+from fastkv._core.redis.reply cimport Reply
+from fastkv._core.redis.requests cimport Client, RESUMES
+from fastkv._core.redis.slices cimport borrow
+
+from fastkv._core.frontend.resp import RespProtocolError
+
+cdef extern from "<sys/socket.h>" nogil:
+    ssize_t c_recv "recv"(int fd, void* data, size_t nbytes, int flags)
+    int MSG_DONTWAIT
+    int MSG_PEEK
+
+# During a shutdown, a pipeline is considered complete after this long without substantial input.
+QUIET_S = 0.25
+
+cdef enum:
+    SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
+    SLICE_COMMANDS = 1000           # the same for commands that this node executes itself
+    MAX_QUEUE_BYTES = 1 << 18       # a larger transaction is left to the owner, which knows its limits
+    MAX_PUSHED_BYTES = 1 << 16      # of pub/sub messages that wait for the end of the iteration
+    CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
+    SEGMENT_BYTES = 512             # TCP splits a write only after this many bytes
+
+# How long LOADING is held back, in case the rest of a pipeline follows.
+cdef double HOLD_S = 0.05
+cdef tuple TRANSACTION_COMMANDS = (b"watch", b"multi", b"exec", b"discard", b"reset")
+cdef bytes PIPELINE_TOO_LONG = b"-NOTDONE pipeline exceeds limits.pipeline_bytes; send it in parts\r\n"
+cdef bytes SHUTTING_DOWN = b"-NOTDONE the node is shutting down; try another node\r\n"
+cdef uint64_t last_client_id = 0
+
+
+#   SERVING ◄──► REJECTING
+#      │             │
+#      └──────┬──────┘
+#             ▼
+#      AWAITING_QUIET ──► DRAINING
+#
+# CLOSING can follow any of them, and is final.
+cpdef enum Phase:
+    SERVING
+    REJECTING                       # the backlog was too long; its commands get errors
+    AWAITING_QUIET                  # the node is closing the connection, but the client may still be sending
+    DRAINING                        # the rest of the backlog gets errors
+    CLOSING                         # no more commands start; it closes after the pending replies
+
+cdef dict NEXT_PHASES = {SERVING: (REJECTING, AWAITING_QUIET), REJECTING: (SERVING, AWAITING_QUIET),
+                         AWAITING_QUIET: (DRAINING,), DRAINING: (), CLOSING: ()}
+
+
+# What all further commands wait for, besides the pipeline. Each begins and ends with NOTHING.
+cpdef enum Wait:
+    NOTHING
+    OWNER                           # it is executing a command
+    HELD_ERROR                      # a LOADING reply, in case the rest of a pipeline follows
+
+
+# How the latest input has arrived. The protocol does not mark where a pipeline ends.
+cdef struct Burst:
+    Py_ssize_t nbytes               # received since the connection was last idle
+    bint is_pipelined               # the client has sent several commands without waiting for a reply
+
+
+@cython.final
+cdef class Rejection:
+    """The commands that have been discarded, and still need their replies."""
+
+    cdef bytes reply
+    cdef Py_ssize_t count
+    cdef bytes last_name            # the last of TRANSACTION_COMMANDS among them
+    cdef bint has_select
+
+    def __init__(self, bytes reply):
+        self.reply, self.last_name = reply, b""
+
+    cdef int add(self, bytes name) except -1:
+        self.count += 1
+        if 4 <= len(name) <= 7 and name.lower() in TRANSACTION_COMMANDS:
+            self.last_name = name.lower()
+        self.has_select |= len(name) == 6 and name.lower() == b"select"
+        return 0
+
+
+cdef class RedisConnection(Dispatcher):
+    """A Redis client's connection. `redis_connection.pyi` describes the calls to its `owner`."""
+
+    cdef RequestReader reader
+    cdef Phase phase
+    cdef Wait waits_for
+    cdef Rejection rejection            # None while SERVING and CLOSING
+    cdef bytes last_words               # the reply to invalid input, which follows all others; or None
+    cdef Burst burst
+    cdef bint is_yielding               # a slice was used up, and `_resume` is scheduled
+    cdef int slice_commands             # that this node has executed itself since the last yield
+    cdef bint eof                       # the client has shut down its sending side
+    cdef uint64_t dispatched
+    cdef public object on_input         # None, or called when further commands may have been received
+    cdef readonly uint32_t received_us  # when the last input arrived
+    cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
+    cdef Py_ssize_t pipeline_limit_bytes
+
+    def __init__(
+        self, Outbox outbox not None, CommandIngress commands not None, owner, *, Py_ssize_t request_limit_bytes,
+        Py_ssize_t output_limit_bytes, Py_ssize_t pipeline_limit_bytes=64 << 20,
+    ):
+        global last_client_id
+        BaseConnection.__init__(self, outbox, output_limit_bytes)
+        self.reader, self.commands, self.owner = RequestReader(request_limit_bytes), commands, owner
+        self.pipeline_limit_bytes = pipeline_limit_bytes
+        self.queue_limit_bytes = min(request_limit_bytes, <Py_ssize_t>MAX_QUEUE_BYTES)
+        last_client_id += 1
+        self.client = Client(last_client_id, NULL, 0, 0, 2, RESUMES)
+
+    cdef int move(self, Phase phase, Rejection rejection=None) except -1:
+        if phase != CLOSING and phase not in NEXT_PHASES[self.phase]:
+            raise AssertionError(f"a connection cannot go from {Phase(self.phase).name} to {Phase(phase).name}")
+        assert (rejection is None) == (phase in (SERVING, CLOSING))
+        self.phase, self.rejection = phase, rejection
+        return 0
+
+    cdef int wait(self, Wait before, Wait after) except -1:
+        if self.waits_for != before:
+            raise AssertionError(f"the connection waits for {Wait(self.waits_for).name}, not {Wait(before).name}")
+        self.waits_for = after
+        return 0
+
+    cdef bint is_idle(self) noexcept:
+        """Return whether every command that has started has its reply."""
+        return self.pipeline.stage == EMPTY and self.waits_for == NOTHING
+
+    @property
+    def oversized_bytes(self):
+        """The size at which the latest oversized request exceeded a limit."""
+        return self.reader.oversized_bytes
+
+    # -- asyncio callbacks ---------------------------------------------------------------------------------------------
+
+    def connection_made(self, transport):
+        self.open(transport)
+        self.owner.connection_made(self)
+
+    def _input_bytes(self):
+        return self.reader.end - self.reader.start
+
+    def connection_lost(self, exc):
+        self.move(CLOSING)
+        self.forget_transport()
+        self.owner.connection_lost(self)
+
+    def get_buffer(self, Py_ssize_t sizehint):
+        return self.reader.get_buffer(sizehint)
+
+    def buffer_updated(self, Py_ssize_t nbytes):
+        if not self.is_idle() or self.has_backlog():
+            self.burst.is_pipelined = True
+        elif self.reader.end == 0 and not self.reader.expected_count:
+            self.burst.is_pipelined = self.is_long_burst()
+            self.burst.nbytes = 0
+        self.burst.nbytes += nbytes
+        self.reader.received(nbytes)
+        self.process_commands()
+        self.received_us = self.stats.counts.now_us
+
+    cdef bint is_long_burst(self) noexcept:
+        """Return whether the latest input is long enough to be only the first part of a pipeline."""
+        return self.burst.nbytes >= (SEGMENT_BYTES if self.burst.is_pipelined else CLIENT_BUFFER_BYTES)
+
+    def eof_received(self):
+        """Stay open while replies are pending: a client such as `printf … | nc` half-closes and then reads them."""
+        self.eof = True
+        self.report_eof()
+        return self.direct and (not self.is_idle() or self.has_backlog())
+
+    def pause_writing(self):
+        """Stop dispatching commands, because the client is not reading its replies."""
+        self.output_full = True
+
+    def resume_writing(self):
+        self.output_full = False
+        self.process_commands()
+
+    cdef bint on_stall(self) except -1:
+        cdef Py_ssize_t backlog_bytes = self.reader.end - self.reader.start
+        cdef bint sending = backlog_bytes >= self.stall_bytes + READ_BYTES
+        self.stall_bytes = backlog_bytes
+        if self.phase != SERVING:
+            return True
+        if self.is_backlog_full() and not self.reader.unauthenticated:
+            self.move(REJECTING, Rejection(PIPELINE_TOO_LONG))
+            self.process_commands()
+        return not sending          # a client that is still sending its pipeline reads afterwards
+
+    # -- requests ----------------------------------------------------------------------------------------------------
+
+    def feed(self, const uint8_t[::1] data not None):
+        """Process bytes that were received before the connection was identified as a Redis client."""
+        cdef Py_ssize_t at = 0, part
+        while at < data.shape[0] and self.phase != CLOSING:
+            room = self.reader.get_buffer()
+            part = min(len(room), data.shape[0] - at)
+            room[:part] = data[at:at + part]
+            self.buffer_updated(part)
+            at += part
+
+    cdef int process_commands(self) except -1:
+        """Dispatch the commands that can run now."""
+        if not self.commands.ingress.clock_read:        # once per loop iteration: its requests share one timestamp
+            self.commands.ingress.clock_read = True
+            read_clock(&self.stats.counts)
+        if self.pipeline.stage == STOPPED and self.waits_for == NOTHING and not self.output_full:
+            self.continue_stopped()
+        try:
+            if self.rejection is not None:
+                self.reject_backlog()
+            self.dispatch_backlog()
+        except RespProtocolError as error:
+            self.move(CLOSING)
+            self.last_words = self.owner.protocol_error(self, str(error))
+        if self.reader.end - self.reader.start <= READ_BYTES:
+            self.reader.compact()
+        if not self.eof:
+            self.set_reading(self.phase != CLOSING and not self.is_backlog_full())
+        if self.is_idle():
+            self.send_and_maybe_close()
+        elif self.on_input is not None:
+            self.on_input()
+        return 0
+
+    cdef int continue_stopped(self) except -1:
+        cdef Request* request = self.pipeline.request(self.pipeline.head)
+        if self.transport is None or self.transport.is_closing():
+            return 0
+        if request.kind != WOULD_BLOCK:
+            return self.resume()
+        self.wait(NOTHING, OWNER)
+        self.owner.block(self, self.pipeline.oldest_command(), request.db)
+        return self.report_eof()
+
+    cdef int dispatch_backlog(self) except -1:
+        """Dispatch commands until one has to wait, or the slice is used up."""
+        cdef Py_ssize_t left = SLICE_BYTES
+        while self.phase == SERVING and self.has_next():
+            if self.waits_for != NOTHING or self.output_full or self.is_yielding:
+                break
+            if left <= 0 or self.slice_commands >= SLICE_COMMANDS:
+                return self.yield_loop()
+            left -= min(self.reader.parsed_bytes, <Py_ssize_t>CLIENT_BUFFER_BYTES)      # long values are only copied
+            if not self.dispatch_next():
+                break
+            if self.out.length > self.output_limit_bytes:
+                self.send()         # the transport calls `pause_writing` if too much is unread
+        return 0
+
+    cdef bint dispatch_next(self) except -1:
+        """Start the next command. Return False if it has to wait."""
+        cdef RequestReader reader = self.reader
+        cdef Arguments arguments = self.commands.arguments
+        cdef bint is_last = reader.start + reader.parsed_bytes == reader.end
+        cdef Verdict verdict = FOR_OWNER
+        cdef Py_ssize_t i
+        self.burst.is_pipelined |= not is_last
+        if self.pipeline.stage > JOINED:
+            return False
+        if self.mode & FAST_PATH and not reader.oversized:
+            arguments.clear()
+            for i in range(reader.count):
+                arguments.add(Key(reader.data + reader.start + reader.arguments[i].at, reader.arguments[i].nbytes))
+            verdict = self.dispatch(arguments, reader.parsed_bytes, is_last)
+        if verdict == DISPATCHED:
+            reader.advance()
+        elif verdict == NOT_YET or not self.is_idle():
+            return False
+        elif verdict == AFTER_MESSAGES:
+            self.wait(NOTHING, OWNER)
+            self.owner.order_script(self)
+            return False
+        else:
+            self.pass_to_owner()
+        self.dispatched += 1
+        self.slice_commands += self.pipeline.stage == EMPTY
+        return True
+
+    cdef int pass_to_owner(self) except -1:
+        """Only the owner knows what a refusal means for its transaction, so it also gets the commands to refuse."""
+        cdef uint16_t status = Status.OK
+        self.hand_over_queue()
+        if self.limited and not self.begin_request():
+            status = Status.OVERLOADED
+        if self.reader.oversized:
+            status = Status.FRAME_TOO_LARGE
+        arguments = self.reader.argument_list()
+        self.reader.advance()
+        self.wait(NOTHING, OWNER)
+        reply = self.owner.command(self, arguments, status)
+        return self.report_eof() if reply is None else self.accept_reply(reply)
+
+    cdef int report_eof(self) except -1:
+        if self.eof and self.waits_for == OWNER:
+            self.owner.input_closed(self)
+        return 0
+
+    cdef int reject_backlog(self) except -1:
+        """Count and discard commands, and send their errors as the client reads. Stop rejecting when both are done."""
+        cdef Rejection rejection = self.rejection
+        cdef Py_ssize_t left = SLICE_BYTES, count
+        while not self.is_yielding and self.has_next():
+            if left <= 0:
+                return self.yield_loop()
+            left -= self.reader.parsed_bytes
+            rejection.add(self.reader.oversized_name if self.reader.oversized else self.reader.argument(0))
+            self.reader.advance()
+        if self.is_yielding or self.output_full or self.phase == AWAITING_QUIET or not self.is_idle():
+            return 0
+        count = min(rejection.count, SLICE_BYTES // len(rejection.reply))
+        rejection.count -= count
+        self.out.write(rejection.reply * count)
+        if rejection.count:
+            return self.yield_loop()
+        self.move(SERVING if self.phase == REJECTING else CLOSING)
+        self.hand_over_queue()
+        if rejection.has_select:
+            self.owner.rejected(self, b"select")
+        self.owner.rejected(self, rejection.last_name)
+        return 0
+
+    cdef int yield_loop(self) except -1:
+        """Continue in the next iteration of the event loop, so that a long backlog does not block it."""
+        self.is_yielding = True
+        get_running_loop().call_soon(self._resume)
+        return 0
+
+    def _resume(self):
+        self.is_yielding, self.slice_commands = False, 0
+        self.process_commands()
+
+    cdef bint has_next(self) except -1:
+        """Return whether a complete command is buffered.
+
+        Nothing is parsed while the client may be authenticating, because the size limit depends on the result.
+        """
+        # Closing the connection after an oversized request would make the client resend the commands before it.
+        self.reader.skips = self.dispatched > 0 and not self.reader.unauthenticated
+        return not (self.waits_for == OWNER and self.reader.unauthenticated) and self.reader.next()
+
+    cdef bint has_backlog(self) noexcept:
+        """Return whether a command has been received that is neither dispatched nor answered."""
+        return self.reader.complete or self.rejection is not None
+
+    cdef bint is_backlog_full(self) noexcept:
+        """Return whether to stop receiving. A client that has not authenticated gets no backlog."""
+        if self.reader.unauthenticated:
+            return self.reader.complete or self.waits_for == OWNER and self.reader.end > 0
+        return self.reader.complete and self.reader.end - self.reader.start > self.pipeline_limit_bytes
+
+    # -- replies -------------------------------------------------------------------------------------------------------
+
+    cdef int accept_reply(self, bytes reply) except -1:
+        """Take the owner's reply: to the oldest request of a stopped pipeline, or else to the last command."""
+        self.wait(OWNER, NOTHING)
+        self.end_request()
+        reply = self.without_resend(reply)
+        self.reply_first(borrow(reply))
+        return self.pipeline.finish_oldest(self.out) if self.pipeline.stage == STOPPED else 0
+
+    cdef bytes without_resend(self, bytes error):
+        """Hold a LOADING error back, or make it NOTDONE in a pipeline."""
+        if not error.startswith(b"-LOADING ") or self.transport is None:
+            return error
+        if self.may_be_pipelined():
+            return as_not_done(error)
+        self.wait(NOTHING, HELD_ERROR)
+        get_running_loop().call_later(HOLD_S, self._release, error)
+        return b""
+
+    cdef bint may_be_pipelined(self) noexcept:
+        """Return whether a client that retries the current command might resend other commands with it."""
+        return self.burst.is_pipelined or self.burst.nbytes >= CLIENT_BUFFER_BYTES
+
+    def _release(self, bytes error):
+        self.wait(HELD_ERROR, NOTHING)
+        self.push(as_not_done(error) if self.may_be_pipelined() else error)
+        self.flush()
+
+    cdef bint is_gone(self) except -1:
+        return self.eof or self.transport is None or self.phase == CLOSING and self.transport.is_closing()
+
+    cdef int flush(self) except -1:
+        """Send the buffered replies, then dispatch the commands that waited for them."""
+        self.send()
+        if self.transport is not None and self.waits_for == NOTHING and self.pipeline.stage in (EMPTY, STOPPED):
+            self.process_commands()
+        return 0
+
+    cdef int send(self) except -1:
+        if self.phase == CLOSING and self.transport is not None and self.transport.is_closing():
+            self.out.clear()        # a reply before these may be missing
+        return BaseConnection.send(self)
+
+    cdef int send_and_maybe_close(self) except -1:
+        """Send the buffered replies, and close if no more will follow."""
+        if self.is_idle() and (self.phase == CLOSING or self.eof and not self.has_backlog()):
+            self.push(self.last_words or b"")
+            self.close()
+        return self.send()
+
+    cdef bint offer(self, KeyRange channel, bytes message, Py_ssize_t limit_bytes) except -1:
+        """Send a pub/sub message at the end of the iteration. Return False to leave it to the session."""
+        cdef Denial denial
+        if self.out.length > min(limit_bytes, <Py_ssize_t>MAX_PUSHED_BYTES):
+            self.send()
+        if self.phase != SERVING or self.waits_for == OWNER or self.queued:
+            return False
+        if self.grants is not None and not self.grants.allow_range(KeyAccess.READS, 0, channel, &denial):
+            return False
+        self.out.put(message, len(message))
+        if not self.marked:
+            self.mark_dirty()
+            self.commands.ingress.wake()
+        return True
+
+    # -- called by the owner -------------------------------------------------------------------------------------------
+
+    def configure(
+        self, caller, uint8_t protocol, RateLimiter address=None, *, int mode, bint unauthenticated, uint8_t db=0,
+    ):
+        """Set the principal, the RESP version, the rate limiters, the database and the `Mode`."""
+        self.set_principal(caller)
+        self.set_limiters(caller, address)
+        self.client.protocol, self.client.db, self.mode = protocol, db, mode
+        self.reader.unauthenticated = unauthenticated
+
+    def finish_command(self, bytes data not None, bint last=False):
+        """Reply to the command that the owner was given. Continue with the next, or close if this was the `last`."""
+        if last:
+            self.push(data)
+            self.close()
+        self.accept_reply(b"" if last else data)
+        self.flush()
+
+    @property
+    def next_command(self):
+        """The name of the command that `finish_command` would dispatch immediately, or None."""
+        if not self.reader.complete or self.reader.oversized or self.phase != SERVING:
+            return None
+        return None if self.output_full or self.is_yielding else self.reader.argument(0)
+
+    def tick(self, int timeout_ticks):
+        """Advance the timeout by one tick. Fast-path commands in flight for `timeout_ticks` ticks get an error."""
+        cdef Pipeline pipeline = self.pipeline
+        if pipeline.stage in (EMPTY, STOPPED):
+            return
+        pipeline.ticks += 1
+        if pipeline.ticks >= timeout_ticks:
+            read_clock(&self.stats.counts)
+            while pipeline.stage != EMPTY:
+                self.fail_oldest(Status.OUTCOME_UNKNOWN if pipeline.writes else Status.TIMEOUT, b"")
+            self.flush()
+
+    def push(self, bytes message not None):
+        """Send an out-of-band message, such as a pub/sub push."""
+        if self.transport is not None:
+            self.out.put(<const uint8_t*><char*>message, len(message))
+            self.send()
+
+    def finish(self, bytes rejection=None):
+        """Stop dispatching commands, and close once all that were received have their replies.
+
+        `rejection` is the reply to the commands that have not started; by default, that the node is shutting down.
+        """
+        if self.phase in (AWAITING_QUIET, DRAINING):
+            return
+        if self.phase != CLOSING and (self.has_backlog() or self.may_be_sending()):
+            # Without these replies, a client would resend the part of its pipeline that was executed. They are held
+            # back while it sends, or a client that sends one pipeline after another would never be quiet.
+            self.move(AWAITING_QUIET, self.rejection or Rejection(rejection or SHUTTING_DOWN))
+            get_running_loop().call_later(QUIET_S, self._check_quiet, self.burst.nbytes)
+            self.process_commands()
+            return
+        self.move(CLOSING)
+        if self.transport is not None:
+            self.set_reading(False)
+            self.send_and_maybe_close()
+
+    cdef bint may_be_sending(self) except -1:
+        """Return whether the client may be in the middle of a pipeline, although the backlog is empty."""
+        cdef uint32_t silent_us
+        if self.burst.is_pipelined and self.has_partial_command():
+            return True
+        read_clock(&self.stats.counts)
+        silent_us = self.stats.counts.now_us - self.received_us
+        return self.is_long_burst() and (silent_us < QUIET_S * 1e6 or self.has_unreceived_input())
+
+    cdef bint has_partial_command(self) noexcept:
+        return not self.eof and (self.reader.end > self.reader.start or self.reader.expected_count > 0)
+
+    cdef bint has_unreceived_input(self) noexcept:
+        """Return whether input may be waiting below, because reading is paused or the event loop was busy."""
+        cdef char first
+        return not self.eof and (not self.reading or c_recv(self.fd, &first, 1, MSG_PEEK | MSG_DONTWAIT) > 0)
+
+    def _check_quiet(self, Py_ssize_t before_bytes):
+        """Start sending the rejections if the client has stopped sending, or sends only an occasional command."""
+        if self.phase == CLOSING:
+            return
+        if (self.burst.nbytes - before_bytes >= CLIENT_BUFFER_BYTES
+                or self.has_partial_command() or self.has_unreceived_input()):
+            get_running_loop().call_later(QUIET_S, self._check_quiet, self.burst.nbytes)
+        else:
+            self.move(DRAINING, self.rejection)
+            self.process_commands()
+
+    @property
+    def finished(self):
+        """Whether the connection is closing and the kernel has accepted all of its replies."""
+        return self.transport is None or self.transport.is_closing() and not self.held_bytes()
+
+    def close(self):
+        """Send the buffered replies, then close."""
+        self.move(CLOSING)
+        if self.transport is not None:
+            self.send()
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.close()
+
+    def abort(self):
+        """Close immediately."""
+        self.move(CLOSING)
+        if self.transport is not None:
+            self.transport.abort()
+
+
+def fan_out(dict connections not None, tuple fields not None, Py_ssize_t limit_bytes):
+    """Offer a message, whose last two fields are its channel and its text, to the connection of each subscriber.
+
+    Return the subscribers that have not taken it. `limit_bytes` is what a subscriber may leave unread.
+    """
+    cdef bytes field, channel = fields[len(fields) - 2], end = channel + b"\0"
+    cdef KeyRange names = KeyRange(channel, end, len(channel), len(end))
+    cdef Reply encoder = Reply()
+    cdef RedisConnection connection
+    cdef list rest = []
+    encoder.limit_bytes = PY_SSIZE_T_MAX
+    encoder.array(len(fields))
+    for field in fields:
+        encoder.bulk(field)
+    cdef bytes array = encoder.take(), push = b">" + array[1:]
+    for subscriber, each in connections.items():
+        connection = <RedisConnection>each if type(each) is RedisConnection else None
+        if connection is None or not connection.offer(
+                names, push if connection.client.protocol == 3 else array, limit_bytes):
+            rest.append(subscriber)
+    return rest
+
+
+cdef bytes as_not_done(bytes loading):
+    """Replace the code of a LOADING error with one that no client retries."""
+    return loading.replace(b"LOADING", b"NOTDONE", 1)

@@ -1,0 +1,115 @@
+"""Decides who may append to the leader's log next: the Redis engine, or the writes of the other APIs.
+
+Usually both may, because the engine executes on the entries in flight (`_core/redis/overlay.pyx`). When it cannot, the
+other writes are held back until it has run. They would otherwise keep it waiting for ever.
+
+    SHARED ◄──► DRAINING
+      ▲ │          │
+      │ ▼          │
+    PINNED ◄───────┘
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+from typing import Final
+
+from fastkv._core.codes import LIMITS_MIN_VERSION, PIPELINING_MIN_VERSION
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.log.entry import EntryBatch
+from fastkv._core.log.txn_codec import has_only_keep_alives
+from fastkv._core.redis.overlay import Overlay
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.interfaces import NodeParameters
+from fastkv.raft import Raft
+
+MAX_OVERLAY_BYTES: Final = 8 << 20
+MAX_MARKED_ENTRIES: Final = 8192
+"""To mark the keys of more entries in one step would stall the event loop."""
+
+
+class LogState(Enum):
+    """Who may append."""
+
+    SHARED = "everyone"
+    DRAINING = "commands wait for entries to be applied, and other writes for the commands"
+    PINNED = "a long command has paused, and the state must not change until it ends"
+
+
+class Sequencer:
+    """The order of proposals on a leader. `on_release` is called when held writes may be proposed."""
+
+    def __init__(self, parameters: NodeParameters, raft: Raft, machine: StateMachine, ingress: Ingress) -> None:
+        self._parameters, self._raft, self._machine, self._ingress = parameters, raft, machine, ingress
+        self._limit_bytes = min(MAX_OVERLAY_BYTES, raft.parameters.max_uncommitted_bytes // 2)
+        self._state = LogState.SHARED
+        self.is_shared = True
+        self.on_release: Callable[[], None] = lambda: None
+        self._now = self._entered_at = self._progress_at = self._applied_index = 0
+
+    def admits(self, batch: EntryBatch) -> bool:
+        """Return whether a batch of other writes may be proposed. Keep-alives change no key of a pinned state."""
+        if self._state is LogState.PINNED:
+            return self._ingress.protocol_version >= LIMITS_MIN_VERSION and has_only_keep_alives(batch)
+        return self._state is LogState.SHARED
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether the whole log is applied."""
+        return self._machine.applied_index >= self._raft.log.last_index
+
+    def prepare(self, overlay: Overlay) -> bool:
+        """Bring the overlay up to the end of the log. Return False if the engine has to wait for entries instead."""
+        assert self._state is not LogState.PINNED, "a paused command is using the overlay"
+        log, state = self._raft.log, self._raft.leader_state
+        overlay.applied(self._machine.applied_index)
+        if self.is_drained:
+            return True
+        if state is None or self._ingress.protocol_version < PIPELINING_MIN_VERSION or self._is_stalled():
+            return False
+        if state.uncommitted.nbytes > self._limit_bytes or log.last_index - overlay.last_index > MAX_MARKED_ENTRIES:
+            return False
+        while not overlay.needs_drain and overlay.nbytes <= MAX_OVERLAY_BYTES:
+            if overlay.last_index == log.last_index:
+                return True
+            for segment in log.slice(overlay.last_index + 1, MAX_OVERLAY_BYTES, MAX_MARKED_ENTRIES):
+                overlay.add_other(segment.batch, segment.last_index)
+        return False
+
+    def _is_stalled(self) -> bool:
+        """Return whether entries are stuck. A command that waits can still be refused, unlike one in the log."""
+        if self._raft.apply_paused:
+            return True
+        has_progressed = self._machine.applied_index > self._applied_index
+        return not has_progressed and self._now - self._progress_at > self._raft.parameters.election_ticks
+
+    def drain(self) -> None:
+        """Hold other writes back, because commands wait."""
+        assert self._state is not LogState.PINNED, "a paused command must end first"
+        self._move(LogState.DRAINING)
+
+    def pin(self) -> None:
+        """Hold other writes and expiry back, because a command has paused."""
+        assert self._state is LogState.PINNED or self.is_drained, "a command can pause only on the applied state"
+        self._move(LogState.PINNED)
+
+    def share(self) -> None:
+        """Let the held writes into the log."""
+        if self._state is not LogState.SHARED:
+            self._move(LogState.SHARED)
+            self.on_release()
+
+    def _move(self, state: LogState) -> None:
+        if state is not self._state:
+            self._state, self._entered_at = state, self._now
+            self.is_shared, self._machine.is_pinned = state is LogState.SHARED, state is LogState.PINNED
+
+    def tick(self, now: int) -> None:
+        """Let the held writes into a stalled log. They would otherwise fail as if there were no leader."""
+        self._now = now
+        if self.is_drained or self._machine.applied_index > self._applied_index:
+            self._applied_index, self._progress_at = self._machine.applied_index, now
+        if self._state is LogState.DRAINING and now - self._entered_at > self._parameters.leader_wait_ticks // 2:
+            self.share()
+            self._ingress.request_wake()

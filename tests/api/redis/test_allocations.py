@@ -1,0 +1,63 @@
+"""The frequent commands allocate no Python objects, from the socket to the log and back."""
+
+from __future__ import annotations
+
+import ctypes
+import subprocess
+import sysconfig
+
+import hiredis
+import pytest
+
+from tests.api.redis.test_server import run, serving
+
+COUNTER = """
+#include <Python.h>
+static PyMemAllocatorEx plain;
+static int count;
+static void *counting(void *context, size_t size) { count++; return plain.malloc(context, size); }
+void start(void) {
+    PyMem_GetAllocator(PYMEM_DOMAIN_OBJ, &plain);
+    PyMemAllocatorEx hooked = plain;
+    hooked.malloc = counting;
+    count = 0;
+    PyMem_SetAllocator(PYMEM_DOMAIN_OBJ, &hooked);
+}
+int stop(void) { PyMem_SetAllocator(PYMEM_DOMAIN_OBJ, &plain); return count; }
+"""
+SETUP = "SET k value|HSET h f{n} value|RPUSH l value|SADD s m{n}|ZADD z {n} m{n}|XADD x * field value"
+FREQUENT = [
+    "GET k", "SET k value", "HGET h f{n}", "HSET h g{n} value", "LPUSH l value", "RPOP l", "BRPOP l 0", "SADD s n{n}",
+    "ZADD z {n} n{n}", "ZPOPMIN z", "XADD x * field value", "MULTI|HSET h f{n} other|LPUSH l value|EXEC",
+]  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def counter(tmp_path_factory):
+    library = tmp_path_factory.mktemp("allocations") / "counter.so"
+    command = ["cc", "-shared", "-fPIC", f"-I{sysconfig.get_path('include')}", "-xc", "-", "-o", library]
+    subprocess.run(command, input=COUNTER, text=True, check=True)
+    return ctypes.PyDLL(library)
+
+
+@pytest.mark.parametrize("unit", [*FREQUENT, "LCS k k"])
+def test_allocations_grow_with_the_batches_and_pages_but_not_with_the_commands(counter, unit):
+    async def allocations(client, unit, numbers):
+        commands = [*(command for n in numbers for command in unit.format(n=n).split("|")), "ECHO end"]
+        data = b"".join(hiredis.pack_command(tuple(command.split())) for command in commands)
+        counter.start()
+        try:
+            client.send(data)
+            assert b"\n-" not in await client.reader.readuntil(b"end\r\n")
+        finally:
+            count = counter.stop()
+        return count
+
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            await allocations(client, SETUP, range(1100))
+            _, few, many = [await allocations(client, unit, range(*ends)) for ends in ((0, 10), (10, 20), (20, 1030))]
+            assert (many - few < 700) == (unit in FREQUENT), many - few
+
+    run(scenario)
