@@ -59,14 +59,14 @@ def serving(system: str, options: argparse.Namespace) -> Iterator[Target]:
         ):
             valkey = Redis(options.valkey)
             valkey.start(Path(directory), servers)
-            with Target(valkey.port, options.keys) as target:
+            with Target(valkey.port, options.keys, *servers.pids.values()) as target:
                 target.client.config_set("auto-aof-rewrite-percentage", 0)
                 yield target
     else:
         checkout = options.earlier.resolve() if system == "earlier" else CHECKOUT
         with (
             running("commands", options.data_dir, checkout=checkout) as nodes,
-            Target(nodes.raft_ports[nodes.wait_for_leader()], options.keys) as target,
+            Target(nodes.raft_ports[name := nodes.wait_for_leader()], options.keys, nodes.servers.pids[name]) as target,
         ):
             yield target
             if nodes.leader_changes() > 1:

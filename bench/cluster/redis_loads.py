@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import islice
+from pathlib import Path
 from typing import Any
 
 import redis
@@ -62,6 +64,7 @@ COMMANDS: Mapping[str, Command] = {
     "hset": Command("HSET", f"HSET {{key}} {NEW_MEMBER} {VALUE}", "hst:"),
     "lpush": Command("LPUSH", f"LPUSH {{key}} {VALUE}", "psh:"),
     "rpop": Command("RPOP", "RPOP {key}", "pop:", fill="LPUSH", length="LLEN"),
+    "brpop": Command("BRPOP", "BRPOP {key} 1", "pop:", fill="LPUSH", length="LLEN"),
     "sadd": Command("SADD", f"SADD {{key}} {NEW_MEMBER}", "sad:"),
     "zadd": Command("ZADD", f"ZADD {{key}} {RANDOM} {NEW_MEMBER}", "zad:"),
     "zpopmin": Command("ZPOPMIN", "ZPOPMIN {key}", "zpo:", fill="ZADD", length="ZCARD"),
@@ -93,10 +96,12 @@ class Load:
 class Target:
     """A server under test. As a context manager, it closes its connection on exit."""
 
-    def __init__(self, port: int, keys: int) -> None:
+    def __init__(self, port: int, keys: int, pid: int) -> None:
         self.client: Any = redis.Redis("127.0.0.1", port, protocol=2, socket_timeout=60)
-        self._port = port
-        self._keys = keys
+        self.port = port
+        self.cpu_s = (0.0, 0.0)
+        """The CPU time of the last load: of the main thread, and of all threads."""
+        self._keys, self._pid = keys, pid
         self._filled: set[tuple[str, bool]] = set()
         self._rates: dict[Load, float] = {}
         self._next_member = 0
@@ -113,17 +118,32 @@ class Target:
         if load not in self._rates:
             self._prepare(load)
             # redis-benchmark takes a count, not a duration, so each run is sized by the rate of the previous one.
-            self._rates[load] = self._run(load, least)
+            self._rates[load] = self.run(load, least)
         count = max(least, int(self._rates[load] * seconds) // load.depth * load.depth)
-        self._rates[load] = self._run(load, count)
+        self._rates[load] = self.run(load, count)
         return self._rates[load]
 
-    def _run(self, load: Load, count: int) -> float:
+    @contextmanager
+    def timed(self) -> Iterator[None]:
+        """Set `cpu_s` for a block."""
+
+        def read() -> dict[int, int]:
+            tasks = Path(f"/proc/{self._pid}/task").iterdir()
+            return {int(task.name): int((task / "schedstat").read_text().split()[0]) for task in tasks}
+
+        before = read()
+        yield
+        used = {thread: (total_ns - before.get(thread, 0)) / 1e9 for thread, total_ns in read().items()}
+        self.cpu_s = used[self._pid], sum(used.values())
+
+    def run(self, load: Load, count: int) -> float:
+        """Execute a command `count` times, and return its rate."""
         before = self._refill(load, count) if load.command.length else 0
-        row = redis_benchmark.execute(
-            self._port, load.arguments, connections=CONNECTIONS, depth=load.depth, count=count,
-            keys=UNBOUNDED_KEYS if load.command.new_keys else self._keys,
-        )  # fmt: skip
+        with self.timed():
+            row = redis_benchmark.execute(
+                self.port, load.arguments, connections=CONNECTIONS, depth=load.depth, count=count,
+                keys=UNBOUNDED_KEYS if load.command.new_keys else self._keys,
+            )  # fmt: skip
         if load.command.length and (popped := before - sum(self._lengths(load))) < count:
             raise BenchmarkError(f"{count} calls of {load.command.label} removed only {popped} elements")
         return float(row["rps"])

@@ -15,8 +15,9 @@ from bench.micro.data import key, value
 from bench.micro.engine import NOW_MS, BareEngine
 from bench.micro.frontend import LIMIT_BYTES, Frontend, SocketTransport
 from bench.micro.measure import Measure
-from fastkv._core.frontend.command_ingress import CommandIngress
-from fastkv._core.frontend.redis_connection import RedisConnection
+from fastkv._core.redis.command_ingress import CommandIngress
+from fastkv._core.redis.dispatcher import Mode
+from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.version import PROTOCOL_VERSION
 
 DEPTH = 16
@@ -56,11 +57,11 @@ def pipeline() -> Iterator[Callable[[bytes], bytes]]:
     commands = CommandIngress(frontend.ingress, engine.engine, lambda: (NOW_MS, True))
     client, server = socket.socketpair()
     connection = RedisConnection(
-        frontend.outbox, frontend.ingress, Owner(), commands=commands, request_limit_bytes=LIMIT_BYTES,
+        frontend.outbox, commands, Owner(), request_limit_bytes=LIMIT_BYTES,
         output_limit_bytes=LIMIT_BYTES,
     )  # fmt: skip
     connection.connection_made(SocketTransport(server))
-    connection.configure(None, 2, fast_path=True, stale=False, unauthenticated=False)
+    connection.configure(None, 2, mode=Mode.FAST_PATH, unauthenticated=False)
 
     def execute(stream: bytes) -> bytes:
         memoryview(connection.get_buffer(-1))[: len(stream)] = stream
@@ -72,8 +73,6 @@ def pipeline() -> Iterator[Callable[[bytes], bytes]]:
         frontend.run_iteration()
         return client.recv(1 << 20)
 
-    for number in range(2 * DEPTH):     # a new connection expects large values, and reads only a few at a time
-        execute(2 * request(b"GET", key(number)))
     yield execute
     connection.connection_lost(None)
     client.close()

@@ -1,4 +1,4 @@
-"""Tests of `bench.cluster.redis_commands` and `bench.cluster.push_pop`. They make no assertions about speed."""
+"""Tests of the Redis benchmarks in `bench.cluster`. They make no assertions about speed."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from bench.cluster.redis_commands import Rates, table
+from bench.cluster.redis_cpu import NAMES
 from bench.cluster.redis_loads import COMMANDS, Load, Target
 from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError
@@ -95,3 +96,18 @@ def test_push_pop_samples_the_sizes(tmp_path: Path) -> None:
     assert [sample["elements"] for sample in results["samples"]] == [3200, 6400]
     assert all(sample["resident_bytes"] > 0 for sample in results["samples"])
     assert "| 6,400 |" in printed
+
+
+@pytest.mark.long
+@pytest.mark.needs("redis-server")
+def test_the_cpu_time_of_every_command_is_measured(tmp_path: Path) -> None:
+    printed, results = run("redis_cpu", tmp_path, "--rounds=1", "--count=800", "--keys=50", "--valkey=redis-server")
+    for name in NAMES:
+        assert f"| {name.upper()} |" in printed
+        assert results[name].keys() == {"fastkv", "valkey"}
+
+
+@pytest.mark.long
+def test_the_latency_of_every_write_is_measured(tmp_path: Path) -> None:
+    _, results = run("redis_latency", tmp_path, "--rounds=1", "--clients=2", "--writes=3", "--delay-ms=1")
+    assert [len(each) for each in results["times"].values()] == [6] * 4
