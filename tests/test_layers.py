@@ -182,6 +182,22 @@ def test_the_compiled_core_is_a_leaf(path: Path) -> None:
     assert all(module.startswith("fastkv._core") for module in modules), modules
 
 
+CORE_LAYERS = {"": 0, "log": 1, "state": 2, "frontend": 3, "redis": 4, "grpc": 4, "client": 4, "loadgen": 4}
+"""A package of `_core` may import only lower ones. The modules at its top are the lowest."""
+
+
+def core_layer(parts) -> str:
+    return parts[0] if (PACKAGE / "_core" / parts[0]).is_dir() else ""
+
+
+@pytest.mark.parametrize("path", [*CYTHON_FILES, *sorted((PACKAGE / "_core").rglob("*.py"))], ids=short)
+def test_nothing_in_the_compiled_core_imports_upwards(path: Path) -> None:
+    own = core_layer(path.relative_to(PACKAGE / "_core").parts)
+    for module in re.findall(r"^\s*(?:from|c?import)\s+fastkv\._core\.([\w.]+)", path.read_text(), re.MULTILINE):
+        layer = core_layer(module.split("."))
+        assert layer == own or CORE_LAYERS[layer] < CORE_LAYERS[own], module
+
+
 def test_compiled_client_code_is_separate_from_server_code() -> None:
     mine = {layer_of(path) for path in PYTHON_FILES for _, name in imported(path) if "fastkv._core.client" in name}
     assert mine - {"_core"} == {"codec"}

@@ -3,6 +3,7 @@
 * `frontend`: connections, frame parsing, request batching and replies.
 * `log`: entries and batches, AppendEntries, WAL records and the WAL writer thread.
 * `state`: the keyspace, transactions, leases, history, sessions, the state hash and LMDB page verification.
+* `redis`, `grpc`: the connections and commands of Redis clients, and of etcd clients.
 * `client`: the client's per-operation work: encoding keys, values and batches, and decoding and escaping items.
 * `loadgen`: the benchmark load generator.
 * `operations`: the table of write operations.

@@ -1,9 +1,10 @@
 # Internal keys, which place all databases in one ordered key space. See internal_key.pyx.
 
-from libc.stdint cimport uint8_t
-from libc.string cimport memcpy
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES
+from fastkv._core.cursor cimport load_u64
 
 
 cdef enum:
@@ -67,3 +68,37 @@ cdef inline Key to_short(const uint8_t* key, Py_ssize_t nbytes) noexcept nogil:
 
 cdef inline bytes key_bytes(Key key):
     return (<const char*>key.at)[:key.nbytes]
+
+
+cdef extern from *:
+    """
+    static inline uint64_t fastkv_folded_product(uint64_t a, uint64_t b) {
+        unsigned __int128 product = (unsigned __int128)a * b;
+        return (uint64_t)product ^ (uint64_t)(product >> 64);
+    }
+    """
+    uint64_t folded_product "fastkv_folded_product"(uint64_t a, uint64_t b) noexcept nogil
+
+cdef uint64_t HASH_SEED, HASH_FACTOR        # random for each process
+
+
+cdef inline int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil:
+    cdef int order = memcmp(a, b, min(a_len, b_len))
+    if order:
+        return order
+    return (a_len > b_len) - (a_len < b_len)
+
+
+cdef inline uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    """Hash a key with a secret seed, so that clients cannot choose keys that collide.
+
+    Each step multiplies by a secret factor and folds the upper half of the product into the lower (as in Wang Yi's
+    wyhash). A truncated product is not enough: a change in the top bit would not propagate, whatever the factor.
+    """
+    cdef uint64_t mixed = HASH_SEED ^ <uint64_t>key_len, rest = 0
+    while key_len >= 8:
+        mixed = folded_product(mixed ^ load_u64(key), HASH_FACTOR)
+        key += 8
+        key_len -= 8
+    memcpy(&rest, key, key_len)
+    return <uint32_t>folded_product(mixed ^ rest, HASH_FACTOR)

@@ -13,6 +13,10 @@ Database PRIVATE_DB holds the server's own records, and no request can name it. 
 
 from libc.stdint cimport uint8_t
 
+import os
+
+HASH_SEED = int.from_bytes(os.urandom(8), "little")
+HASH_FACTOR = int.from_bytes(os.urandom(8), "little") | 1 << 63 | 1
 cdef bytes FIRST_ESCAPED = b"\xff\x00\xff"
 
 

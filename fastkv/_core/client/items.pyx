@@ -13,8 +13,8 @@ from cpython.object cimport Py_TYPE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport VERSION_BITS
-from fastkv._core.state.leases cimport TTL_FLAG
 
 cdef extern from "Python.h":
     object PyType_GenericAlloc(type cls, Py_ssize_t nitems)

@@ -10,13 +10,12 @@ from libc.stdint cimport uint8_t, uint16_t
 
 from fastkv._core.codes cimport Opcode
 from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u16
-from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal, to_internal_end
+from fastkv._core.internal_key cimport Key, KeyBuffer, compare_keys, to_internal, to_internal_end
 from fastkv._core.log.txn_codec cimport (
-    Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
-    read_step,
+    Compare, ScanStep, Step, TxnHeader, read_command_step, read_compare, read_get_step, read_scan_step, read_step,
+    read_txn_header,
 )
-from fastkv._core.operations cimport Argument, Command, Operation, KeyAccess
-from fastkv._core.state.memtable cimport compare_keys
+from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation
 
 from fastkv._core.internal_key import internal_range
 from fastkv._core.log.as_user import encode_user, user_id_of

@@ -11,12 +11,12 @@ from libc.stdint cimport UINT32_MAX, uint8_t
 from fastkv._core.codes cimport CommandFlag, LeaseOp
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.frontend.acl cimport Denial
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.log.command cimport parse_command
 from fastkv._core.log.txn_codec cimport (
     Compare, Step, TxnHeader, read_command_step, read_compare, read_step, read_txn_header,
 )
 from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_kind
-from fastkv._core.state.leases cimport TTL_FLAG
 
 from codecs import utf_8_decode
 

@@ -7,10 +7,11 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
+from fastkv._core.internal_key cimport hash_key
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
-from fastkv._core.state.leases cimport TTL_FLAG
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
+from fastkv._core.state.memtable cimport PREFETCH_BATCH
 
 from fastkv._core.state.store_lookup import WouldBlock
 

@@ -11,9 +11,8 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
-from fastkv._core.internal_key cimport KEY_BUFFER_BYTES
+from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, compare_keys
 from fastkv._core.operations cimport operation_by_kind
-from fastkv._core.state.memtable cimport compare_keys
 
 from hashlib import sha256
 

@@ -25,15 +25,13 @@ from fastkv._core.codes cimport (
     MAX_WRITES_WITH_RANGES, OLD_ENTRY_BYTES, OLD_VALUE_BYTES, Opcode, PRIVATE_DB, Relation, STRICT_INCR_MIN_VERSION,
     ScanFlag, Status, TXN_ETCD_RULES, TXN_WIDE,
 )
-from fastkv._core.cursor cimport (
-    Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32,
-)
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, store_u32
+from fastkv._core.internal_key cimport compare_keys, hash_key
+from fastkv._core.lease_field cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport KEEP_FLAGS, node_flags, parse_command
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, operation_by_kind, operation_by_opcode
-from fastkv._core.state.leases cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
-from fastkv._core.state.memtable cimport compare_keys, hash_key
 
 cdef enum:
     MIN_BUCKETS = 16

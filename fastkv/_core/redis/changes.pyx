@@ -13,10 +13,9 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, memmove
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.internal_key cimport Key, hash_key, key_bytes
 from fastkv._core.redis.blocks cimport Blocks, release_block, take_block
 from fastkv._core.redis.slices cimport are_equal
-from fastkv._core.state.memtable cimport hash_key
 
 cdef enum:
     FIRST_BUCKETS = 1024

@@ -14,12 +14,12 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u16, load_u64, store_u16, store_u64
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.events cimport EVENT_DEL
 from fastkv._core.redis.point_read cimport find_in_place
 from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.tree cimport Tree, copy_pages, open_root
 from fastkv._core.redis.tree_node cimport LINK_BYTES, PAGED_ROOT, PageStore, corrupt, load_number, new_store
 from fastkv._core.redis.workspace cimport Pages, Value, id_of
+from fastkv._core.state.key_events cimport EVENT_DEL
 from fastkv._core.state.pages cimport (
     HEAD_BYTES, HEAD_FORMAT, collection_id, last_page, load_big_endian, store_big_endian, store_page_key,
 )

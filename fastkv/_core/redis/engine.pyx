@@ -8,7 +8,7 @@ from libc.stdint cimport uint32_t, uint64_t, uint8_t
 from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32
 from fastkv._core.frontend.acl cimport decode_grants
-from fastkv._core.internal_key cimport Key, key_bytes, to_internal
+from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.changes cimport Change
@@ -18,14 +18,14 @@ from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, peek_argument,
-    read_count, read_kind, skip_request,
+    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, peek_argument, read_count,
+    read_kind, skip_request,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
+from fastkv._core.state.memtable cimport PREFETCH_BATCH
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES
 
 import logging

@@ -11,14 +11,14 @@ from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.internal_key cimport to_user
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.events cimport EVENT_EVICTED
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.workspace cimport Value, id_of
 from fastkv._core.state.digest cimport digest_bytes
-from fastkv._core.state.leases cimport TTL_FLAG
+from fastkv._core.state.key_events cimport EVENT_EVICTED
 from fastkv._core.state.pages cimport collection_id
 from fastkv._core.state.quotas cimport ALLKEYS_LRU, CLUSTER, Quotas, VOLATILE_LRU, VOLATILE_TTL
 from fastkv._core.state.read_view cimport Merge, TableView

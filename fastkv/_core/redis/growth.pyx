@@ -21,7 +21,7 @@ from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, is_p
 from fastkv._core.state.quotas cimport CLUSTER
 
 from fastkv._core.redis.errors import Abort
-from fastkv._core.redis.events import KeyEvent
+from fastkv._core.state.key_events import KeyEvent
 
 cdef enum:
     STARTING_CREDIT = 64 << 10      # lets a worker register; it pays for no string without a TTL

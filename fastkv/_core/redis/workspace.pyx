@@ -14,19 +14,19 @@ from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32, store_u64
 from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
 from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.limits cimport (
     KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory, rewritten_bytes,
 )
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
-from fastkv._core.redis.changes cimport DELETED, EDITED, UNKNOWN, WRITTEN, Change, Changes, data_of, key_of, new_change
-from fastkv._core.redis.events cimport EVENT_EXPIRED
+from fastkv._core.redis.changes cimport Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
 from fastkv._core.state.effects cimport (
     EFFECTS_HEADER_BYTES, EFFECT_DELETE, EFFECT_EVENT, EFFECT_EXPIRE, EFFECT_PUBLISH, EFFECT_WRITE, ENDS_REVISION,
     Effect, IS_PATCH, at_least, begin_effect, end_effect, read_effect,
 )
+from fastkv._core.state.key_events cimport EVENT_EXPIRED
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
 from fastkv._core.state.patch cimport write_patch
 from fastkv._core.state.prefetch cimport prefetch_span

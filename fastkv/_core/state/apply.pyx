@@ -21,7 +21,7 @@ from fastkv._core.codes cimport (
 )
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.fiber cimport sort_in_steps
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, hash_key
 from fastkv._core.limits cimport KEY_WORK, REFUSAL_BYTES
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
@@ -34,7 +34,7 @@ from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport ExpiringKey, Expiry, LARGE_LEASE_KEYS, Lease, MAX_EXPIRED_PER_ENTRY, entry_key
-from fastkv._core.state.memtable cimport Memtable, PREFETCH_BATCH, hash_key
+from fastkv._core.state.memtable cimport Memtable, PREFETCH_BATCH
 from fastkv._core.state.quotas cimport QUOTAS_KEY, Quotas
 from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.recency cimport Recency

@@ -4,7 +4,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memcpy, memmove
 
 from fastkv._core.cursor cimport load_u64
-from fastkv._core.state.memtable cimport Node, Slot, compare_keys, slot_key
+from fastkv._core.internal_key cimport compare_keys
+from fastkv._core.state.memtable cimport Node, Slot, slot_key
 from fastkv._core.state.prefetch cimport prefetch
 
 cdef extern from *:

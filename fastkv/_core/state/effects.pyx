@@ -17,19 +17,19 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u64, store_u32
-from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, key_bytes
+from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, hash_key, key_bytes
 from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.operations cimport Change
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, Slot, hash_key, record_bytes
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, Slot, record_bytes
 from fastkv._core.state.pages cimport is_private
 from fastkv._core.state.patch cimport apply_patch
 from fastkv._core.state.prefetch cimport prefetch_span
 
 cdef enum:
-    EVICTED = 57                    # EVENT_EVICTED of `_core/redis/events.pxd`
+    EVICTED = 57                    # EVENT_EVICTED of `_core/state/key_events.pxd`
     FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
 

@@ -9,10 +9,9 @@ from libc.string cimport memcmp, memcpy, memmove
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
-from fastkv._core.internal_key cimport Key, db_of, to_user
+from fastkv._core.internal_key cimport Key, compare_keys, db_of, to_user
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, next_record
-from fastkv._core.state.memtable cimport compare_keys
 
 cdef Py_ssize_t BLOCK_BYTES = 1 << 20
 

@@ -21,7 +21,8 @@ from fastkv._core.codes cimport (
 )
 from fastkv._core.cursor cimport store_u64
 from fastkv._core.fiber cimport Fiber
-from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, key_bytes
+from fastkv._core.internal_key cimport Key, KeyBuffer, db_of, hash_key, key_bytes
+from fastkv._core.lease_field cimport ABSOLUTE_FLAG, TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory
 from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation, Operation
 from fastkv._core.record cimport (
@@ -29,8 +30,8 @@ from fastkv._core.record cimport (
 )
 from fastkv._core.state.digest cimport digest_record
 from fastkv._core.state.history cimport Cause, Event, HistoryPosition
-from fastkv._core.state.leases cimport ABSOLUTE_FLAG, Lease, TTL_FLAG
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, hash_key, record_bytes
+from fastkv._core.state.leases cimport Lease
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
 from fastkv._core.state.quotas cimport QUOTAS_KEY
 from fastkv._core.state.read_view cimport TableView

@@ -13,14 +13,14 @@ from libc.stdint cimport uint64_t
 
 from fastkv._core.codes cimport CommandFlag, LeaseOp
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
-from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
+from fastkv._core.internal_key cimport Key, KeyBuffer, hash_key, to_internal
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.log.as_user cimport User, may_write, may_write_everything
 from fastkv._core.log.txn_codec cimport (
-    Compare, TxnHeader, Step, read_command_step, read_compare, read_txn_header, read_step,
+    Compare, Step, TxnHeader, read_command_step, read_compare, read_step, read_txn_header,
 )
 from fastkv._core.operations cimport Argument, Command, Operation
-from fastkv._core.state.leases cimport TTL_FLAG, ExpiringKey, Lease, Leases, entry_key
-from fastkv._core.state.memtable cimport hash_key
+from fastkv._core.state.leases cimport ExpiringKey, Lease, Leases, entry_key
 
 cdef enum:
     CHECK_WORK = 64                 # checking one key takes about as long as copying this many bytes

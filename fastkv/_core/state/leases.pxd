@@ -2,28 +2,10 @@
 #
 #   min-heap by deadline ──► Lease ──► ExpiringKey ──► ExpiringKey ──► …      keys attached to the lease
 #                        └─► ExpiringKey                                      a key with its own TTL
-#
-# A record's lease field is 0 (no expiry), a lease ID, or TTL_FLAG combined with the deadline.
-# Deadlines are Unix times in milliseconds, measured by the cluster time that log entries carry.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-
-
-cdef extern from *:
-    """
-    /* Top bit of a lease field. The other bits are a deadline in a record, and a TTL in ms in a request. */
-    #define FASTKV_TTL_FLAG (1ULL << 63)
-    /* In a request, together with TTL_FLAG: the other bits are an absolute deadline. */
-    #define FASTKV_ABSOLUTE_FLAG (1ULL << 62)
-    #define FASTKV_MAX_DEADLINE_MS 253402300799999ULL  /* the end of the year 9999 */
-    #define FASTKV_MAX_TTL_MS 3162240000000ULL      /* a hundred years */
-    """
-    const uint64_t TTL_FLAG "FASTKV_TTL_FLAG"
-    const uint64_t ABSOLUTE_FLAG "FASTKV_ABSOLUTE_FLAG"
-    const uint64_t MAX_DEADLINE_MS "FASTKV_MAX_DEADLINE_MS"
-    const uint64_t MAX_TTL_MS "FASTKV_MAX_TTL_MS"
 
 
 cpdef enum:
@@ -116,8 +98,3 @@ cdef class Leases:
     cdef void sift(self, uint32_t position) noexcept nogil
     cdef int grow_keys(self) except -1
     cdef int grow_leases(self) except -1
-
-
-cdef bint is_valid_ttl(uint64_t ttl_ms) noexcept nogil
-# Validate a request's lease field that has TTL_FLAG set.
-cdef bint is_valid_expiry(uint64_t lease_field) noexcept nogil

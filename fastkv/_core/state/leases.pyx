@@ -20,9 +20,9 @@ from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u64
-from fastkv._core.internal_key cimport db_of
+from fastkv._core.internal_key cimport compare_keys, db_of, hash_key
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
-from fastkv._core.state.memtable cimport compare_keys, hash_key
 from fastkv._core.state.prefetch cimport prefetch
 
 cdef enum:
@@ -37,16 +37,6 @@ cdef struct ListedLease:
 
 LISTED_LEASE = Struct("=4Q")
 cdef uint64_t PAUSABLE_FLAG = <uint64_t>1 << 63
-
-
-cdef bint is_valid_ttl(uint64_t ttl_ms) noexcept nogil:
-    return 0 < ttl_ms <= MAX_TTL_MS
-
-
-cdef bint is_valid_expiry(uint64_t lease_field) noexcept nogil:
-    if lease_field & ABSOLUTE_FLAG:
-        return 0 < (lease_field & ~(TTL_FLAG | ABSOLUTE_FLAG)) <= MAX_DEADLINE_MS
-    return is_valid_ttl(lease_field & ~TTL_FLAG)
 
 
 cdef inline uint64_t stored_ttl(const Lease* lease) noexcept nogil:

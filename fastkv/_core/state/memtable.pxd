@@ -126,9 +126,6 @@ cdef class Memtable(Arena):
     cdef TreePosition last(self) except *
 
 
-# The hash function is the same for all memtables in a process.
-cdef uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept nogil
 cdef void step_forward(TreePosition* position) noexcept nogil
 cdef void step_back(TreePosition* position) noexcept nogil
 cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil
-cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil

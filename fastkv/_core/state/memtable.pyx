@@ -1,16 +1,15 @@
 """The ordered memtable: an insert-only B+tree in an arena. See `memtable.pxd` for the design."""
 
-import os
-
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memmove, memset
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
-from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.cursor cimport store_u64
+from fastkv._core.internal_key cimport hash_key
 from fastkv._core.state.arena cimport Arena
-from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 from fastkv._core.state.btree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
+from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 
 cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than fit in the CPU caches
 cdef Py_ssize_t MANY_BYTES = 2 << 20    # likewise, for the larger records of collections
@@ -18,45 +17,11 @@ cdef Py_ssize_t FEW_KEYS = 1 << 10
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
 cdef uint64_t NO_REVISION_LIMIT = <uint64_t>-1
 cdef size_t FIRST_CELLS = 8
-# Random per process.
-cdef uint64_t HASH_SEED = int.from_bytes(os.urandom(8), "little")
-cdef uint64_t HASH_FACTOR = int.from_bytes(os.urandom(8), "little") | 1 << 63 | 1
-
-cdef extern from *:
-    """
-    static inline uint64_t fastkv_folded_product(uint64_t a, uint64_t b) {
-        unsigned __int128 product = (unsigned __int128)a * b;
-        return (uint64_t)product ^ (uint64_t)(product >> 64);
-    }
-    """
-    uint64_t folded_product "fastkv_folded_product"(uint64_t a, uint64_t b) noexcept nogil
 
 cdef enum:
     RECORD_LINES = 4                # cache lines covered by a slot and a small record
     SEARCHED_LINES = 5              # cache lines of a node that a search reads
     SLOTS_PER_LINE = 8
-
-
-cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil:
-    cdef int order = memcmp(a, b, min(a_len, b_len))
-    if order:
-        return order
-    return (a_len > b_len) - (a_len < b_len)
-
-
-cdef uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    """Hash a key with a secret seed, so that clients cannot choose keys that collide.
-
-    Each step multiplies by a secret factor and folds the upper half of the product into the lower (as in Wang Yi's
-    wyhash). A truncated product is not enough: a change in the top bit would not propagate, whatever the factor.
-    """
-    cdef uint64_t mixed = HASH_SEED ^ <uint64_t>key_len, rest = 0
-    while key_len >= 8:
-        mixed = folded_product(mixed ^ load_u64(key), HASH_FACTOR)
-        key += 8
-        key_len -= 8
-    memcpy(&rest, key, key_len)
-    return <uint32_t>folded_product(mixed ^ rest, HASH_FACTOR)
 
 
 cdef void step_forward(TreePosition* position) noexcept nogil:

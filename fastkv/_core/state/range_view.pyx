@@ -13,12 +13,12 @@ from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u32
-from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.internal_key cimport Key, compare_keys, key_bytes
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.history cimport Event, History, HistoryPosition, in_range
 from fastkv._core.state.memtable cimport (
-    Memtable, Record, Slot, TreePosition, compare_keys, record_bytes, slot_key, step_back, step_forward,
+    Memtable, Record, Slot, TreePosition, record_bytes, slot_key, step_back, step_forward,
 )
 
 cdef enum:

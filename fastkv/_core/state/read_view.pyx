@@ -9,10 +9,10 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64
-from fastkv._core.internal_key cimport Key, key_bytes, to_user
+from fastkv._core.internal_key cimport Key, compare_keys, key_bytes, to_user
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.memtable cimport (
-    Memtable, Record, Slot, compare_keys, record_bytes, slot_key, step_back, step_forward, visible,
+    Memtable, Record, Slot, record_bytes, slot_key, step_back, step_forward, visible,
 )
 
 cdef enum:

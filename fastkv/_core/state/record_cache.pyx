@@ -12,9 +12,11 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memmove
 
+from fastkv._core.internal_key cimport hash_key
 from fastkv._core.state.huge_pages cimport HUGE_PAGE_BYTES, advise_huge_pages
 from fastkv._core.state.memtable cimport (
-    PREFETCH_BATCH, TreePosition, Record, Slot, hash_key, record_bytes, slot_key, step_forward)
+    PREFETCH_BATCH, Record, Slot, TreePosition, record_bytes, slot_key, step_forward,
+)
 from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 
 cdef extern from *:

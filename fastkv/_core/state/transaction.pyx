@@ -26,17 +26,17 @@ from fastkv._core.codes cimport (
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64, store_u32, store_u64
 from fastkv._core.internal_key cimport Key, KeyBuffer, key_bytes, to_internal, to_internal_end
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, WORK_PER_MS, change_memory, dirty_memory
 from fastkv._core.log.command cimport node_flags
 from fastkv._core.log.txn_codec cimport (
-    Compare, TxnHeader, ScanStep, Step, read_command_step, read_compare, read_get_step, read_txn_header, read_scan_step,
-    read_step,
+    Compare, ScanStep, Step, TxnHeader, read_command_step, read_compare, read_get_step, read_scan_step, read_step,
+    read_txn_header,
 )
 from fastkv._core.operations cimport Command, Operation
 from fastkv._core.record cimport record_version, visible_bytes
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.range_walk cimport CHUNK_KEYS, RangeWalk, first_chunk
 from fastkv._core.state.read_view cimport Gaps, Merge, encode_item
 from fastkv._core.state.result cimport Result, write_result

@@ -13,8 +13,8 @@ from libc.stdlib cimport calloc, free
 
 from fastkv._core.codes cimport PRIVATE_DB, RECORD_HEADER_BYTES
 from fastkv._core.internal_key cimport Key, db_of, to_user
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport record_lease, record_type
-from fastkv._core.state.leases cimport TTL_FLAG
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, collection_id, is_private, load_big_endian
 from fastkv._core.state.prefetch cimport prefetch
 

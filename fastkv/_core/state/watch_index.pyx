@@ -12,11 +12,11 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memset
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.redis.events cimport EVENT_DEL, EVENT_EXPIRED, EVENT_SET
+from fastkv._core.internal_key cimport compare_keys
 from fastkv._core.state.digest cimport OF_KEY, digest_bytes
 from fastkv._core.state.history cimport Cause, Event, History, HistoryPosition, encode_event, event_bytes, in_range
 from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, next_record, notification_of
-from fastkv._core.state.memtable cimport compare_keys
+from fastkv._core.state.key_events cimport EVENT_DEL, EVENT_EXPIRED, EVENT_SET
 
 from fastkv._core.log.command import prefix_end
 

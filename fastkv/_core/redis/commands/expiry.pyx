@@ -6,14 +6,14 @@ A deadline in the past deletes the key immediately. A key that is attached to a 
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.internal_key cimport Key
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.leases cimport TTL_FLAG
+from fastkv._core.state.key_events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
 
 from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY

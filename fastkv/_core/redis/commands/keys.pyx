@@ -6,18 +6,18 @@ A collection's pages do not depend on its key, so RENAME and MOVE only move the 
 from libc.stdint cimport INT32_MAX, INT32_MIN, int64_t, uint64_t, uint8_t
 
 from fastkv._core.internal_key cimport Key
+from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.collection cimport Collection, copy_collection, open_collection
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport (
-    EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
-)
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.leases cimport TTL_FLAG
+from fastkv._core.state.key_events cimport (
+    EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
+)
 
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS

@@ -12,13 +12,13 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport (
     Context, LAST, NO_SCRIPT, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY,
 )
-from fastkv._core.redis.events cimport (
-    EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
-)
 from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
 from fastkv._core.redis.slices cimport are_equal, empty, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport Node
+from fastkv._core.state.key_events cimport (
+    EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
+)
 
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, TWO_KEYS, CountedKeys

@@ -14,13 +14,13 @@ from fastkv._core.redis.collection cimport (
 )
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport (
-    EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
-)
 from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, write_names
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
 from fastkv._core.redis.tree cimport Tree
+from fastkv._core.state.key_events cimport (
+    EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
+)
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, TWO_KEYS, CountedKeys

@@ -16,10 +16,10 @@ from fastkv._core.redis.collection cimport (
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, save_result
 from fastkv._core.redis.context cimport Context, WRITES
-from fastkv._core.redis.events cimport EVENT_SORTSTORE
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.key_events cimport EVENT_SORTSTORE
 
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
 from fastkv._core.redis.key_specs import SortKeys

@@ -16,11 +16,11 @@ from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, Layout, MEMBERS, PAIRS, SCORES, append_entry, layout_for, save_result, write_header,
 )
 from fastkv._core.redis.context cimport Context, WRITES
-from fastkv._core.redis.events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import CountedKeys

@@ -14,11 +14,11 @@ from fastkv._core.redis.commands.sorted_sets cimport (
     BATCH_ENTRIES, Layout, append_entry, layout_for, remove_range, save_result, write_header, write_range,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport (
-    EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
-)
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
+from fastkv._core.state.key_events cimport (
+    EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
+)
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, TWO_KEYS

@@ -13,13 +13,13 @@ from fastkv._core.redis.collection cimport (
 )
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, NO_SCRIPT, POPS_MEMBERS, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
 from fastkv._core.redis.reply cimport format_double
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
 from fastkv._core.redis.slices cimport borrow, empty, is_option, skip
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport Node
+from fastkv._core.state.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, CountedKeys

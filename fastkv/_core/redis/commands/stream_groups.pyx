@@ -12,11 +12,11 @@ from fastkv._core.redis.commands.stream_state cimport (
 )
 from fastkv._core.redis.commands.streams cimport ReadRequest, move_header, parse_read
 from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport (
-    EVENT_XGROUP_CREATE, EVENT_XGROUP_DELCONSUMER, EVENT_XGROUP_DESTROY, EVENT_XGROUP_SETID,
-)
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport borrow, is_option
+from fastkv._core.state.key_events cimport (
+    EVENT_XGROUP_CREATE, EVENT_XGROUP_DELCONSUMER, EVENT_XGROUP_DESTROY, EVENT_XGROUP_SETID,
+)
 
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, KeyRange, StreamKeys

@@ -15,11 +15,11 @@ from fastkv._core.redis.commands.expiry cimport (
     ABSOLUTE, IN_MS, lease_until, make_persistent, set_deadline, to_deadline_ms,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.events cimport (
-    EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
-)
 from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.key_events cimport (
+    EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
+)
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, KeyRange
