@@ -9,7 +9,7 @@ from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import CompareTarget, Kind, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.state.delete_revisions import KEY
+from fastkv._core.state.changes.delete_revisions import KEY
 from fastkv.wire.transactions import Compare, encode_transaction
 
 

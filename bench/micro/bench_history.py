@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.micro.data import KEYS, TableState, key
 from bench.micro.measure import Measure
 from fastkv._core.codes import Status
-from fastkv._core.state.history import History
+from fastkv._core.state.changes.history import History
 
 
 def bench_read_as_of(measure: Measure) -> None:

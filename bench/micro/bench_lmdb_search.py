@@ -11,7 +11,7 @@ import pytest
 
 from bench.micro.data import TableState, distinct_numbers, key
 from bench.micro.measure import Measure
-from fastkv._core.state.lmdb_search import LmdbSearch
+from fastkv._core.state.store.lmdb_search import LmdbSearch
 from fastkv.storage.lmdb.verify import attach_search
 from tests.sim.memory_store import MemoryView
 

@@ -11,7 +11,7 @@ import pytest
 
 from bench.micro.data import KEYS, TableState
 from bench.micro.measure import Measure
-from fastkv._core.state.lmdb_verify import PageWalk
+from fastkv._core.state.store.lmdb_verify import PageWalk
 from fastkv.storage.lmdb.verify import MetaPage, read_metas
 from tests.sim.memory_store import MemoryView
 

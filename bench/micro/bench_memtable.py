@@ -9,7 +9,7 @@ import pytest
 from bench.micro.data import KEYS, distinct_numbers, endless_keys, exhaust, key, value
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import RECORD_HEADER_BYTES
-from fastkv._core.state.memtable import Memtable
+from fastkv._core.state.memory.memtable import Memtable
 
 RECORD = bytes(RECORD_HEADER_BYTES) + value(1)
 

@@ -13,7 +13,7 @@ from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Status
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table
-from fastkv._core.state.read_view import TableView
+from fastkv._core.state.views.read_view import TableView
 
 PAGE = 100
 PAGES = 64

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
-from fastkv._core.state.record_cache import RecordCache
+from fastkv._core.state.memory.record_cache import RecordCache
 
 RECORDS = 4096
 

@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro.data import KEYS, TableState, key
 from bench.micro.measure import Measure
-from fastkv._core.state.watch_index import WatchGroup, WatchIndex
+from fastkv._core.state.changes.watch_index import WatchGroup, WatchIndex
 
 CHANGES = 1000
 

@@ -14,7 +14,7 @@ from fastkv.cli.output import exit_on_error, exit_status_for, print_error, print
 from fastkv.errors import FastKVError
 
 POLICIES = ("noeviction", "volatile-ttl", "volatile-lru", "volatile-random", "allkeys-lru", "allkeys-random")
-"""Those of `_core/state/quotas.pyx`, which a client-only installation cannot import."""
+"""Those of `_core/state/capacity/quotas.pyx`, which a client-only installation cannot import."""
 STATUS_TIMEOUT_S = 5.0
 
 

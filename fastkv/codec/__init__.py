@@ -51,7 +51,7 @@ if TYPE_CHECKING or COMPILED:
     from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
     from fastkv._core.log.command import encode_command, prefix_end
     from fastkv._core.operations import OPERATIONS
-    from fastkv._core.state.history import Cause
+    from fastkv._core.state.changes.history import Cause
 else:
     from fastkv.codec.batch import Batch, dispatch_responses, encode_reads, encode_writes
     from fastkv.codec.codes import (

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.state.apply import Table
-from fastkv._core.state.history import History, visible_part
-from fastkv._core.state.range_view import RangeView
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.changes.history import History, visible_part
+from fastkv._core.state.store.store_lookup import WouldBlock
+from fastkv._core.state.views.range_view import RangeView
 from fastkv.errors import Compacted
 from fastkv.kv.store import HistoryStore
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from operator import length_hint
 
-from fastkv._core.state.memtable import Memtable
+from fastkv._core.state.memory.memtable import Memtable
 from fastkv.kv.store import Changes, Items, StoreMeta
 
 FULLNESS_AT_START, FULLNESS_AT_END = 0.05, 0.75

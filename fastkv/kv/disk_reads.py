@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Status
 from fastkv._core.state.apply import Table
-from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.store.store_lookup import Span
 from fastkv.kv.store import Store
 
 MAX_DEFERRED_READS = 1 << 16

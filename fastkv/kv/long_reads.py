@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 from fastkv._core.codes import Status
 from fastkv._core.fiber import Fiber
 from fastkv._core.state.apply import Table
-from fastkv._core.state.frozen import FrozenKeyspace
 from fastkv._core.state.keyspace import Keyspace
+from fastkv._core.state.views.frozen import FrozenKeyspace
 from fastkv.kv.disk_reads import DiskReader
 
 MAX_QUEUED = 1024

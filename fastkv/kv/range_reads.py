@@ -18,9 +18,9 @@ from typing import TypeVar
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv._core.internal_key import internal_range
 from fastkv._core.state.apply import Table
-from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv._core.state.range_view import RangeView, pack
-from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.state.store.lmdb_search import LmdbSearch
+from fastkv._core.state.store.store_lookup import Span, WouldBlock
+from fastkv._core.state.views.range_view import RangeView, pack
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.disk_reads import DiskReader

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from fastkv._core.state.read_view import TableView
+from fastkv._core.state.views.read_view import TableView
 from fastkv.errors import CursorExpired
 
 MAX_UNREAD_VIEWS = 8

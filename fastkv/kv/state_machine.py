@@ -25,10 +25,10 @@ from fastkv._core.internal_key import internal_key, internal_range, split_key
 from fastkv._core.limits import RequestLimits
 from fastkv._core.state.apply import SLICE_WORK, Table
 from fastkv._core.state.keyspace import scan_span
-from fastkv._core.state.memtable import Memtable
-from fastkv._core.state.range_view import RangeView
-from fastkv._core.state.read_view import TableView
-from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.state.memory.memtable import Memtable
+from fastkv._core.state.store.store_lookup import Span, WouldBlock
+from fastkv._core.state.views.range_view import RangeView
+from fastkv._core.state.views.read_view import TableView
 from fastkv.errors import FutureRevision
 from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.checkpoint import Checkpoint

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:  # a client-only installation imports this module to save backups
-    from fastkv._core.state.history import History
-    from fastkv._core.state.store_lookup import Span
-    from fastkv._core.state.usage import Usage
+    from fastkv._core.state.capacity.usage import Usage
+    from fastkv._core.state.changes.history import History
+    from fastkv._core.state.store.store_lookup import Span
 
 
 @dataclass(frozen=True, slots=True)

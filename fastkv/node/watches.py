@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.internal_key import internal_key, internal_range
-from fastkv._core.state.history import Cause
-from fastkv._core.state.watch_index import WatchGroup, WatchIndex
+from fastkv._core.state.changes.history import Cause
+from fastkv._core.state.changes.watch_index import WatchGroup, WatchIndex
 from fastkv.kv.change_history import ChangeRun
 from fastkv.kv.state_machine import StateMachine
 

@@ -9,7 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from fastkv._core.grpc.call import Code
-from fastkv._core.state.quotas import CLUSTER
+from fastkv._core.state.capacity.quotas import CLUSTER
 from fastkv.api.etcd.context import numeric_id
 from fastkv.api.etcd.maintenance import CLUSTER_VERSION, VERSION
 from fastkv.api.etcd.metrics import FAULTS

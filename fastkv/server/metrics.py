@@ -19,7 +19,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from fastkv._core.log import wal_writer
-from fastkv._core.state.quotas import CLUSTER
+from fastkv._core.state.capacity.quotas import CLUSTER
 from fastkv.node import NodeStatus
 from fastkv.node.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER

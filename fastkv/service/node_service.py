@@ -17,8 +17,8 @@ from fastkv._core.internal_key import split_key
 from fastkv._core.limits import RequestLimits
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.leases import LISTED_LEASE
-from fastkv._core.state.range_view import RangeView
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
+from fastkv._core.state.views.range_view import RangeView
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
 from fastkv.kv.auth import AuthDocument

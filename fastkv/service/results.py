@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fastkv._core.codes import Status
-from fastkv._core.state.history import Cause
+from fastkv._core.state.changes.history import Cause
 from fastkv.codec.items import PAGE, ROW
 from fastkv.codec.record import RECORD_HEADER, TTL_FLAG
 from fastkv.wire.client import decode_scan_head

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from fastkv._core.state.history import History
+from fastkv._core.state.changes.history import History
 from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.history_segment import (
     HEADER_BYTES,

@@ -4,7 +4,7 @@ A segment is a sequence of *runs* of whole revisions, each continuing the previo
 
     u64 checksum | "FKH1" | u32 0 | u64 after revision | u64 last revision | u64 size | changes
 
-The checksum is xxh3_64 of the rest of the run. `_core/state/history.pxd` defines the changes.
+The checksum is xxh3_64 of the rest of the run. `_core/state/changes/history.pxd` defines the changes.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 
 from xxhash import xxh3_64
 
-from fastkv._core.state.history import History
+from fastkv._core.state.changes.history import History
 
 SUFFIX = ".changes"
 MAGIC = b"FKH1"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.state.history import Cause
+from fastkv._core.state.changes.history import Cause
 from fastkv.wire.client import Record, encode_record
 from fastkv.wire.watches import WatchRequest, decode_watch
 from tests.client.fake_node import FakeNode, Request

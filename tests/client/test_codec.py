@@ -23,7 +23,7 @@ from fastkv._core.client import escape as core_escape
 from fastkv._core.client import items as core_items
 from fastkv._core.frontend import frames as core_frames
 from fastkv._core.log import command as core_command
-from fastkv._core.state import history as core_history
+from fastkv._core.state.changes import history as core_history
 from fastkv.client import Item, connection
 from fastkv.client.marshalling import key_bytes, text_bytes
 from fastkv.codec import batch, codes, commands, escaping, frames, items

@@ -15,7 +15,7 @@ from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS, Argument, KeyAccess, NamedOperation
 from fastkv._core.state.apply import CorruptEntry, Table
-from fastkv._core.state.read_view import TableView
+from fastkv._core.state.views.read_view import TableView
 from tests.core.strategies import idempotency_keys, sessions, u64
 from tests.reference.state_machine import State, StateCopy
 from tests.sim.memory_store import MemoryView

@@ -13,8 +13,8 @@ import lmdb
 import pytest
 
 from fastkv._core.internal_key import internal_key, internal_range
-from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.store.lmdb_search import LmdbSearch
+from fastkv._core.state.store.store_lookup import Span
 from fastkv.storage.lmdb.extended import TrieWriter
 from fastkv.storage.lmdb.format import EXTENDED_TREE
 from fastkv.storage.lmdb.verify import MetaPage, attach_search, newer_lmdb_format, read_metas

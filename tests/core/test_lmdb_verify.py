@@ -14,8 +14,8 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from fastkv._core.state.lmdb_verify import PROBLEM_MESSAGES, PageWalk
 from fastkv._core.state.state_hash import hash_of
+from fastkv._core.state.store.lmdb_verify import PROBLEM_MESSAGES, PageWalk
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.verify import NO_PAGE, MetaPage, Tree, read_metas
 from tests.reference import lmdb_pages as reference

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.state.memtable import Memtable
+from fastkv._core.state.memory.memtable import Memtable
 from tests.reference.memtable import RECORD_HEADER_BYTES
 from tests.reference.memtable import Memtable as ReferenceMemtable
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv._core.state.record_cache import RecordCache
+from fastkv._core.state.memory.record_cache import RecordCache
 
 LONGEST = 2048
 

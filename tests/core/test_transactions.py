@@ -24,9 +24,9 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
-from fastkv._core.state.history import History
+from fastkv._core.state.changes.history import History
+from fastkv._core.state.changes.watch_index import WatchGroup
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
-from fastkv._core.state.watch_index import WatchGroup
 from tests.core.test_apply import Entries, Stored, apply, delete, put
 from tests.reference.entry import KEEP_LEASE, KEEP_VALUE
 from tests.reference.state_machine import ABSOLUTE_FLAG, TTL_FLAG, Event, Record, State

@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from fastkv._core.codes import Status
-from fastkv._core.state.range_view import RangeView
-from fastkv._core.state.read_view import decode_items
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
+from fastkv._core.state.views.range_view import RangeView
+from fastkv._core.state.views.read_view import decode_items
 from fastkv.errors import Compacted, CursorExpired
 from fastkv.kv import change_history
 from fastkv.kv.scan_views import Cursor

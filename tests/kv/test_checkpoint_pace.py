@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from fastkv._core.state.memtable import Memtable
+from fastkv._core.state.memory.memtable import Memtable
 from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.store import StoreMeta
 

@@ -9,7 +9,7 @@ import pytest
 
 from fastkv._core.codes import MAX_KEYS_PER_ENTRY, CommandFlag, CompareTarget, LeaseOp, Opcode, Relation, Status
 from fastkv._core.limits import Limit
-from fastkv._core.state.store_lookup import TooLong, WouldBlock
+from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 from fastkv._core.state.transaction import read_txn
 from tests.kv.lmdb_machine import FAILS, LEASE, Machine, delete_range, lease, put_with, time, txn, write
 from tests.kv.machine import ScanParameters, keys_of, put

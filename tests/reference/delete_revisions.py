@@ -1,4 +1,4 @@
-"""Reference implementation of `fastkv._core.state.delete_revisions`: when keys were last deleted."""
+"""Reference implementation of `fastkv._core.state.changes.delete_revisions`: when keys were last deleted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reference implementation of `fastkv._core.state.lmdb_verify`: reads a B+tree of an LMDB 0.9 file.
+"""Reference implementation of `fastkv._core.state.store.lmdb_verify`: reads a B+tree of an LMDB 0.9 file.
 
 It accepts only intact trees, and raises `CorruptTree` at the first inconsistency.
 """

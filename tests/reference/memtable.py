@@ -1,4 +1,4 @@
-"""Reference implementation of `fastkv._core.state.memtable`.
+"""Reference implementation of `fastkv._core.state.memory.memtable`.
 
 It keeps every write of a key, newest last. The compiled memtable may overwrite old records, but must return the newest
 record and the records that declared views can still see.

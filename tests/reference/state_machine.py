@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from fastkv._core.codes import CompareTarget, FrameFlag, Kind, LeaseOp, Opcode, ScanFlag, Status
 from fastkv._core.operations import OPERATIONS
-from fastkv._core.state.history import Cause
+from fastkv._core.state.changes.history import Cause
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from tests.reference.delete_revisions import DeleteRevisions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of

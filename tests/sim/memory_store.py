@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.state.store_lookup import Span, WouldBlock
-from fastkv._core.state.usage import Usage
+from fastkv._core.state.capacity.usage import Usage
+from fastkv._core.state.store.store_lookup import Span, WouldBlock
 from fastkv.kv.store import Changes, SnapshotInfo, SnapshotRefused, StoreMeta
 
 KIND = "memory"

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.state.store.store_lookup import Span, WouldBlock
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta, StoreUnavailable
 from fastkv.storage.lmdb.snapshot import LmdbIncomingSnapshot, pending_install
 from fastkv.storage.lmdb.store import Done, SnapshotDone

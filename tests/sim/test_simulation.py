@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.state.history import Cause
+from fastkv._core.state.changes.history import Cause
 from tests.postgres.engines import Engine
 from tests.seeds import seeds
 from tests.sim.clients import DATABASES, SHARED

@@ -10,7 +10,7 @@ import pytest
 
 from fastkv._core.codes import MAX_KEY_BYTES, PRIVATE_DB
 from fastkv._core.internal_key import internal_key, internal_range
-from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.store.store_lookup import Span
 from fastkv.kv.store import StoreMeta
 from fastkv.raft import Membership
 from fastkv.storage.lmdb.extended import CHUNK_BYTES

@@ -13,7 +13,7 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.apply import Table
-from fastkv._core.state.store_lookup import Span
+from fastkv._core.state.store.store_lookup import Span
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
 from tests.storage.stores import OpenStore

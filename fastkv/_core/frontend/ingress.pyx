@@ -12,7 +12,6 @@ from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
-from fastkv._core.state.apply cimport Table
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
     CommandFlag, Consistency, DEFAULT_DATABASES, FrameFlag, Kind, LARGE_RESULTS_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
@@ -20,6 +19,11 @@ from fastkv._core.codes cimport (
     SESSION_WITH_ID_BYTES, STRICT_APPLY_MIN_VERSION, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
+from fastkv._core.frontend.acl cimport Denial
+from fastkv._core.frontend.denials cimport command_denied, lease_denied
+from fastkv._core.frontend.read_batch cimport ReadBatch
+from fastkv._core.frontend.replies cimport Sink, Waiters
+from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.internal_key cimport Key
 from fastkv._core.limits cimport Limit, refusal, rewritten_bytes
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
@@ -28,17 +32,13 @@ from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport (
     Requirements, check_request, complete_command, is_keep_alive, longest_value, required_version,
 )
-from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, operation_by_opcode, max_argument_bytes
+from fastkv._core.operations cimport Argument, Command, KeyAccess, Operation, max_argument_bytes, operation_by_opcode
 from fastkv._core.record cimport visible_bytes
-from fastkv._core.frontend.acl cimport Denial
-from fastkv._core.frontend.denials cimport command_denied, lease_denied
-from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
-from fastkv._core.frontend.read_batch cimport ReadBatch
-from fastkv._core.frontend.replies cimport Sink, Waiters
+from fastkv._core.state.apply cimport Table
 
 from fastkv._core.frontend.denials import key_denied
 from fastkv._core.frontend.replies import status_message
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     GET_HEADER_BYTES = 4

@@ -11,9 +11,9 @@ from fastkv._core.internal_key cimport hash_key
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.record cimport visible_bytes
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
-from fastkv._core.state.memtable cimport PREFETCH_BATCH
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     LEASE_OFFSET = 24                   # of the lease field in a record

@@ -15,7 +15,7 @@ from fastkv._core.state.keyspace cimport Keyspace
 
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_key
-from fastkv._core.state.store_lookup import TooLong, WouldBlock
+from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 from fastkv._core.state.transaction import read_txn
 
 

@@ -9,7 +9,7 @@ from fastkv._core.grpc.protobuf cimport (
     KeyValue, begin_message_field, header_field_bytes, key_value_field_bytes, key_value_of, message_field_bytes,
     new_message, varint_field_bytes, write_header_field, write_key_value_field, write_varint_field,
 )
-from fastkv._core.state.history cimport EVENT_HEADER_BYTES
+from fastkv._core.state.changes.history cimport EVENT_HEADER_BYTES
 
 
 cdef struct Change:

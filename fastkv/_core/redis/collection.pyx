@@ -19,7 +19,7 @@ from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.tree cimport Tree, copy_pages, open_root
 from fastkv._core.redis.tree_node cimport LINK_BYTES, PAGED_ROOT, PageStore, corrupt, load_number, new_store
 from fastkv._core.redis.workspace cimport Pages, Value, id_of
-from fastkv._core.state.key_events cimport EVENT_DEL
+from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.pages cimport (
     HEAD_BYTES, HEAD_FORMAT, collection_id, last_page, load_big_endian, store_big_endian, store_page_key,
 )

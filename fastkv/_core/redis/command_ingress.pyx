@@ -19,12 +19,12 @@ from fastkv._core.redis.engine cimport (
 from fastkv._core.redis.requests cimport CommandBatch, deliver_reply
 from fastkv._core.redis.workspace cimport HIDE_EXPIRED, OnExpired, SHOW_EXPIRED, WAIT_FOR_EXPIRY
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
 from collections import deque
 
 from fastkv._core.redis.errors import KeyExpired
-from fastkv._core.state.store_lookup import TooLong, WouldBlock
+from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     MAX_EXPIRY_WAIT_MS = 5000

@@ -16,7 +16,7 @@ from fastkv._core.redis.workspace cimport Value, id_of
 import struct
 
 from fastkv._core.redis.errors import WRONG_TYPE, Abort, ReplyError, over_limit
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     MAX_QUEUED_KEYS = 25_000        # that one command fetches together

@@ -25,7 +25,7 @@ from fastkv._core.redis.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES
 
 import logging
@@ -37,7 +37,7 @@ from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
 from fastkv._core.redis.renew_logins import RENEW_LOGINS, renew_logins
 from fastkv._core.redis.scan_cursors import ScanCursors
 from fastkv._core.redis.set_quota import SET_QUOTA, set_quota
-from fastkv._core.state.store_lookup import TooLong, WouldBlock
+from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 log = logging.getLogger(__name__)
 

@@ -17,11 +17,11 @@ from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.workspace cimport Value, id_of
+from fastkv._core.state.capacity.quotas cimport ALLKEYS_LRU, CLUSTER, Quotas, VOLATILE_LRU, VOLATILE_TTL
+from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
 from fastkv._core.state.digest cimport digest_bytes
-from fastkv._core.state.key_events cimport EVENT_EVICTED
 from fastkv._core.state.pages cimport collection_id
-from fastkv._core.state.quotas cimport ALLKEYS_LRU, CLUSTER, Quotas, VOLATILE_LRU, VOLATILE_TTL
-from fastkv._core.state.read_view cimport Merge, TableView
+from fastkv._core.state.views.read_view cimport Merge, TableView
 
 from fastkv._core.internal_key import internal_range
 from fastkv._core.state.keyspace import scan_span

@@ -21,12 +21,12 @@ from fastkv._core.redis.slices cimport borrow
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, NO_ENTRIES, Value, Workspace
 from fastkv._core.state.effects cimport EFFECTS_HEADER_BYTES
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 
 from collections import deque
 
 from fastkv._core.redis.errors import NeedsDrain
-from fastkv._core.state.store_lookup import TooLong, WouldBlock
+from fastkv._core.state.store.store_lookup import TooLong, WouldBlock
 
 cdef enum:
     ENTRY_WORK = 40_000             # about 4 ms; no further request joins an entry after this much

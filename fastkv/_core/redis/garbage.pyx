@@ -16,7 +16,7 @@ from fastkv._core.redis.workspace cimport Workspace
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, PRIVATE_PREFIX_BYTES, last_page, load_big_endian, page_key
 
-from fastkv._core.state.read_view import decode_items
+from fastkv._core.state.views.read_view import decode_items
 
 cdef enum:
     PAGES_PER_ENTRY = 512

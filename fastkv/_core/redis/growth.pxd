@@ -4,7 +4,7 @@ cimport cython
 from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.redis.workspace cimport Workspace
-from fastkv._core.state.quotas cimport Quotas
+from fastkv._core.state.capacity.quotas cimport Quotas
 
 
 cpdef enum DiskState:

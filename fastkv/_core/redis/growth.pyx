@@ -16,12 +16,12 @@ from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.internal_key cimport ESCAPE_BYTES, Key, db_of, to_user
 from fastkv._core.redis.changes cimport Change, DELETED, data_of, key_of
 from fastkv._core.redis.workspace cimport NO_ENTRIES, Workspace, id_of
+from fastkv._core.state.capacity.quotas cimport CLUSTER
 from fastkv._core.state.effects cimport Effect, read_effect
 from fastkv._core.state.pages cimport PAGE_KEY_BYTES, PRIVATE_PREFIX_BYTES, is_private, load_big_endian
-from fastkv._core.state.quotas cimport CLUSTER
 
 from fastkv._core.redis.errors import Abort
-from fastkv._core.state.key_events import KeyEvent
+from fastkv._core.state.changes.key_events import KeyEvent
 
 cdef enum:
     STARTING_CREDIT = 64 << 10      # lets a worker register; it pays for no string without a TTL

@@ -30,7 +30,7 @@ import logging
 from fastkv._core.redis.errors import Abort
 from fastkv._core.redis.key_specs import ONE_KEY
 from fastkv._core.redis.requests import decode_list, encode_list
-from fastkv._core.state.read_view import decode_items
+from fastkv._core.state.views.read_view import decode_items
 
 log = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""The internal command that changes a quota (`_core/state/quotas.pyx`). It is not in the command table.
+"""The internal command that changes a quota (`_core/state/capacity/quotas.pyx`). It is not in the command table.
 
     SET_QUOTA scope bytes policy    the arguments are decimal numbers; an empty one keeps the current setting
 
@@ -6,9 +6,9 @@ The node that sends it has checked the arguments and the user's permission (`ser
 """
 
 from fastkv._core.redis.context cimport Context
-from fastkv._core.state.quotas cimport QUOTAS_KEY
+from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY
 
-from fastkv._core.state.quotas import decode_quotas, encode_quotas
+from fastkv._core.state.capacity.quotas import decode_quotas, encode_quotas
 
 SET_QUOTA = b"quota:set"
 

@@ -21,19 +21,19 @@ from fastkv._core.limits cimport (
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
 from fastkv._core.redis.changes cimport Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
+from fastkv._core.state.changes.key_events cimport EVENT_EXPIRED
 from fastkv._core.state.effects cimport (
     EFFECTS_HEADER_BYTES, EFFECT_DELETE, EFFECT_EVENT, EFFECT_EXPIRE, EFFECT_PUBLISH, EFFECT_WRITE, ENDS_REVISION,
     Effect, IS_PATCH, at_least, begin_effect, end_effect, read_effect,
 )
-from fastkv._core.state.key_events cimport EVENT_EXPIRED
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.memory.prefetch cimport prefetch_span
 from fastkv._core.state.pages cimport FEW_PAGES, HEAD_BYTES, collection_id, garbage_key, is_private, last_page, page_key
 from fastkv._core.state.patch cimport write_patch
-from fastkv._core.state.prefetch cimport prefetch_span
 
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain, over_limit
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 
 MAX_STALL_MS = 500
 """The duration of a request that cannot pause. BUSY covers three times as much (docs/adr/0055)."""

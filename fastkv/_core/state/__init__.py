@@ -1,1 +1,1 @@
-"""The replicated state: the keyspace, leases, sessions, history and the state hash, plus LMDB page access."""
+"""The replicated state. `apply` changes it, through `keyspace`, `transaction`, `effects`, `leases` and `sessions`."""

@@ -7,16 +7,16 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.log.as_user cimport User
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
-from fastkv._core.state.compaction cimport Compaction
+from fastkv._core.state.auth_state cimport AuthState
+from fastkv._core.state.changes.compaction cimport Compaction
+from fastkv._core.state.changes.history cimport Cause
 from fastkv._core.state.effects cimport EffectsReader
-from fastkv._core.state.history cimport Cause
 from fastkv._core.state.idempotency cimport IdempotencyKeys
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport Lease
-from fastkv._core.state.memtable cimport TreePosition
+from fastkv._core.state.memory.memtable cimport TreePosition
 from fastkv._core.state.result cimport Result
-from fastkv._core.state.auth_state cimport AuthState
 from fastkv._core.state.sessions cimport Sessions
 from fastkv._core.state.state_hash cimport HashPoints
 

@@ -4,12 +4,12 @@ from typing import Any
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.auth_state import AuthState
+from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.effects import EffectsReader
 from fastkv._core.state.keyspace import Keyspace
-from fastkv._core.state.memtable import Memtable
-from fastkv._core.state.read_view import TableView
-from fastkv._core.state.store_lookup import Span
-from fastkv._core.state.usage import Usage
+from fastkv._core.state.memory.memtable import Memtable
+from fastkv._core.state.store.store_lookup import Span
+from fastkv._core.state.views.read_view import TableView
 
 SLICE_WORK: int
 

@@ -28,29 +28,29 @@ from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_s
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
 from fastkv._core.record cimport record_mod_revision
+from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY, Quotas
+from fastkv._core.state.capacity.recency cimport Recency
+from fastkv._core.state.capacity.usage cimport Usage
+from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader
-from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
 from fastkv._core.state.keyspace cimport Keyspace, LOGINS_KEY
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport ExpiringKey, Expiry, LARGE_LEASE_KEYS, Lease, MAX_EXPIRED_PER_ENTRY, entry_key
-from fastkv._core.state.memtable cimport Memtable, PREFETCH_BATCH
-from fastkv._core.state.quotas cimport QUOTAS_KEY, Quotas
-from fastkv._core.state.read_view cimport TableView
-from fastkv._core.state.recency cimport Recency
-from fastkv._core.state.record_cache cimport RecordCache
+from fastkv._core.state.memory.memtable cimport Memtable, PREFETCH_BATCH
+from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
 from fastkv._core.state.sessions cimport NEW, SequenceState, Session, TOO_OLD
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
-from fastkv._core.state.store_lookup cimport StoreLookup
+from fastkv._core.state.store.store_lookup cimport StoreLookup
 from fastkv._core.state.transaction cimport TxnUsage, apply_txn, delete_range, new_usage
-from fastkv._core.state.usage cimport Usage
+from fastkv._core.state.views.read_view cimport TableView
 
 from contextlib import closing
 
 from fastkv._core.limits import RequestLimits
-from fastkv._core.state.history import visible_part
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.changes.history import visible_part
+from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
 

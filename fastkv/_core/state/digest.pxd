@@ -12,7 +12,7 @@
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.internal_key cimport Key, to_short
-from fastkv._core.state.trie cimport CHUNK_BYTES
+from fastkv._core.state.store.trie cimport CHUNK_BYTES
 
 cdef extern from *:
     """

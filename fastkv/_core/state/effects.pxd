@@ -6,7 +6,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor
 from fastkv._core.internal_key cimport Key
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.memtable cimport Slot
+from fastkv._core.state.memory.memtable cimport Slot
 
 
 cdef enum:

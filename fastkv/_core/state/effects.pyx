@@ -20,16 +20,16 @@ from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, loa
 from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, hash_key, key_bytes
 from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.operations cimport Change
-from fastkv._core.state.history cimport Cause, Event, HistoryPosition
-from fastkv._core.state.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
+from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
+from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, Slot, record_bytes
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Slot, record_bytes
+from fastkv._core.state.memory.prefetch cimport prefetch_span
 from fastkv._core.state.pages cimport is_private
 from fastkv._core.state.patch cimport apply_patch
-from fastkv._core.state.prefetch cimport prefetch_span
 
 cdef enum:
-    EVICTED = 57                    # EVENT_EVICTED of `_core/state/key_events.pxd`
+    EVICTED = 57                    # EVENT_EVICTED of `_core/state/changes/key_events.pxd`
     FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
 

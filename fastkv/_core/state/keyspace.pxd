@@ -7,18 +7,18 @@ from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.operations cimport Change, Command, Operation
-from fastkv._core.state.delete_revisions cimport DeleteRevisions
-from fastkv._core.state.store_lookup cimport StoreLookup
-from fastkv._core.state.history cimport Cause, Event, History
-from fastkv._core.state.key_counts cimport KeyCounts
+from fastkv._core.state.capacity.key_counts cimport KeyCounts
+from fastkv._core.state.capacity.quotas cimport Quotas
+from fastkv._core.state.capacity.recency cimport Recency
+from fastkv._core.state.capacity.usage cimport Usage
+from fastkv._core.state.changes.delete_revisions cimport DeleteRevisions
+from fastkv._core.state.changes.history cimport Cause, Event, History
 from fastkv._core.state.leases cimport Lease, Leases
-from fastkv._core.state.memtable cimport Memtable, Record, Slot
-from fastkv._core.state.quotas cimport Quotas
-from fastkv._core.state.read_view cimport Gaps, TableView
-from fastkv._core.state.recency cimport Recency
-from fastkv._core.state.record_cache cimport RecordCache
+from fastkv._core.state.memory.memtable cimport Memtable, Record, Slot
+from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result
-from fastkv._core.state.usage cimport Usage
+from fastkv._core.state.store.store_lookup cimport StoreLookup
+from fastkv._core.state.views.read_view cimport Gaps, TableView
 
 
 # The current state of a key.

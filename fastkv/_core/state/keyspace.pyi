@@ -3,12 +3,12 @@ from typing import Any
 
 from fastkv._core.fiber import Fiber
 from fastkv._core.limits import RequestLimits
-from fastkv._core.state.history import History
+from fastkv._core.state.capacity.quotas import Quotas
+from fastkv._core.state.capacity.recency import Recency
+from fastkv._core.state.capacity.usage import Usage
+from fastkv._core.state.changes.history import History
 from fastkv._core.state.leases import Leases
-from fastkv._core.state.quotas import Quotas
-from fastkv._core.state.recency import Recency
-from fastkv._core.state.store_lookup import Span
-from fastkv._core.state.usage import Usage
+from fastkv._core.state.store.store_lookup import Span
 
 class EmptyView:
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]: ...

@@ -28,17 +28,17 @@ from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation
 from fastkv._core.record cimport (
     record_create_revision, record_lease, record_mod_revision, record_type, record_version, store_record_header,
 )
+from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY
+from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.digest cimport digest_record
-from fastkv._core.state.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.leases cimport Lease
-from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
-from fastkv._core.state.quotas cimport QUOTAS_KEY
-from fastkv._core.state.read_view cimport TableView
 from fastkv._core.state.result cimport Result
-from fastkv._core.state.store_lookup cimport ON_DISK
+from fastkv._core.state.store.store_lookup cimport ON_DISK
+from fastkv._core.state.views.read_view cimport TableView
 
-from fastkv._core.state.store_lookup import Span, TooLong, WouldBlock
+from fastkv._core.state.store.store_lookup import Span, TooLong, WouldBlock
 
 LOGINS_KEY = b"\xff\xfft"
 

@@ -23,7 +23,7 @@ from fastkv._core.cursor cimport load_u64
 from fastkv._core.internal_key cimport compare_keys, db_of, hash_key
 from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
-from fastkv._core.state.prefetch cimport prefetch
+from fastkv._core.state.memory.prefetch cimport prefetch
 
 cdef enum:
     FIRST_BUCKETS = 64

@@ -19,10 +19,10 @@ Each part has a `digest`, and the methods `load`, `records` and `take_changes`.
 from collections import namedtuple
 
 from fastkv._core.state.auth_state import AuthState
-from fastkv._core.state.compaction import Compaction
-from fastkv._core.state.delete_revisions import DeleteRevisions
+from fastkv._core.state.changes.compaction import Compaction
+from fastkv._core.state.changes.delete_revisions import DeleteRevisions
 from fastkv._core.state.idempotency import IdempotencyKeys
-from fastkv._core.state.key_counts import KeyCounts
+from fastkv._core.state.capacity.key_counts import KeyCounts
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.sessions import Sessions
 

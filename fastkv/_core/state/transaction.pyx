@@ -35,14 +35,14 @@ from fastkv._core.log.txn_codec cimport (
 )
 from fastkv._core.operations cimport Command, Operation
 from fastkv._core.record cimport record_version, visible_bytes
-from fastkv._core.state.history cimport Cause
+from fastkv._core.state.changes.history cimport Cause
 from fastkv._core.state.keyspace cimport Keyspace
-from fastkv._core.state.range_walk cimport CHUNK_KEYS, RangeWalk, first_chunk
-from fastkv._core.state.read_view cimport Gaps, Merge, encode_item
 from fastkv._core.state.result cimport Result, write_result
+from fastkv._core.state.views.range_walk cimport CHUNK_KEYS, RangeWalk, first_chunk
+from fastkv._core.state.views.read_view cimport Gaps, Merge, encode_item
 
 from fastkv._core.state.keyspace import scan_span
-from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv._core.state.store.store_lookup import Span, WouldBlock
 
 cdef enum:
     MAX_QUEUED_SPANS = 256          # each check walks a chunk; further ranges are fetched one at a time

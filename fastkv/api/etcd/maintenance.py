@@ -6,7 +6,7 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code, Handler
-from fastkv._core.state.quotas import CLUSTER
+from fastkv._core.state.capacity.quotas import CLUSTER
 from fastkv.api.etcd import errors, unimplemented
 from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
 from fastkv.api.etcd.schema import pb

@@ -19,7 +19,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, Status
 from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv._core.grpc.events import EventEncoder
 from fastkv._core.operations import KeyAccess
-from fastkv._core.state.history import Cause
+from fastkv._core.state.changes.history import Cause
 from fastkv.api.etcd import auth, errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb

@@ -14,7 +14,7 @@ from itertools import chain, pairwise, repeat
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv._core.state.history import Cause
+from fastkv._core.state.changes.history import Cause
 from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import MAX_REVISION, Params, excerpt, invalid
 from fastkv.api.http.records import record_json

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv._core.state.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
+from fastkv._core.state.capacity.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching

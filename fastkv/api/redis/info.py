@@ -7,7 +7,7 @@ import resource
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from fastkv._core.state.quotas import CLUSTER, POLICY_NAMES
+from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import Reply

@@ -17,7 +17,7 @@ from functools import partial
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.glob import literal_prefix
-from fastkv._core.state.key_events import EVENT_NAMES
+from fastkv._core.state.changes.key_events import EVENT_NAMES
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError, Push, encode

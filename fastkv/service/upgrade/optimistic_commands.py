@@ -29,7 +29,7 @@ from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.redis.optimistic import Attempt
 from fastkv._core.redis.requests import CommandBatch, first_request
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.codec.record import TTL_FLAG
 from fastkv.node import Node
 from fastkv.service.key_value import KeyValueService

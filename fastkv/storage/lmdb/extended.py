@@ -20,7 +20,7 @@ from itertools import pairwise, repeat
 
 import lmdb
 
-from fastkv._core.state.lmdb_verify import child_digest
+from fastkv._core.state.store.lmdb_verify import child_digest
 
 CHUNK_BYTES = 480
 ROOT = b"\0"

@@ -25,7 +25,7 @@ FORMAT_MIN_VERSION = 6
 META_KEY = b"meta"
 IDENTITY_KEY = b"identity"
 KEY_COUNTS_KEY = b"K"
-"""The system record of `_core/state/key_counts.pyx`, which a client-only installation cannot import."""
+"""The system record of `_core/state/capacity/key_counts.pyx`, which a client-only installation cannot import."""
 DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
 DATABASES = (b"data", b"sessions", b"meta")

@@ -14,7 +14,7 @@ from itertools import chain
 import lmdb
 
 from fastkv._core.internal_key import db0_range, internal_key, short_key
-from fastkv._core.state.write_batches import split_by_tree
+from fastkv._core.state.store.write_batches import split_by_tree
 from fastkv.storage.lmdb.extended import TrieReader, TrieWriter, put_entries, read_entries
 
 

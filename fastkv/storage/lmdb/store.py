@@ -26,9 +26,9 @@ from pathlib import Path
 
 import lmdb
 
-from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv._core.state.store_lookup import Span
-from fastkv._core.state.usage import Usage
+from fastkv._core.state.capacity.usage import Usage
+from fastkv._core.state.store.lmdb_search import LmdbSearch
+from fastkv._core.state.store.store_lookup import Span
 from fastkv.errors import StorageError, WrongDirectory
 from fastkv.kv.store import (
     Changes,

@@ -4,7 +4,7 @@ LMDB 0.9 has no checksums and trusts its pages. A corrupt page can crash the pro
 written. So this module parses the file itself, and checks:
 
 1. the two meta pages, of which it uses the newer one, as LMDB would;
-2. every page of every tree, with `_core.state.lmdb_verify`: page kinds and numbers, bounds, key order and the trees'
+2. every page of every tree, with `_core.state.store.lmdb_verify`: page kinds and numbers, bounds, key order and the trees'
    recorded counts;
 3. the free list, whose pages no tree may use, because LMDB would overwrite them;
 4. the content. The meta record has a checksum. All other records must add up to its state hash, which was written in
@@ -26,10 +26,10 @@ from typing import NamedTuple
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.internal_key import internal_key
-from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv._core.state.lmdb_verify import PageWalk, each_leased
+from fastkv._core.state.capacity.usage import Usage
+from fastkv._core.state.store.lmdb_search import LmdbSearch
+from fastkv._core.state.store.lmdb_verify import PageWalk, each_leased
 from fastkv._core.state.system_records import load_system_state
-from fastkv._core.state.usage import Usage
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import lmdb
 
-from fastkv._core.state.write_batches import take_batch
+from fastkv._core.state.store.write_batches import take_batch
 from fastkv.kv.store import Items
 
 BATCH_ITEMS = 64

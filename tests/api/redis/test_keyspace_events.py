@@ -7,8 +7,8 @@ import shlex
 from contextlib import closing
 from pathlib import Path
 
-from fastkv._core.state.history import Cause
-from fastkv._core.state.key_events import EVENT_NAMES
+from fastkv._core.state.changes.history import Cause
+from fastkv._core.state.changes.key_events import EVENT_NAMES
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.service.results import Events, Failure
 from fastkv.wire.requests import Put, Watch

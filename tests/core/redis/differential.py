@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 
 from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
-from fastkv._core.state.key_events import KeyEvent
+from fastkv._core.state.changes.key_events import KeyEvent
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.core.redis.local import LocalEngine, words
 

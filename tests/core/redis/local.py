@@ -15,7 +15,7 @@ from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import ClientFlag, CommandBatch, decode_list, split_outcomes
 from fastkv._core.redis.set_quota import SET_QUOTA
 from fastkv._core.state.apply import Table
-from fastkv._core.state.quotas import POLICY_NAMES
+from fastkv._core.state.capacity.quotas import POLICY_NAMES
 
 ORIGIN = 1
 LIMITS = RequestLimits(memory_bytes=256 << 20, duration_ms=2000, entry_bytes=32 << 20)

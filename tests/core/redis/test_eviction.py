@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv._core.state.quotas import CLUSTER, POLICY_NAMES
+from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from tests.core.redis.local import LocalEngine, words
 
 OK = b"+OK\r\n"

@@ -8,7 +8,7 @@ from fastkv._core.codes import MAX_KEYS_PER_ENTRY, KeyType, Kind, LeaseOp, Statu
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.commands.databases import cursor_for
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, kind_only, parse, unordered
 from tests.core.redis.local import LIMITS, LocalEngine, words

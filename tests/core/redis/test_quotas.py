@@ -11,9 +11,9 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.growth import DiskState
 from fastkv._core.redis.kept_pops import RETURN
 from fastkv._core.redis.requests import encode_list
+from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
+from fastkv._core.state.capacity.usage import Usage
 from fastkv._core.state.keyspace import EmptyView
-from fastkv._core.state.quotas import CLUSTER, POLICY_NAMES
-from fastkv._core.state.usage import Usage
 from fastkv.cli.space import POLICIES
 from tests.core.redis.local import LocalEngine, words
 

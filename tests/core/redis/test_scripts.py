@@ -11,7 +11,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.redis import workspace
 from fastkv._core.redis.commands import scripting
 from fastkv._core.redis.errors import ReplyError
-from fastkv._core.state.store_lookup import WouldBlock
+from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, parse
 from tests.core.redis.local import LocalEngine, words

@@ -13,7 +13,7 @@ from fastkv._core.redis.commands.strings cimport REDIS_VALUE_BYTES, clamp_span, 
 from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
+from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_SET, EVENT_SETBIT
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, KeyRange

@@ -28,7 +28,7 @@ from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
 from fastkv._core.redis.glob import literal_prefix
 from fastkv._core.redis.key_specs import NO_KEYS
 from fastkv._core.redis.scan_cursors import cursor_for
-from fastkv._core.state.store_lookup import TooLong
+from fastkv._core.state.store.store_lookup import TooLong
 
 cdef enum:
     PAGE_KEYS = 256

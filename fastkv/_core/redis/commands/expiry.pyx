@@ -13,7 +13,7 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
+from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
 
 from fastkv._core.redis.errors import ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY

@@ -16,7 +16,7 @@ from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, wri
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
-from fastkv._core.state.key_events cimport EVENT_HDEL, EVENT_HINCRBY, EVENT_HINCRBYFLOAT, EVENT_HSET
+from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HINCRBY, EVENT_HINCRBYFLOAT, EVENT_HSET
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY

@@ -15,7 +15,7 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport (
+from fastkv._core.state.changes.key_events cimport (
     EVENT_COPY_TO, EVENT_DEL, EVENT_MOVE_FROM, EVENT_MOVE_TO, EVENT_RENAME_FROM, EVENT_RENAME_TO,
 )
 

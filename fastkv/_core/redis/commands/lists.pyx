@@ -16,7 +16,7 @@ from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
 from fastkv._core.redis.slices cimport are_equal, empty, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport Node
-from fastkv._core.state.key_events cimport (
+from fastkv._core.state.changes.key_events cimport (
     EVENT_LINSERT, EVENT_LPOP, EVENT_LPUSH, EVENT_LREM, EVENT_LSET, EVENT_LTRIM, EVENT_RPOP, EVENT_RPUSH,
 )
 

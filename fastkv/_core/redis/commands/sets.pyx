@@ -18,7 +18,7 @@ from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, wri
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
 from fastkv._core.redis.tree cimport Tree
-from fastkv._core.state.key_events cimport (
+from fastkv._core.state.changes.key_events cimport (
     EVENT_DEL, EVENT_SADD, EVENT_SDIFFSTORE, EVENT_SINTERSTORE, EVENT_SPOP, EVENT_SREM, EVENT_SUNIONSTORE,
 )
 

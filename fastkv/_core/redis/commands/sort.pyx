@@ -19,7 +19,7 @@ from fastkv._core.redis.context cimport Context, WRITES
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport EVENT_SORTSTORE
+from fastkv._core.state.changes.key_events cimport EVENT_SORTSTORE
 
 from fastkv._core.redis.errors import SYNTAX, WRONG_TYPE, ReplyError
 from fastkv._core.redis.key_specs import SortKeys

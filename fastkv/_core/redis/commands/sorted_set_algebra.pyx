@@ -20,7 +20,7 @@ from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
+from fastkv._core.state.changes.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import CountedKeys

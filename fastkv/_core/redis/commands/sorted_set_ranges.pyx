@@ -16,7 +16,7 @@ from fastkv._core.redis.commands.sorted_sets cimport (
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
-from fastkv._core.state.key_events cimport (
+from fastkv._core.state.changes.key_events cimport (
     EVENT_ZRANGESTORE, EVENT_ZREMRANGEBYLEX, EVENT_ZREMRANGEBYRANK, EVENT_ZREMRANGEBYSCORE,
 )
 

@@ -19,7 +19,7 @@ from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, sca
 from fastkv._core.redis.slices cimport borrow, empty, is_option, skip
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport Node
-from fastkv._core.state.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
+from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ALL_BUT_LAST, ONE_KEY, CountedKeys

@@ -14,7 +14,7 @@ from fastkv._core.redis.commands.streams cimport ReadRequest, move_header, parse
 from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.state.key_events cimport (
+from fastkv._core.state.changes.key_events cimport (
     EVENT_XGROUP_CREATE, EVENT_XGROUP_DELCONSUMER, EVENT_XGROUP_DESTROY, EVENT_XGROUP_SETID,
 )
 

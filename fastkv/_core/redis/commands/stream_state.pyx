@@ -28,7 +28,7 @@ from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport borrow
 from fastkv._core.redis.tree cimport Tree
-from fastkv._core.state.key_events cimport EVENT_XGROUP_CREATECONSUMER
+from fastkv._core.state.changes.key_events cimport EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.state.pages cimport load_big_endian, store_big_endian
 
 from fastkv._core.redis.collection import head_meta, read_tree

@@ -17,7 +17,7 @@ from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option, is_word
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
+from fastkv._core.state.changes.key_events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
 
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY, StreamKeys

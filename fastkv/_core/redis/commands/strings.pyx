@@ -17,7 +17,7 @@ from fastkv._core.redis.commands.expiry cimport (
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value
-from fastkv._core.state.key_events cimport (
+from fastkv._core.state.changes.key_events cimport (
     EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
 )
 

@@ -1,0 +1,1 @@
+"""How much each database holds and may hold, and which keys to evict first."""

@@ -1,0 +1,1 @@
+"""Past changes, and their delivery to watchers."""

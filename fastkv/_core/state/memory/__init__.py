@@ -1,0 +1,1 @@
+"""The records that a node holds in memory: the memtable and the cache."""

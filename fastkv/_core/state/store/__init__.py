@@ -1,0 +1,1 @@
+"""Direct access to the pages of the store's LMDB file."""

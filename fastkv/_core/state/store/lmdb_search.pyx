@@ -1,0 +1,546 @@
+"""B+tree search in an LMDB 0.9 file, directly on the memory map of the `lmdb` package.
+
+That package creates a Python object for every key and record, and blocks the thread when a page is not in memory. This
+module finds records in place, and lets the event loop check first whether a read would block. If so, another thread
+loads the pages into the page cache (`fetch`). A short key is in the `data` tree, and any other key in the trie of the
+`extended` tree (see `storage/lmdb/extended.py`).
+
+`lmdb_verify.pyx` describes the page format, and has verified the pages that existed at startup. Page pointers are still
+bounds-checked: one that leads outside the map stops the node. The caller must hold a read transaction open, so that
+LMDB does not overwrite any reachable page.
+"""
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
+from libc.stdlib cimport free, malloc, realloc
+from libc.string cimport memcmp, memcpy, memset
+from posix.time cimport clock_gettime, timespec
+
+import mmap
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.cursor cimport load_u16, load_u64
+from fastkv._core.internal_key cimport ESCAPE, Key, key_bytes, to_short
+from fastkv._core.state.store.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup
+from fastkv._core.state.store.trie cimport (
+    CHUNK_BYTES, ENTRY_KEY_BYTES, LINK_BYTES, MAX_NODE_DEPTH, NODE_BYTES, ROOT_BYTES, node_id_bytes,
+)
+
+from fastkv._core.internal_key import db0_range, internal_key
+from fastkv._core.state.store.store_lookup import WouldBlock
+
+cdef extern from "<sys/mman.h>" nogil:
+    int mincore(void* at, size_t nbytes, unsigned char* pages)
+
+cdef extern from "<time.h>" nogil:
+    int CLOCK_MONOTONIC_COARSE
+
+cdef extern from *:
+    """
+    #define fastkv_read_byte(at) ((void)*(const volatile unsigned char *)(at))
+    """
+    void read_byte "fastkv_read_byte"(const uint8_t* at) noexcept nogil
+
+cdef enum:
+    PAGE_HEADER = 16
+    NODE_HEADER = 8
+    BRANCH = 0x01
+    LEAF = 0x02
+    BIG = 0x01                      # node flag: the value is on overflow pages
+    CORRUPT = -1                      # a search result in addition to those of `Search`
+    READ_BEYOND = 2                 # records that a scan reads past its span to detect more results
+    MINCORE_PAGES = 512                   # kernel pages per `mincore` call
+    RESIDENCY_TTL_S = 8                   # how long a resident page is assumed to stay resident
+
+cdef uint64_t NO_PAGE = <uint64_t>-1
+# A store keeps the page size of the machine that created it, so its pages may be larger or smaller than the kernel's.
+cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
+
+
+cdef struct Tree:
+    uint64_t root
+    int depth
+
+
+# The state of a traversal of a Span's pages.
+cdef struct Walk:
+    const uint8_t* start
+    Py_ssize_t start_len
+    const uint8_t* end
+    Py_ssize_t end_len
+    bint reverse
+    Py_ssize_t left                 # records remaining
+    Py_ssize_t left_bytes
+    Py_ssize_t max_record_bytes
+    Key* found                      # unless NULL, where to note the next key and its record
+    uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
+    int node_depth                  # the number of links followed to this node of the trie; -1 in the `data` tree
+    Key trie_start                  # the span's bounds without the node's prefix; empty if unbounded
+    Key trie_end
+
+
+cdef class LmdbSearch(StoreLookup):
+    """Looks up records by internal key as of one transaction. It finds nothing until `set_tree` is called."""
+
+    cdef const uint8_t* map
+    cdef size_t page_bytes
+    cdef uint64_t pages
+    cdef Tree data
+    cdef Tree extended
+    cdef uint8_t* seen              # per page: the epoch in which it was last resident
+    cdef uint64_t seen_pages
+    cdef uint64_t corrupt_page
+
+    def __cinit__(self):
+        self.map = self.seen = NULL
+        self.page_bytes = 0
+        self.pages = self.seen_pages = 0
+        self.data = self.extended = Tree(NO_PAGE, 0)
+
+    def __dealloc__(self):
+        free(self.seen)
+
+    def set_tree(self, uintptr_t address, size_t page_bytes, uint64_t pages, uint64_t root, int depth):
+        """Switch to the `data` tree of `depth` levels at page `root`, in a file of `pages` pages.
+
+        The file must stay mapped at `address` until `close`.
+        """
+        cdef uint8_t* seen
+        if pages > self.seen_pages:
+            seen = <uint8_t*>realloc(self.seen, 2 * pages)
+            if seen == NULL:
+                raise MemoryError(f"out of memory allocating {pages} pages")
+            memset(seen + self.seen_pages, 0, 2 * pages - self.seen_pages)
+            self.seen, self.seen_pages = seen, 2 * pages
+        self.map, self.page_bytes, self.pages = <uint8_t*>address, page_bytes, pages
+        self.data, self.extended = Tree(root, depth), Tree(NO_PAGE, 0)
+
+    def set_extended_tree(self, uint64_t root, int depth):
+        """Add the `extended` tree of the same transaction."""
+        self.extended = Tree(root, depth)
+
+    def close(self):
+        """Stop using the map. Later lookups find nothing."""
+        self.data = self.extended = Tree(NO_PAGE, 0)
+
+    def fetch(self, list wanted not None):
+        """Read the branch, leaf and overflow pages of these keys and spans. This blocks, so call it from a thread.
+
+        The tree may change concurrently, so corruption is ignored here and left for lookups to report.
+        """
+        cdef list keys = [each for each in wanted if isinstance(each, bytes)]
+        cdef Py_ssize_t i, count = len(keys)
+        cdef const uint8_t** at = <const uint8_t**>malloc(count * sizeof(uint8_t*) + 1)
+        cdef Py_ssize_t* lengths = <Py_ssize_t*>malloc(count * sizeof(Py_ssize_t) + 1)
+        cdef bytes key
+        try:
+            if at == NULL or lengths == NULL:
+                raise MemoryError(f"out of memory allocating {count} keys")
+            for i in range(count):
+                key = keys[i]
+                at[i], lengths[i] = <const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
+            with nogil:
+                for i in range(count):
+                    self.touch(at[i], lengths[i])
+        finally:
+            free(at)
+            free(lengths)
+        for span in {each for each in wanted if not isinstance(each, bytes)}:
+            self.walk(span, 0)
+
+    cdef void touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        """Load every page of a record into memory."""
+        cdef const uint8_t* record = NULL
+        cdef Py_ssize_t nbytes = 0
+        cdef uint64_t page
+        if self.locate(key, key_len, &record, &nbytes, True, True) == FOUND and nbytes:
+            page = <size_t>(record - self.map) // self.page_bytes
+            self.check_pages(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
+
+    # -- spans -------------------------------------------------------------------------------------------------------
+
+    def is_warm(self, span):
+        """Return whether a `Span` can be read without disk I/O."""
+        return self.walk(span, current_epoch()) != ON_DISK
+
+    def read_short_keys(self, span, bint blocking):
+        """Return the start of an ascending `Span` as a chunk (see range_view.pyx), and whether that completes it.
+
+        Returns None if the `extended` tree may have keys there. Unless `blocking`, raises WouldBlock for cold pages.
+        """
+        cdef bytes start, end
+        cdef Walk walk
+        cdef Key* found
+        cdef int result
+        bounds = db0_range(span.start, span.end)
+        if bounds is None or self.data.root == NO_PAGE:
+            return None
+        start, end = bounds
+        walk.start, walk.start_len = <const uint8_t*>PyBytes_AS_STRING(start), len(start)
+        walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
+        walk.reverse, walk.now, walk.node_depth = False, 0 if blocking else current_epoch(), -1
+        walk.left, walk.left_bytes, walk.max_record_bytes = max(1, span.limit), span.limit_bytes, span.max_record_bytes
+        walk.found = found = <Key*>malloc(2 * walk.left * sizeof(Key))
+        if found == NULL:
+            raise MemoryError(f"out of memory allocating {walk.left} keys")
+        try:
+            result = self.visit(&walk, self.data.root, self.data.depth)
+            if result == ON_DISK:
+                raise WouldBlock(span)
+            if result == CORRUPT:
+                raise AssertionError("a page of the store is corrupt")
+            end = span.end if walk.left > 0 else internal_key(0, key_bytes((walk.found - 2)[0])) + b"\0"
+            if self.may_have_extended_keys(span.start, end):
+                return None
+            return pack_short_keys(found, walk.found), walk.left > 0
+        finally:
+            free(found)
+
+    cdef bint may_have_extended_keys(self, bytes start, bytes end) except -1:
+        cdef Walk walk
+        cdef int result
+        if self.extended.root == NO_PAGE:
+            return False
+        walk.reverse, walk.now, walk.node_depth = False, current_epoch(), -1
+        walk.left, walk.left_bytes, walk.max_record_bytes, walk.found = 1, 1, 0, NULL
+        result = self.visit_trie_node(&walk, Key(<const uint8_t*>b"\0", ROOT_BYTES), borrow(start), borrow(end))
+        return result == ON_DISK or result == CORRUPT or walk.left <= 0
+
+    cdef int walk(self, span, uint8_t now) except -2:
+        """Traverse a span in both trees, and return a result like `visit`."""
+        cdef Walk walk
+        cdef Key root = Key(<const uint8_t*>b"\0", ROOT_BYTES), start, end
+        cdef int found
+        walk.reverse, walk.now, walk.node_depth = span.reverse, now, -1
+        walk.left, walk.left_bytes = span.limit + READ_BEYOND, span.limit_bytes
+        walk.max_record_bytes, walk.found = span.max_record_bytes, NULL
+        bounds = db0_range(span.start, span.end)
+        if bounds is not None and self.walk_data(walk, bounds[0], bounds[1]) == ON_DISK:
+            return ON_DISK
+        if self.extended.root == NO_PAGE:
+            return FOUND
+        start, end = borrow(span.start), borrow(span.end)
+        if now:
+            return self.visit_trie_node(&walk, root, start, end)
+        with nogil:
+            found = self.visit_trie_node(&walk, root, start, end)
+        return found
+
+    cdef int walk_data(self, Walk walk, bytes start, bytes end) except -2:
+        walk.start, walk.start_len = <const uint8_t*>PyBytes_AS_STRING(start), len(start)
+        walk.end, walk.end_len = <const uint8_t*>PyBytes_AS_STRING(end), len(end)
+        if walk.now:    # on the event loop, keep the GIL: reacquiring it could block
+            return self.visit(&walk, self.data.root, self.data.depth)
+        with nogil:
+            return self.visit(&walk, self.data.root, self.data.depth)
+
+    cdef int visit_trie_node(self, Walk* outer, Key node_id, Key start, Key end) noexcept nogil:
+        """Traverse the entries of a trie node that `extended.entry_bounds` selects, and the nodes below them."""
+        cdef uint8_t[ENTRY_KEY_BYTES] low
+        cdef uint8_t[ENTRY_KEY_BYTES] high
+        cdef Walk walk = outer[0]
+        cdef int found
+        walk.node_depth += 1
+        if walk.node_depth > MAX_NODE_DEPTH:
+            return CORRUPT
+        walk.trie_start, walk.trie_end = start, end
+        walk.start, walk.start_len = low, join(low, node_id, start.at, min(start.nbytes, <Py_ssize_t>CHUNK_BYTES))
+        walk.end, walk.end_len = high, join(high, node_id, end.at, min(end.nbytes, <Py_ssize_t>CHUNK_BYTES))
+        if not end.nbytes:
+            memset(high + node_id.nbytes, 0xFF, LINK_BYTES)
+            walk.end_len += LINK_BYTES
+        elif end.nbytes > CHUNK_BYTES:
+            high[walk.end_len] = 1
+            walk.end_len += 1
+        found = self.visit(&walk, self.extended.root, self.extended.depth)
+        outer.left, outer.left_bytes = walk.left, walk.left_bytes
+        return found
+
+    cdef int follow_link(self, Walk* walk, const uint8_t* chunk, const uint8_t* child_id) noexcept nogil:
+        cdef int found = self.visit_trie_node(
+            walk, Key(child_id, NODE_BYTES), after_chunk(walk.trie_start, chunk), after_chunk(walk.trie_end, chunk))
+        if found == ON_DISK or found == CORRUPT:
+            return found
+        return FOUND if walk.left > 0 else NO_RECORD
+
+    cdef int visit(self, Walk* walk, uint64_t page, int levels) noexcept nogil:
+        """Traverse a subtree. Return FOUND if the span continues, NO_RECORD at its end, ON_DISK or CORRUPT."""
+        cdef bint is_branch = levels > 1, equal = False
+        cdef const uint8_t* at
+        cdef const uint8_t* node
+        cdef const uint8_t* first = NULL
+        cdef Py_ssize_t i, count
+        cdef int found = self.check_pages(page, 1, walk.now)
+        if found != FOUND:
+            return found
+        at = self.map + page * self.page_bytes
+        count = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2
+        if load_u16(at + 10) != (BRANCH if is_branch else LEAF) or load_u16(at + 12) > self.page_bytes:
+            return CORRUPT
+        if not walk.reverse:
+            first = self.search_page(at, walk.start, walk.start_len, is_branch, &equal)
+        elif walk.end_len:
+            first = self.search_page(at, walk.end, walk.end_len, is_branch, &equal)
+        for i in range(count):
+            node = self.node_at(at, count - 1 - i if walk.reverse else i)
+            if node == NULL:
+                return CORRUPT
+            if first == NULL or node == first:
+                first = NULL
+                found = self.visit(walk, child_of(node), levels - 1) if is_branch else self.visit_record(walk, at, node)
+                if found != FOUND:
+                    return found
+        return FOUND
+
+    cdef int visit_record(self, Walk* walk, const uint8_t* leaf, const uint8_t* node) noexcept nogil:
+        """Count one record and return a result like `visit`. The first record past the range is also read."""
+        cdef Py_ssize_t nbytes = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
+        cdef const uint8_t* value = node + NODE_HEADER + load_u16(node + 6)
+        cdef bint below = order_of(node, walk.start, walk.start_len) < 0
+        cdef bint above = walk.end_len and order_of(node, walk.end, walk.end_len) >= 0
+        cdef const uint8_t* key = node + NODE_HEADER
+        cdef int found
+        if above if walk.reverse else below:
+            return FOUND
+        if walk.node_depth >= 0 and not below and not above and load_u16(node + 6) == node_id_bytes(key) + LINK_BYTES:
+            if nbytes != NODE_BYTES or value + NODE_BYTES > leaf + self.page_bytes:
+                return CORRUPT
+            return self.follow_link(walk, key + node_id_bytes(key), value)
+        nbytes = min(nbytes, walk.max_record_bytes)
+        if nbytes and load_u16(node + 4) & BIG:
+            if value + 8 > leaf + self.page_bytes:
+                return CORRUPT
+            found = self.check_pages(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
+            if found != FOUND:
+                return found
+            value = self.map + load_u64(value) * self.page_bytes + PAGE_HEADER
+        elif value + nbytes > leaf + self.page_bytes:
+            return CORRUPT
+        if below or above:
+            return NO_RECORD
+        if walk.found != NULL:
+            walk.found[0], walk.found[1] = Key(key, load_u16(node + 6)), Key(value, nbytes)
+            walk.found += 2
+        walk.left -= 1
+        walk.left_bytes -= nbytes
+        if walk.left_bytes <= 0:
+            walk.left = min(walk.left, <Py_ssize_t>READ_BEYOND)
+        return NO_RECORD if walk.left <= 0 else FOUND
+
+    cdef int check_pages(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
+        """Return FOUND if the pages are resident, or else ON_DISK or CORRUPT. If `now` is 0, read them instead."""
+        cdef size_t offset = page * self.page_bytes
+        if page >= self.pages or count > self.pages - page:
+            return CORRUPT
+        if now:
+            return FOUND if self.pages_resident(page, count, now) else ON_DISK
+        while offset < (page + count) * self.page_bytes:
+            read_byte(self.map + offset)
+            offset += min(self.page_bytes, KERNEL_PAGE_BYTES)
+        return FOUND
+
+    # -- keys --------------------------------------------------------------------------------------------------------
+
+    cdef int find(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
+    ) except -1 nogil:
+        cdef int found = self.locate(key, key_len, record, nbytes, wait, False)
+        if found == CORRUPT:
+            with gil:
+                raise AssertionError(f"page {self.corrupt_page} of the store is corrupt or points to a corrupt page")
+        return found
+
+    cdef int locate(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
+        bint load_pages,
+    ) noexcept nogil:
+        """Search like `find`, but on corruption set `corrupt_page` and return CORRUPT.
+
+        With `load_pages`, read each page on the path in full: a search alone may skip some of its kernel pages.
+        """
+        cdef Key short = to_short(key, key_len), node_id = Key(<const uint8_t*>b"\0", ROOT_BYTES)
+        cdef uint8_t[ENTRY_KEY_BYTES] entry_key
+        cdef Py_ssize_t length
+        cdef int found
+        if short.at != NULL:
+            return self.search_tree(self.data, short.at, short.nbytes, record, nbytes, wait, load_pages)
+        while key_len > CHUNK_BYTES:
+            length = join(entry_key, node_id, key, CHUNK_BYTES)
+            entry_key[length] = 0
+            found = self.search_tree(
+                self.extended, entry_key, length + 1, &node_id.at, &node_id.nbytes, wait, load_pages)
+            if found != FOUND:
+                return found
+            if node_id.nbytes != NODE_BYTES:
+                return self.report_corrupt(<size_t>(node_id.at - self.map) // self.page_bytes)
+            key += CHUNK_BYTES
+            key_len -= CHUNK_BYTES
+        length = join(entry_key, node_id, key, key_len)
+        return self.search_tree(self.extended, entry_key, length, record, nbytes, wait, load_pages)
+
+    cdef int search_tree(
+        self, Tree tree, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
+        bint load_pages,
+    ) noexcept nogil:
+        """Search one tree for an entry, like `locate`."""
+        cdef uint64_t page = tree.root
+        cdef const uint8_t* at
+        cdef const uint8_t* node
+        cdef bint equal = False, is_branch
+        cdef int level
+        cdef uint8_t now = 0 if wait else current_epoch()
+        if page == NO_PAGE:
+            return NO_RECORD
+        for level in range(tree.depth):
+            is_branch = level + 1 < tree.depth
+            if page >= self.pages:
+                return self.report_corrupt(page)
+            if not wait and self.seen[page] != now and not self.pages_resident(page, 1, now):
+                return ON_DISK
+            if load_pages:
+                self.check_pages(page, 1, 0)
+            at = self.map + page * self.page_bytes
+            if load_u64(at) != page or load_u16(at + 10) != (BRANCH if is_branch else LEAF):
+                return self.report_corrupt(page)
+            node = self.search_page(at, key, key_len, is_branch, &equal)
+            if node == NULL:
+                return self.report_corrupt(page)
+            if is_branch:
+                page = child_of(node)
+        if not equal:
+            return NO_RECORD
+        nbytes[0] = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
+        record[0] = node + NODE_HEADER + key_len
+        if load_u16(node + 4) & BIG:
+            page = load_u64(record[0])
+            if page >= self.pages or PAGE_HEADER + nbytes[0] > <Py_ssize_t>((self.pages - page) * self.page_bytes):
+                return self.report_corrupt(page)
+            if not wait and not self.pages_resident(page, (PAGE_HEADER + nbytes[0] - 1) // self.page_bytes + 1, now):
+                return ON_DISK
+            record[0] = self.map + page * self.page_bytes + PAGE_HEADER
+        elif record[0] + nbytes[0] > at + self.page_bytes:
+            return self.report_corrupt(page)
+        return FOUND
+
+    cdef int report_corrupt(self, uint64_t page) noexcept nogil:
+        self.corrupt_page = page
+        return CORRUPT
+
+    cdef bint pages_resident(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
+        """Return whether `count` pages from `page` are in memory, so that reading them will not block."""
+        cdef uint64_t chunk
+        while count:
+            chunk = min(count, <uint64_t>MINCORE_PAGES)
+            if self.seen[page] != now or self.seen[page + chunk - 1] != now:
+                if not is_resident(self.map + page * self.page_bytes, chunk * self.page_bytes):
+                    return False
+                memset(self.seen + page, now, chunk)
+            page += chunk
+            count -= chunk
+        return True
+
+    cdef const uint8_t* search_page(
+        self, const uint8_t* at, const uint8_t* key, Py_ssize_t key_len, bint is_branch, bint* equal,
+    ) noexcept nogil:
+        """Return the last node whose key is <= `key`, or the first node if there is none, and set `equal`.
+
+        The first key of a branch page is ignored and sorts below all keys. Returns NULL if the page is corrupt.
+        """
+        cdef Py_ssize_t low = is_branch, high = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2, middle
+        cdef const uint8_t* node
+        cdef int order
+        equal[0] = False
+        if high < 1 or PAGE_HEADER + 2 * high > <Py_ssize_t>self.page_bytes:
+            return NULL
+        while low < high:
+            middle = (low + high) // 2
+            node = self.node_at(at, middle)
+            if node == NULL:
+                return NULL
+            order = order_of(node, key, key_len)
+            if order == 0:
+                equal[0] = True
+                return node
+            if order < 0:
+                low = middle + 1
+            else:
+                high = middle
+        return self.node_at(at, max(low - 1, 0))
+
+    cdef const uint8_t* node_at(self, const uint8_t* at, Py_ssize_t position) noexcept nogil:
+        """Return a node of a page, or NULL if its key extends outside the page."""
+        cdef size_t offset = load_u16(at + PAGE_HEADER + 2 * position)
+        if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
+            return NULL
+        return at + offset
+
+
+cdef bytes pack_short_keys(const Key* found, const Key* end):
+    """Return the chunk for alternating user keys and records."""
+    cdef WriteBuffer out = WriteBuffer()
+    cdef bint needs_escape
+    while found < end:
+        needs_escape = found[0].nbytes and found[0].at[0] == ESCAPE
+        out.put_u32(<uint32_t>(found[0].nbytes + 2 * needs_escape))
+        out.put_u32(<uint32_t>found[1].nbytes)
+        if needs_escape:
+            out.put_u8(ESCAPE)
+            out.put_u8(0)
+        out.put(found[0].at, found[0].nbytes)
+        out.put(found[1].at, found[1].nbytes)
+        found += 2
+    return out.take()
+
+
+cdef bint is_resident(const uint8_t* start, size_t nbytes) noexcept nogil:
+    """Return whether every kernel page that overlaps these bytes is in memory."""
+    cdef unsigned char[MINCORE_PAGES] resident
+    cdef uintptr_t at = <uintptr_t>start - <uintptr_t>start % KERNEL_PAGE_BYTES, end = <uintptr_t>start + nbytes
+    cdef size_t count, i
+    while at < end:
+        count = min(<size_t>((end - at - 1) // KERNEL_PAGE_BYTES + 1), <size_t>MINCORE_PAGES)
+        if mincore(<void*>at, count * KERNEL_PAGE_BYTES, resident):
+            return True         # unknown: the caller reads, and may block
+        for i in range(count):
+            if not resident[i] & 1:
+                return False
+        at += count * KERNEL_PAGE_BYTES
+    return True
+
+
+cdef inline Key borrow(bytes key):
+    return Key(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+
+
+cdef inline Py_ssize_t join(uint8_t* out, Key node_id, const uint8_t* chunk, Py_ssize_t nbytes) noexcept nogil:
+    """Write the key of a trie entry, and return its length."""
+    memcpy(out, node_id.at, node_id.nbytes)
+    memcpy(out + node_id.nbytes, chunk, nbytes)
+    return node_id.nbytes + nbytes
+
+
+cdef inline Key after_chunk(Key bound, const uint8_t* chunk) noexcept nogil:
+    """Return the rest of a bound that starts with this chunk. Any other bound does not limit the child node."""
+    if bound.nbytes > CHUNK_BYTES and not memcmp(bound.at, chunk, CHUNK_BYTES):
+        return Key(bound.at + CHUNK_BYTES, bound.nbytes - CHUNK_BYTES)
+    return Key(bound.at, 0)
+
+
+cdef inline uint64_t child_of(const uint8_t* node) noexcept nogil:
+    return load_u16(node) | <uint64_t>load_u16(node + 2) << 16 | <uint64_t>load_u16(node + 4) << 32
+
+
+cdef inline int order_of(const uint8_t* node, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    """Compare the node's key with `key`, like memcmp."""
+    cdef int order = memcmp(node + NODE_HEADER, key, min(<Py_ssize_t>load_u16(node + 6), key_len))
+    return order if order else (load_u16(node + 6) > key_len) - (load_u16(node + 6) < key_len)
+
+
+cdef uint8_t current_epoch() noexcept nogil:
+    """Return the time in units of RESIDENCY_TTL_S, never 0.
+
+    It wraps after about half an hour, so a page last seen exactly that long ago is wrongly assumed resident once.
+    """
+    cdef timespec now
+    clock_gettime(CLOCK_MONOTONIC_COARSE, &now)
+    return <uint8_t>(now.tv_sec // RESIDENCY_TTL_S % 255 + 1)

@@ -1,0 +1,1 @@
+"""Reads of many keys that stay consistent while writes continue."""
