@@ -16,9 +16,13 @@ _BY_DIRECTORY = {
     "": "raft_log_types",
     "api/http": "body_parser kv params parser protocol records request responses routes",
     "kv": "change_history long_reads state_machine",
-    "node": "admission applier auth_guard batching cluster_time command_leader command_path disk_budget "
-    "eligibility gossip hash_check idle interfaces long_work node outages pending_batch pending_writes persistence "
-    "raft_io reads recent_reads sequencer snapshot_install staleness watches write_path",
+    "node": "interfaces node",
+    "node/clocks": "cluster_time idle outages",
+    "node/cluster": "eligibility gossip hash_check",
+    "node/redis": "command_leader command_path pending_batch",
+    "node/replication": "applier disk_budget persistence raft_io snapshot_install",
+    "node/requests": "admission auth_guard batching long_work pending_writes reads recent_reads sequencer "
+    "staleness watches write_path",
     "raft": "conf_change election follower leader leader_lease leader_state leader_transfer log messages progress "
     "quorum raft read_index ready thrifty unstable",
     "server": "peer_link scheduler ticker",

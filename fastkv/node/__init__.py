@@ -2,8 +2,8 @@
 
 * `node.Node` connects the parts. Requests and peer messages go in, and one synchronous `pump` per event-loop iteration
   produces frames and responses.
-* `write_path` proposes or forwards writes, and `pending_writes` tracks those that await a result.
-* `reads` tracks the reads that wait for a read index, and then for that index to be applied.
+* `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
+* `replication/` carries out Raft's work, `cluster/` follows the members, and `clocks/` keeps the time.
 * `status` reports the node's state as plain values.
 * `interfaces` defines what a node needs from its environment.
 

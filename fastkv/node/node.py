@@ -25,36 +25,36 @@ from fastkv._core.redis.engine import Engine
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
-from fastkv.node.address_updates import AddressUpdater, MemberUpdater
-from fastkv.node.admin import Admin, AdminCallback, Request
-from fastkv.node.admission import AdmissionControl
-from fastkv.node.applier import Applier
-from fastkv.node.auth_guard import AuthGuard
-from fastkv.node.batching import WriteBatcher
-from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.command_leader import CommandLeader
-from fastkv.node.command_path import CommandPath
-from fastkv.node.disk_budget import DiskBudget
-from fastkv.node.eligibility import LeaderEligibility
-from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import HashChecker
-from fastkv.node.idle import IdleTracker
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.clocks.idle import IdleTracker
+from fastkv.node.cluster.address_updates import AddressUpdater, MemberUpdater
+from fastkv.node.cluster.admin import Admin, AdminCallback, Request
+from fastkv.node.cluster.eligibility import LeaderEligibility
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.hash_check import HashChecker
+from fastkv.node.cluster.members import Members
+from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
-from fastkv.node.long_work import LongWork
-from fastkv.node.members import Members
-from fastkv.node.persistence import Persistence
-from fastkv.node.pop_recovery import PopRecovery
-from fastkv.node.raft_io import RaftReceiver, RaftSender
-from fastkv.node.reads import ReadPath
-from fastkv.node.recent_reads import RecentReads
-from fastkv.node.sequencer import Sequencer
-from fastkv.node.snapshot_install import SnapshotInstaller
-from fastkv.node.snapshots import SnapshotFetcher, SnapshotServer
-from fastkv.node.staleness import StalenessTracker
+from fastkv.node.redis.command_leader import CommandLeader
+from fastkv.node.redis.command_path import CommandPath
+from fastkv.node.redis.pop_recovery import PopRecovery
+from fastkv.node.replication.applier import Applier
+from fastkv.node.replication.disk_budget import DiskBudget
+from fastkv.node.replication.persistence import Persistence
+from fastkv.node.replication.raft_io import RaftReceiver, RaftSender
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
+from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
+from fastkv.node.requests.admission import AdmissionControl
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.batching import WriteBatcher
+from fastkv.node.requests.long_work import LongWork
+from fastkv.node.requests.reads import ReadPath
+from fastkv.node.requests.recent_reads import RecentReads
+from fastkv.node.requests.sequencer import Sequencer
+from fastkv.node.requests.staleness import StalenessTracker
+from fastkv.node.requests.watches import WatchRegistry
+from fastkv.node.requests.write_path import WritePath
 from fastkv.node.status import NodeStatus, StatusBuilder
-from fastkv.node.versions import VersionTracker
-from fastkv.node.watches import WatchRegistry
-from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.raft.messages import BUSY
 from fastkv.raft_log_types import Segment
@@ -368,7 +368,7 @@ class Node:
         return True
 
     def admin(self, request: Request, deliver: AdminCallback) -> None:
-        """Submit an admin request, which any node accepts; see `node.admin`."""
+        """Submit an admin request, which any node accepts; see `node.cluster.admin`."""
         self._admin.submit(request, deliver, self._request_now)
         self._wake()
 

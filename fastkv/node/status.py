@@ -13,19 +13,19 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.admission import EXHAUSTED, MIN_LOG_BYTES, AdmissionControl
-from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.command_path import CommandPath
-from fastkv.node.eligibility import reason_name
-from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import HashChecker
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.cluster.eligibility import reason_name
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.hash_check import HashChecker
+from fastkv.node.cluster.members import Members
+from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import NodeParameters, PeerStatus
-from fastkv.node.members import Members
-from fastkv.node.snapshot_install import SnapshotInstaller
-from fastkv.node.snapshots import SnapshotFetcher, SnapshotServer
-from fastkv.node.versions import VersionTracker
-from fastkv.node.watches import WatchRegistry
-from fastkv.node.write_path import WritePath
+from fastkv.node.redis.command_path import CommandPath
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
+from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
+from fastkv.node.requests.admission import EXHAUSTED, MIN_LOG_BYTES, AdmissionControl
+from fastkv.node.requests.watches import WatchRegistry
+from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import LEADER, Membership, Raft
 from fastkv.storage.interfaces import LogStore
 

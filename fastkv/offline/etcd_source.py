@@ -13,8 +13,8 @@ from fastkv.codec.record import encode_record
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused
 from fastkv.kv.store import StoreMeta
-from fastkv.node.members import initial_membership
-from fastkv.node.versions import check_version_supported
+from fastkv.node.cluster.members import initial_membership
+from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline.etcd_snapshot import MAX_TTL_S, EtcdSnapshot
 from fastkv.offline.new_store import fill_store
 from fastkv.storage.backup_format import Progress

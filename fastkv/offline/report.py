@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from fastkv.node.members import describe_member
+from fastkv.node.cluster.members import describe_member
 from fastkv.offline.check import LOG, STORE, CheckReport, Corruption, SnapshotFile, check, locked
 from fastkv.offline.repair import NEW_MEMBER, RepairPlan, execute_repair, plan_repair
 from fastkv.raft import Membership

@@ -36,9 +36,9 @@ from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
 from fastkv.file_kinds import BBOLT, identify_file
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.node.cluster_time import LAG_MARGIN_MS
-from fastkv.node.members import initial_membership
-from fastkv.node.versions import check_version_supported
+from fastkv.node.clocks.cluster_time import LAG_MARGIN_MS
+from fastkv.node.cluster.members import initial_membership
+from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline.bootstrap_check import check_not_nested
 from fastkv.offline.check import locked
 from fastkv.offline.etcd_snapshot import open_snapshot

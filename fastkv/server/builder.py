@@ -22,8 +22,8 @@ from fastkv.config import OFF, NodeConfig
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
-from fastkv.node.members import initial_membership
-from fastkv.node.versions import check_version_supported
+from fastkv.node.cluster.members import initial_membership
+from fastkv.node.cluster.versions import check_version_supported
 from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.storage.archive import LogArchive

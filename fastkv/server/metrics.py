@@ -21,7 +21,7 @@ from prometheus_client.registry import Collector
 from fastkv._core.log import wal_writer
 from fastkv._core.state.capacity.quotas import CLUSTER
 from fastkv.node import NodeStatus
-from fastkv.node.eligibility import TransferReason, reason_name
+from fastkv.node.cluster.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
 from fastkv.server.peer_link import PeerTraffic
 from fastkv.server.process_metrics import ProcessMetrics
@@ -63,7 +63,7 @@ class NodeStats:
     connections: Mapping[str, int]
     """Open connections by kind: client, peer, redis, http, and etcd if that port is enabled."""
     leads_because: Mapping[str, int] = field(default_factory=dict)
-    """How often this node became the leader, by reason; see `fastkv.node.eligibility`."""
+    """How often this node became the leader, by reason; see `fastkv.node.cluster.eligibility`."""
     fsync_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))
     batch_entries: Distribution = field(default_factory=lambda: Distribution(BATCH_BOUNDS))
     checkpoint_seconds: Distribution = field(default_factory=lambda: Distribution(CHECKPOINT_BOUNDS_S))
@@ -82,7 +82,7 @@ class NodeStats:
     log_lines_lost: int = 0
     """Log lines dropped because their reader was too slow."""
     pops_returned: int = 0
-    """List elements that were pushed back at this node's request; see `fastkv.node.pop_recovery`."""
+    """List elements that were pushed back at this node's request; see `fastkv.node.redis.pop_recovery`."""
     store_needed_bytes: int = 0
     """An estimate of `store_bytes` after a defragmentation."""
     defragmentations: int = 0

@@ -17,7 +17,7 @@ from fastkv._core.operations import OPERATIONS
 from fastkv.api.etcd import metrics as etcd_metrics
 from fastkv.api.redis import server as redis_server
 from fastkv.node import NodeStatus
-from fastkv.node.members import member_role
+from fastkv.node.cluster.members import member_role
 from fastkv.raft import LEADER
 from fastkv.server.metrics import NodeStats
 from fastkv.service.node_service import ROLE_NAMES

@@ -21,7 +21,7 @@ class CommandRequest(NamedTuple):
     watches: Sequence[tuple[int, bytes, int]] | None = None
     """The database, key and revision of each key that must not have changed since that revision."""
     prefix: Sequence[bytes] = ()
-    """An internal command that wraps the only command; see `node/pop_recovery.py`."""
+    """An internal command that wraps the only command; see `node/redis/pop_recovery.py`."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
         """Append the request to a batch."""

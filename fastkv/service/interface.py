@@ -17,7 +17,7 @@ from fastkv.kv.auth import AuthDocument
 from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
-from fastkv.node.watches import WatchRegistry
+from fastkv.node.requests.watches import WatchRegistry
 from fastkv.service.authentication import AuthCallback
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
@@ -155,7 +155,7 @@ class Service(Protocol):
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
 
-        See `node.admin` and `service.maintenance` for the requests and responses. An error is `{"error": text}`.
+        See `node.cluster.admin` and `service.maintenance` for the requests and responses. An error is `{"error": text}`.
         """
 
     def status(self) -> NodeStatus:
@@ -182,7 +182,7 @@ class Service(Protocol):
         """Return at most `limit` entries of this node's log from index `first`, or the newest if `first` is 0.
 
         The result has the log's `first_index`, `last_index`, `durable_index`, `commit_index` and `applied_index`, the
-        node's `term`, and human-readable `entries` (see `fastkv.node.log_inspect`). Large entries shorten the page.
+        node's `term`, and human-readable `entries` (see `fastkv.node.replication.log_inspect`). Large entries shorten the page.
         """
 
     def metrics(self) -> bytes:

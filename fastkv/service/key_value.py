@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv.node.watches import WatchFilter
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.service.encoded import Deliver, EncodedService
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import (

@@ -26,8 +26,8 @@ from fastkv.kv.change_history import ChangeHistory
 from fastkv.kv.range_reads import RangeReaders
 from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
-from fastkv.node.log_inspect import PAGE_BYTES, describe_entries, page_start_index
-from fastkv.node.watches import Watch, WatchCallback, WatchFilter
+from fastkv.node.replication.log_inspect import PAGE_BYTES, describe_entries, page_start_index
+from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
@@ -480,7 +480,7 @@ class NodeService:
         log.error("a response callback raised an exception", exc_info=error)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
-        """Authorize and submit an administrative request; see `fastkv.node.admin`."""
+        """Authorize and submit an administrative request; see `fastkv.node.cluster.admin`."""
         action = request.get("do")
         if action == "members":
             self._node.admin(request, deliver)

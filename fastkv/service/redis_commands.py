@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
 from fastkv.node import Node
-from fastkv.node.command_path import BlockingRequest
+from fastkv.node.redis.command_path import BlockingRequest
 from fastkv.service.command_request import ENCODED_REPLY, CommandReply, CommandRequest
 from fastkv.service.encoded import Deliver
 from fastkv.service.principal import Caller

@@ -1,4 +1,4 @@
-"""The file in which a node records how far the cluster's time lags its wall clock; see `node.cluster_time`.
+"""The file in which a node records how far the cluster's time lags its wall clock; see `node.clocks.cluster_time`.
 
 It has one line: the lag in milliseconds, a space, and the xxh3_64 of those digits in hexadecimal.
 """

@@ -143,7 +143,7 @@ class StorageNode:
             self._run_posted()
 
     def install(self, info: SnapshotInfo, content: bytes) -> None:
-        """Receive and install a snapshot if it is ahead of the state, as `node.snapshot_install` does."""
+        """Receive and install a snapshot if it is ahead of the state, as `node.replication.snapshot_install` does."""
         self.wait_for_checkpoint()
         if info.applied_index <= self.machine.applied_index:
             return

@@ -14,8 +14,8 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.state.state_hash import hash_of
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
-from fastkv.node.hash_check import HashChecker
-from fastkv.node.snapshots import SnapshotServer
+from fastkv.node.cluster.hash_check import HashChecker
+from fastkv.node.replication.snapshots import SnapshotServer
 from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode_meta, encode_meta
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store

@@ -15,7 +15,7 @@ from fastkv._core.state.views.read_view import decode_items
 from fastkv.errors import Compacted, CursorExpired
 from fastkv.kv import change_history
 from fastkv.kv.scan_views import Cursor
-from fastkv.node.watches import WatchFilter, WatchRegistry
+from fastkv.node.requests.watches import WatchFilter, WatchRegistry
 from fastkv.wire.watches import decode_events
 from tests.kv.machine import ScanParameters, delete, put
 from tests.reference.state_machine import State

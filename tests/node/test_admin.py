@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.node.admin import parse_change
+from fastkv.node.cluster.admin import parse_change
 from fastkv.raft import AddMember, Member, Message, Promote, Remove, UpdateAddress
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW

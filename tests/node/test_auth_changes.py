@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, Status
-from fastkv.node.auth_changes import AuthChanges
+from fastkv.node.cluster.auth_changes import AuthChanges
 
 TIMEOUT_TICKS = 100
 

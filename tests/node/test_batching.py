@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.node.batching import MAX_DELAY_TICKS, SMALL_BATCH_WRITES, TARGET_BATCH_BYTES
+from fastkv.node.requests.batching import MAX_DELAY_TICKS, SMALL_BATCH_WRITES, TARGET_BATCH_BYTES
 from fastkv.raft.messages import HEARTBEAT, Message
 from tests.node.conftest import Bench
 from tests.node.test_auth_guard import change_rules, finish_upgrade

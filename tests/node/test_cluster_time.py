@@ -12,8 +12,8 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
-from fastkv.node.gossip import Gossip
+from fastkv.node.clocks.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
+from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, MemoryLagRecord
 from fastkv.raft import FOLLOWER, LEADER, Raft
 from fastkv.raft_log_types import Segment

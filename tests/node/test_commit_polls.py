@@ -7,8 +7,8 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.node.reads import MAX_COMMIT_POLLS
-from fastkv.node.watches import WatchFilter
+from fastkv.node.requests.reads import MAX_COMMIT_POLLS
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft.messages import APPEND, READ_INDEX, READ_INDEX_REPLY, Message
 from fastkv.raft_log_types import Segment
 from tests.node.conftest import Bench

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from fastkv._core.redis.growth import DiskState
-from fastkv.node.disk_budget import MIB, DiskBudget
+from fastkv.node.replication.disk_budget import MIB, DiskBudget
 from fastkv.storage.interfaces import DiskUsage
 
 

@@ -6,7 +6,7 @@ import orjson
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.node.eligibility import SILENCE, TransferReason, reason_name
+from fastkv.node.cluster.eligibility import SILENCE, TransferReason, reason_name
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
 from tests.node.conftest import Answer, Bench

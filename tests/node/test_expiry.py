@@ -8,7 +8,7 @@ from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
-from fastkv.node.cluster_time import EXPIRY_BATCH_KEYS
+from fastkv.node.clocks.cluster_time import EXPIRY_BATCH_KEYS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
 from fastkv.wire.peer import encode_forward

@@ -8,8 +8,8 @@ from typing import Any, cast
 import orjson
 import pytest
 
-from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import HashChecker
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Raft
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fastkv._core.codes import Consistency, Status
-from fastkv.node.hash_check import MAX_INDEXES, HashChecker
+from fastkv.node.cluster.hash_check import MAX_INDEXES, HashChecker
 from tests.node.conftest import Bench
 
 

@@ -9,8 +9,8 @@ from fastkv._core.codes import LIMITS_MIN_VERSION, Consistency, Kind, LeaseOp, O
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
 from fastkv._core.redis.requests import CommandBatch
-from fastkv.node import cluster_time
-from fastkv.node.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
+from fastkv.node.clocks import cluster_time
+from fastkv.node.requests.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, BUSY, HEARTBEAT, HEARTBEAT_REPLY
 from fastkv.version import PROTOCOL_VERSION

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv._core.codes import Kind, LeaseOp, Opcode
 from fastkv._core.log.command import encode_command
-from fastkv.node.outages import MARK_INTERVAL_MS
+from fastkv.node.clocks.outages import MARK_INTERVAL_MS
 from fastkv.raft import LEADER, Message
 from fastkv.raft.messages import HEARTBEAT
 from fastkv.wire.transactions import encode_lease_argument

@@ -5,7 +5,7 @@ from __future__ import annotations
 import orjson
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.node.peer_identities import PeerIdentities
+from fastkv.node.cluster.peer_identities import PeerIdentities
 from fastkv.raft import PRE_CANDIDATE, Member, Membership, Message, RecordDisk
 from fastkv.raft.messages import HEARTBEAT, PRE_VOTE, PRE_VOTE_REPLY, VOTE
 from tests.node.conftest import Bench

@@ -13,7 +13,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull
-from fastkv.node.pending_writes import REPLY_BYTES
+from fastkv.node.requests.pending_writes import REPLY_BYTES
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT
 from fastkv.raft_log_types import Segment

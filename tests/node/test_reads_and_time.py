@@ -8,7 +8,7 @@ import pytest
 from fastkv._core.codes import Consistency, FrameFlag, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.node.staleness import UNKNOWN_AGE_MS
+from fastkv.node.requests.staleness import UNKNOWN_AGE_MS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, READ_INDEX, READ_INDEX_REPLY
 from fastkv.raft_log_types import Segment

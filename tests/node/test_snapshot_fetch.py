@@ -12,7 +12,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
 from fastkv.node.interfaces import NodeParameters
-from fastkv.node.snapshots import FIRST_CHUNK_TIMEOUTS, SnapshotFetcher, SnapshotServer
+from fastkv.node.replication.snapshots import FIRST_CHUNK_TIMEOUTS, SnapshotFetcher, SnapshotServer
 from fastkv.wire.peer import decode_snapshot_chunk, decode_snapshot_request
 from tests.node.conftest import Bench
 from tests.sim.memory_store import MemoryIncoming, MemoryStore, StoredState

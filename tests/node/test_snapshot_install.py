@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fastkv.kv.store import SnapshotInfo
-from fastkv.node.snapshot_install import SnapshotInstaller
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.raft.messages import APPEND_REPLY, Message
 from tests.kv.machine import Harness
 from tests.raft.single_node import SingleNode

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from fastkv._core.codes import LeaseOp, Opcode, Status
-from fastkv.node.watches import WatchFilter
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, write_step

@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.codes import CompareTarget, Kind, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
-from fastkv.node.versions import check_version_supported
+from fastkv.node.cluster.versions import check_version_supported
 from fastkv.raft import Member, Membership, Message, RaiseVersion
 from fastkv.raft.messages import APPEND_REPLY
 from fastkv.wire.counter import decode_number, encode_number

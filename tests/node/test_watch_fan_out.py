@@ -7,7 +7,7 @@ import random
 import pytest
 
 from fastkv._core.codes import Status
-from fastkv.node import watches as module
+from fastkv.node.requests import watches as module
 from tests.node.test_watches import Node, Watcher
 
 

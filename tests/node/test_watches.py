@@ -12,8 +12,8 @@ from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node import watches as module
-from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
+from fastkv.node.requests import watches as module
+from fastkv.node.requests.watches import Watch, WatchFilter, WatchRegistry
 from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import Step, encode_transaction
 from fastkv.wire.watches import Event, decode_events

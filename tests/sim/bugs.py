@@ -20,16 +20,16 @@ from fastkv._core.redis.executor import Job
 from fastkv._core.redis.kept_pops import RECOVER
 from fastkv._core.redis.overlay import Overlay
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.command_leader import CommandLeader, _Origin
-from fastkv.node.command_path import CommandPath
-from fastkv.node.peer_clocks import Age, PeerClocks
-from fastkv.node.pending_batch import DONE, PendingBatch
-from fastkv.node.pending_writes import ProposalQueue
-from fastkv.node.pop_recovery import PopRecovery
-from fastkv.node.reads import ReadPath
-from fastkv.node.sequencer import Sequencer
-from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.clocks.peer_clocks import Age, PeerClocks
+from fastkv.node.redis.command_leader import CommandLeader, _Origin
+from fastkv.node.redis.command_path import CommandPath
+from fastkv.node.redis.pending_batch import DONE, PendingBatch
+from fastkv.node.redis.pop_recovery import PopRecovery
+from fastkv.node.requests.pending_writes import ProposalQueue
+from fastkv.node.requests.reads import ReadPath
+from fastkv.node.requests.sequencer import Sequencer
+from fastkv.node.requests.watches import Watch, WatchFilter, WatchRegistry
 from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
@@ -449,7 +449,7 @@ def _() -> AbstractContextManager[Any]:
 
     def keep_overlay(self: CommandLeader) -> None:
         if self._term != (self._raft.term if self._raft.leader_state else 0):
-            with mock.patch("fastkv.node.command_leader.Executor", return_value=self._executor):
+            with mock.patch("fastkv.node.redis.command_leader.Executor", return_value=self._executor):
                 follow(self)
 
     return mock.patch.object(CommandLeader, "follow_raft", keep_overlay)

@@ -13,7 +13,7 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import decode_command
-from fastkv.node.watches import Watch, WatchCallback, WatchFilter
+from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.busy_signal import BUSY_FRAME
 from fastkv.server.ticker import Ticker

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.redis.requests import encode_list
-from fastkv.node.command_leader import SILENT_TIMEOUTS
+from fastkv.node.redis.command_leader import SILENT_TIMEOUTS
 from tests.reference.effects import EXPIRE, PRIVATE, Outcome, decode_effects
 from tests.reference.state_machine import State
 from tests.sim.clients import NOT_DONE

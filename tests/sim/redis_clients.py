@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.redis.requests import ClientFlag, CommandBatch
-from fastkv.node.command_path import BlockingRequest
+from fastkv.node.redis.command_path import BlockingRequest
 from tests.reference.effects import HEADER, decode_effects
 from tests.sim.events import MS
 from tests.sim.oracle import Violation

@@ -16,7 +16,7 @@ from fastkv._core.codes import CommandFlag, Kind, LeaseOp, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
-from fastkv.node.command_leader import CommandLeader
+from fastkv.node.redis.command_leader import CommandLeader
 from fastkv.raft import Raft
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument
 from tests.reference.effects import EFFECT, ENDS_REVISION, EXPIRE, HAS_LEASE, HEADER, WRITE, decode_effects

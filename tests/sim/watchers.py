@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Status
-from fastkv.node.watches import WatchFilter
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.wire.watches import decode_events
 from tests.sim.clients import DATABASES, SHARED
 from tests.sim.oracle import Violation

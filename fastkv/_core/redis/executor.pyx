@@ -38,7 +38,7 @@ cdef class Job:
 
     cdef readonly uint64_t origin
     cdef readonly uint64_t batch_id
-    cdef public int stamp           # of the permissions that it carries; see `node/auth_guard.py`
+    cdef public int stamp           # of the permissions that it carries; see `node/requests/auth_guard.py`
     cdef public bint cancelled      # it must not wait: the executor drops it if it blocks
     cdef public Py_ssize_t heard_at     # the tick at which its node last sent it
     cdef readonly bint finished

@@ -1,6 +1,6 @@
 """Returns popped elements that have not reached their client, and can keep a copy until they have (docs/adr/0067).
 
-Nodes send these internal commands (`node/pop_recovery.py`). They are not in the command table, so no client can.
+Nodes send these internal commands (`node/redis/pop_recovery.py`). They are not in the command table, so no client can.
 
     KEEP holder ticket command…     executes a list pop, and stores what it has popped
     RELEASE holder ticket…          deletes those records

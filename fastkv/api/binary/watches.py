@@ -7,7 +7,7 @@ from collections.abc import Callable
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.frontend.replies import status_message
-from fastkv.node.watches import WatchFilter
+from fastkv.node.requests.watches import WatchFilter
 from fastkv.service.encoded import EncodedService
 from fastkv.wire.watches import MORE_PARTS, PART_BYTES, accepts_parts, decode_watch
 

@@ -11,7 +11,7 @@ from fastkv.api.etcd.schema import pb
 from fastkv.config import NodeConfig
 from fastkv.config.settings import AUTO
 from fastkv.node import NodeStatus
-from fastkv.node.members import describe_member
+from fastkv.node.cluster.members import describe_member
 
 
 def client_url(context: Context, node: NodeStatus) -> str:

@@ -23,7 +23,7 @@ from fastkv._core.state.changes.history import Cause
 from fastkv.api.etcd import auth, errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
-from fastkv.node.watches import Watch, WatchFilter
+from fastkv.node.requests.watches import Watch, WatchFilter
 from fastkv.service.results import Failure
 
 TICK_S = 1.0

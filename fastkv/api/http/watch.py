@@ -29,7 +29,7 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.node.watches import NOTIFICATION_BYTES
+from fastkv.node.requests.watches import NOTIFICATION_BYTES
 from fastkv.service.results import Event, Events, Failure
 from fastkv.service.slices import run_in_slices
 from fastkv.wire.requests import Incremental, Watch

@@ -1,4 +1,4 @@
-"""Decides whether a client has received the elements that were popped for it. `node/pop_recovery.py` returns them."""
+"""Decides whether a client has received the elements that were popped for it. `node/redis/pop_recovery.py` returns them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from fastkv._core.redis.kept_pops import undo_record
 from fastkv._core.redis.redis_connection import RedisConnection
-from fastkv.node.pop_recovery import PopRecovery
+from fastkv.node.redis.pop_recovery import PopRecovery
 
 POLL_S = 0.1
 DELIVERED_POLLS = 10

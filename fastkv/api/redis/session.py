@@ -24,7 +24,7 @@ from fastkv.api.redis.service_call import call_service, to_reply
 from fastkv.api.redis.subscriber_counts import SubscriberCounts
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
-from fastkv.node.command_path import BlockingRequest
+from fastkv.node.redis.command_path import BlockingRequest
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service

@@ -8,7 +8,7 @@ from typing import Any, cast
 from fastkv._core.codes import Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv.api.binary.watches import BinaryWatches
-from fastkv.node.watches import WatchCallback
+from fastkv.node.requests.watches import WatchCallback
 from fastkv.service.interface import Service
 from fastkv.wire.watches import WatchRequest, encode_watch
 

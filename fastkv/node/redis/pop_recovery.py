@@ -16,7 +16,7 @@ from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.kept_pops import KEEP, RECOVER, RELEASE, RETURN
 from fastkv._core.redis.requests import decode_list, encode_list
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.gossip import Gossip
+from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import LEADER, Raft
 

@@ -16,10 +16,10 @@ from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.redis.growth import DiskState, GrowthLimiter
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreUnavailable
-from fastkv.node.disk_budget import DiskBudget
-from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import HashChecker
-from fastkv.node.write_path import WritePath
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.hash_check import HashChecker
+from fastkv.node.replication.disk_budget import DiskBudget
+from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft, quorum
 from fastkv.storage.interfaces import LogStore
 

@@ -23,7 +23,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.read_batch import ReadBatch
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import LEADER, Raft
 

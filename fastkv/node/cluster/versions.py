@@ -18,7 +18,7 @@ from typing import Protocol
 
 from fastkv._core.codes import LIMITS_MIN_VERSION
 from fastkv.errors import NewerVersion
-from fastkv.node.gossip import Gossip
+from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion, RecordLimits
 from fastkv.version import __version__

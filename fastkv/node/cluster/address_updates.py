@@ -8,11 +8,11 @@ disk ID, so the node at the new address is the same member.
 
 from __future__ import annotations
 
-from fastkv.node.admin import Admin
-from fastkv.node.gossip import Gossip
+from fastkv.node.cluster.admin import Admin
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.members import Members
+from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.members import Members
-from fastkv.node.versions import VersionTracker
 from fastkv.raft import LEADER, ChangeRefused, Member, Raft, RecordAddress
 
 

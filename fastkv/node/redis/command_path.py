@@ -21,11 +21,11 @@ from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
 from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.requests import CommandBatch, first_request, split_outcomes
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_guard import AuthGuard
-from fastkv.node.command_leader import CommandLeader
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.pending_batch import BLOCKED, DONE, SENT, UNSENT, Attempt, BatchState, PendingBatch, Wait
-from fastkv.node.write_path import WritePath
+from fastkv.node.redis.command_leader import CommandLeader
+from fastkv.node.redis.pending_batch import BLOCKED, DONE, SENT, UNSENT, Attempt, BatchState, PendingBatch, Wait
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 from fastkv.wire.commands import Execute, decode_refusal, encode_execute
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from fastkv.node.cluster.members import Members
 from fastkv.node.interfaces import Transport
-from fastkv.node.members import Members
-from fastkv.node.snapshot_install import SnapshotInstaller
-from fastkv.node.staleness import StalenessTracker
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
+from fastkv.node.requests.staleness import StalenessTracker
 from fastkv.raft import Message, Raft
 from fastkv.raft.messages import APPEND, HEARTBEAT, QUORUM_KINDS, READ_INDEX
 from fastkv.storage.interfaces import LogStore

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.command_path import CommandPath
-from fastkv.node.eligibility import LeaderEligibility
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.cluster.eligibility import LeaderEligibility
 from fastkv.node.interfaces import NodeParameters
-from fastkv.node.reads import ReadPath
-from fastkv.node.snapshot_install import SnapshotInstaller
-from fastkv.node.snapshots import SnapshotFetcher
-from fastkv.node.write_path import WritePath
+from fastkv.node.redis.command_path import CommandPath
+from fastkv.node.replication.snapshot_install import SnapshotInstaller
+from fastkv.node.replication.snapshots import SnapshotFetcher
+from fastkv.node.requests.reads import ReadPath
+from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 
 LOADED_PUMPS: Final = 2

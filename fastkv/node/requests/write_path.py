@@ -17,10 +17,10 @@ from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.log.txn_codec import may_add_data
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_guard import AuthGuard
-from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.clocks.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.pending_writes import (
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.pending_writes import (
     ForwardedBatch,
     ForwardTable,
     Proposal,
@@ -29,7 +29,7 @@ from fastkv.node.pending_writes import (
     ResultReceiver,
     WaitingBatch,
 )
-from fastkv.node.sequencer import Sequencer
+from fastkv.node.requests.sequencer import Sequencer
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import encode_forward

@@ -22,13 +22,13 @@ from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.executor import Executor, Job
 from fastkv._core.redis.requests import split_outcomes
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_guard import AuthGuard
-from fastkv.node.batching import WriteBatcher
-from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.gossip import Gossip
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.sequencer import Sequencer
-from fastkv.node.write_path import WritePath
+from fastkv.node.requests.auth_guard import AuthGuard
+from fastkv.node.requests.batching import WriteBatcher
+from fastkv.node.requests.sequencer import Sequencer
+from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import LEADER, Raft
 from fastkv.wire.commands import Execute, encode_outcome, encode_refusal
 

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable
 
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.write_path import WritePath
+from fastkv.node.clocks.cluster_time import ClusterTime
+from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 from fastkv.raft_log_types import Segment
 

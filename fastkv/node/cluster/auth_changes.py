@@ -10,7 +10,7 @@ from fastkv._core.codes import AUTH_MIN_VERSION, DATABASE_MIN_VERSION, Kind, Sta
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]

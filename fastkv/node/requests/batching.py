@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from fastkv._core.frontend.ingress import Ingress
-from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import LEADER, Raft
 
 SMALL_BATCH_WRITES: Final = 2

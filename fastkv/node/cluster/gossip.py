@@ -16,7 +16,7 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.limits import RequestLimits
 from fastkv._core.redis.growth import DiskState
-from fastkv.node.hash_check import HashChecker
+from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft
 from fastkv.version import __version__

@@ -27,11 +27,11 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_changes import CONCURRENT_CHANGE, AuthChanges
-from fastkv.node.auth_guard import AuthGuard
-from fastkv.node.eligibility import TransferReason
+from fastkv.node.cluster.auth_changes import CONCURRENT_CHANGE, AuthChanges
+from fastkv.node.cluster.eligibility import TransferReason
+from fastkv.node.cluster.members import describe_member
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.members import describe_member
+from fastkv.node.requests.auth_guard import AuthGuard
 from fastkv.raft import (
     LEADER,
     AddMember,

@@ -29,10 +29,10 @@ from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, OUT
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.gossip import Gossip
+from fastkv.node.clocks.outages import Outages
+from fastkv.node.clocks.peer_clocks import PeerClocks
+from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, LagRecord
-from fastkv.node.outages import Outages
-from fastkv.node.peer_clocks import PeerClocks
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 _MS = 1_000_000

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Status
 from fastkv.config.settings import ClusterSettings
-from fastkv.node.gossip import Gossip
+from fastkv.node.cluster.gossip import Gossip
+from fastkv.node.cluster.peer_identities import PeerIdentities
+from fastkv.node.cluster.versions import check_version_supported
 from fastkv.node.interfaces import Addresses, NodeParameters
-from fastkv.node.peer_identities import PeerIdentities
-from fastkv.node.versions import check_version_supported
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.members import MemberInfo, Role

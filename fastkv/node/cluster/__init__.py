@@ -1,0 +1,1 @@
+"""The members of the cluster: who they are, what they report, and how they are administered."""

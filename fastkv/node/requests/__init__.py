@@ -1,0 +1,1 @@
+"""The admission, order and completion of writes, reads and watches."""
