@@ -41,7 +41,7 @@ from fastkv.api.http.parser import BodyBudget, RequestParser
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.api.http.txn_json import parse as parse_transaction
-from fastkv.api.redis.arguments import parse_int64
+from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError
 from fastkv.cli.import_export.detect_format import read_entries

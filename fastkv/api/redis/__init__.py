@@ -8,7 +8,8 @@ The engine executes every command on keys, and the connection sends most of them
 
 * `session` holds the state of a connection, and `dispatch` looks up and executes the remaining commands.
 * `command_table` defines the command descriptor.
-* `multi` has the transactions that the connection does not send itself, and `blocking` the commands that have to wait.
+* `commands/` has their handlers, including the transactions that the connection does not send itself, and the pops that
+  have to wait. `messaging/` has pub/sub.
 * `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
 See docs/redis.md for the user documentation.

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis import (
+from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
+from fastkv.api.redis.commands import (
     blocking,
     client_commands,
     command_info,
@@ -18,13 +19,12 @@ from fastkv.api.redis import (
     databases,
     info,
     multi,
-    pubsub,
     scripts,
     sentinel,
     server_commands,
 )
-from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
 from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session

@@ -11,9 +11,9 @@ import logging
 import time
 from collections.abc import Callable, Collection
 
+from fastkv.api.redis.commands.sentinel import SWITCH_MASTER, address_of, choose_master, serving_nodes
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import Push, encode
-from fastkv.api.redis.sentinel import SWITCH_MASTER, address_of, choose_master, serving_nodes
 from fastkv.api.redis.session import Session
 from fastkv.node import NodeStatus
 from fastkv.service.interface import Service

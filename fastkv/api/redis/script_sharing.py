@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from fastkv.api.redis.scripts import CHANNEL, FLUSH_CHANNEL
+from fastkv.api.redis.commands.scripts import CHANNEL, FLUSH_CHANNEL
 from fastkv.api.redis.session import SHARING_MIN_VERSION, ClientRegistry
 
 REQUEST_CHANNEL = b"\0script-request"

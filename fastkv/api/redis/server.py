@@ -13,10 +13,11 @@ from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.idle_connections import IdleConnections
-from fastkv.api.redis import blocking, client_commands, multi, pubsub
+from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
+from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.replies import CommandError, Reply, encode
 from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.session import ClientRegistry, Session

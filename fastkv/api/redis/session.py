@@ -16,12 +16,12 @@ from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.script_messages import ScriptMessages
+from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.pop_delivery import PopDeliveries
-from fastkv.api.redis.pubsub_registry import PubSubRegistry
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
-from fastkv.api.redis.script_messages import ScriptMessages
 from fastkv.api.redis.service_call import call_service, to_reply
-from fastkv.api.redis.subscriber_counts import SubscriberCounts
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.node.redis.command_path import BlockingRequest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.api.redis.connection_commands import REDIS_VERSION
+from fastkv.api.redis.commands.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import SimpleString, encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real_redis import RealRedis, installed

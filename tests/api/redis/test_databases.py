@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.frontend.acl import Grants
-from fastkv.api.redis import databases, limits, multi
+from fastkv.api.redis import limits
+from fastkv.api.redis.commands import databases, multi
 from fastkv.api.redis.replies import NULL_ARRAY, OK, encode
 from fastkv.service.principal import Caller
 from tests.api.redis.conftest import Client, connected

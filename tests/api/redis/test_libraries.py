@@ -12,7 +12,7 @@ import redis.asyncio
 import uvloop
 from redis.exceptions import LockNotOwnedError, NoScriptError, ResponseError, WatchError
 
-from fastkv.api.redis.scripts import CHANNEL
+from fastkv.api.redis.commands.scripts import CHANNEL
 from tests.api.redis.test_server import Served, serving
 
 Redis = redis.asyncio.Redis

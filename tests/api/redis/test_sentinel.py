@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from fastkv.api.redis import sentinel
+from fastkv.api.redis.commands import sentinel
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.replies import NULL_ARRAY
 from fastkv.api.redis.session import Session

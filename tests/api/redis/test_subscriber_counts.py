@@ -9,8 +9,8 @@ import pytest
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.pubsub_registry import PubSubRegistry
-from fastkv.api.redis.subscriber_counts import PeerCounts, SubscriberCounts
+from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
 from fastkv.service import peer_requests
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import UNRESTRICTED

@@ -1,7 +1,7 @@
 """Commands on a whole database: KEYS, SCAN, RANDOMKEY, DBSIZE and flushes.
 
 They see the applied keys merged with the workspace's changes. Outside a transaction or script, a flush is logged as a
-range deletion instead (`api/redis/databases.py`), which needs no entry as large as the keys.
+range deletion instead (`api/redis/commands/databases.py`), which needs no entry as large as the keys.
 """
 
 cimport cython

@@ -5,8 +5,8 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Sequence
 
-from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.command_table import Command, with_session
+from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable

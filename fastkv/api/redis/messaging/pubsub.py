@@ -19,12 +19,12 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv._core.redis.glob import literal_prefix
 from fastkv.api.redis.command_table import Command, with_session
+from fastkv.api.redis.commands.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
-from fastkv.api.redis.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.session import Session
 from fastkv.service.slices import SMALL_STEPS, pause
 

@@ -9,8 +9,8 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
-from fastkv.api.redis.pubsub_registry import PubSubRegistry
-from fastkv.api.redis.subscriber_counts import SubscriberCounts
+from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.service.interface import Service
 from fastkv.service.results import Failure
 

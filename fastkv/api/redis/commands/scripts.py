@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv._core.redis.errors import Abort, ReplyError
-from fastkv.api.redis.arguments import is_flush_mode
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.session import Session
 

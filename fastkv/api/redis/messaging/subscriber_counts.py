@@ -15,7 +15,7 @@ from fastkv._core.codes import Status
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.slices import SMALL_STEPS
 from fastkv.wire.peer_requests import PeerReply, SubscriberCount, SyncCounts, UpdateCounts

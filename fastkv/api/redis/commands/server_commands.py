@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.arguments import is_flush_mode, parse_int64
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.arguments import is_flush_mode, parse_int64
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.session import Session
 

@@ -10,9 +10,9 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv._core.state.capacity.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.info import counters, memory_settings
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.info import counters, memory_settings
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session

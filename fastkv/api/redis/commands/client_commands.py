@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.arguments import parse_int64
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.connection_commands import user_name, validate_name
+from fastkv.api.redis.commands.arguments import parse_int64
+from fastkv.api.redis.commands.connection_commands import user_name, validate_name
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.wire.peer_requests import ClientCommand, PeerReply

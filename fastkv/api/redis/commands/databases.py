@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
-from fastkv.api.redis.arguments import is_flush_mode
 from fastkv.api.redis.command_table import Command, with_session
+from fastkv.api.redis.commands.arguments import is_flush_mode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, try_service
 from fastkv.api.redis.session import Session

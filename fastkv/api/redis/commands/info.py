@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.connection_commands import REDIS_VERSION
+from fastkv.api.redis.commands.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
 from fastkv.service.maintenance import describe_quotas

@@ -1,0 +1,1 @@
+"""The commands that a session executes itself. The engine has those on keys."""
