@@ -65,10 +65,10 @@ class EncodedService(Protocol):
         """Watch for changes after revision `after`, or from now on. Return a function that cancels the watch.
 
         `notify(status, revision, events)` is called first with the starting revision, and then with all changes up to a
-        revision; see `fastkv.node.requests.watches`. Any status other than OK ends the watch: COMPACTED with the oldest valid
-        `after`, FUTURE_REVISION, TOO_MANY_WATCHES, WATCH_ENDED with the revision to resume after (on any node), or the
-        reason why the node cannot serve. With PERMISSION_DENIED, `events` is the error message. `unread()` returns how
-        many bytes are still buffered for the client.
+        revision; see `fastkv.node.requests.watches`. Any status other than OK ends the watch: COMPACTED with the oldest
+        valid `after`, FUTURE_REVISION, TOO_MANY_WATCHES, WATCH_ENDED with the revision to resume after (on any node),
+        or the reason why the node cannot serve. With PERMISSION_DENIED, `events` is the error message. `unread()`
+        returns how many bytes are still buffered for the client.
         """
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver, db: int = 0, *, with_keys: bool = True) -> None:

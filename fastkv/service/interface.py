@@ -155,7 +155,8 @@ class Service(Protocol):
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
 
-        See `node.cluster.admin` and `service.maintenance` for the requests and responses. An error is `{"error": text}`.
+        See `node.cluster.admin` and `service.maintenance` for the requests and responses. An error is `{"error":
+        text}`.
         """
 
     def status(self) -> NodeStatus:
@@ -182,7 +183,8 @@ class Service(Protocol):
         """Return at most `limit` entries of this node's log from index `first`, or the newest if `first` is 0.
 
         The result has the log's `first_index`, `last_index`, `durable_index`, `commit_index` and `applied_index`, the
-        node's `term`, and human-readable `entries` (see `fastkv.node.replication.log_inspect`). Large entries shorten the page.
+        node's `term`, and human-readable `entries` (see `fastkv.node.replication.log_inspect`). Large entries shorten
+        the page.
         """
 
     def metrics(self) -> bytes:

@@ -15,8 +15,8 @@ Startup trusts the directory entries that it finds, so it syncs them first: the 
 killed before its own sync.
 
 `disk` is a random ID of this directory. A node that returns with a different ID has lost what it acknowledged, and its
-peers do not accept it as the same member (see `node.cluster.peer_identities`). `joins` and `restored` record whether the node
-started by joining a cluster or from a restore.
+peers do not accept it as the same member (see `node.cluster.peer_identities`). `joins` and `restored` record whether
+the node started by joining a cluster or from a restore.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
     u64 user id | u32 length of the ranges | ranges | u8 kind of the command | command
 
 Each range is `u16 start length | u16 end length | start | end`, and an empty end is unbounded. The ranges are the
-internal keys that the user may write; `node/requests/auth_guard.py` ensures that they are still valid at the entry's place in
-the log.
+internal keys that the user may write; `node/requests/auth_guard.py` ensures that they are still valid at the entry's
+place in the log.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE

@@ -1,7 +1,7 @@
 """Batches the requests for the Redis engine, as `ingress.pyx` does for all others.
 
-Requests that may write wait in one batch until the node passes it to the leader (`node/redis/command_path.py`). Read-only
-requests join the next read round, and this node then executes them on its own state.
+Requests that may write wait in one batch until the node passes it to the leader (`node/redis/command_path.py`).
+Read-only requests join the next read round, and this node then executes them on its own state.
 """
 
 cimport cython

@@ -1,7 +1,7 @@
 """Streams backups of a running node to clients of the binary protocol.
 
-A backup is the same copy of the store that peers fetch as a snapshot (`node.replication.snapshots`), but taken from a new
-checkpoint. First, a ReadIndex round ensures that all acknowledged writes are applied. Next, a checkpoint writes the
+A backup is the same copy of the store that peers fetch as a snapshot (`node.replication.snapshots`), but taken from a
+new checkpoint. First, a ReadIndex round ensures that all acknowledged writes are applied. Next, a checkpoint writes the
 applied state to the store. Finally, a thread copies the store directly to the client's socket, which is detached from
 the event loop (`storage.lmdb.backup_stream`). Writes continue meanwhile. The kernel limits the total bandwidth of all
 backups (SO_MAX_PACING_RATE, socket(7)).

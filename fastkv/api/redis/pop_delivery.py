@@ -1,4 +1,4 @@
-"""Decides whether a client has received the elements that were popped for it. `node/redis/pop_recovery.py` returns them."""
+"""Decides whether a client has received the elements popped for it. `node/redis/pop_recovery.py` returns them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells the leader which keys this node has served, so that LRU eviction keeps them; see `_core/state/capacity/recency.pyx`."""
+"""Tells the leader which keys this node has served, so that LRU eviction keeps them (`recency.pyx`)."""
 
 from __future__ import annotations
 

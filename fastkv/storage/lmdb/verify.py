@@ -4,11 +4,10 @@ LMDB 0.9 has no checksums and trusts its pages. A corrupt page can crash the pro
 written. So this module parses the file itself, and checks:
 
 1. the two meta pages, of which it uses the newer one, as LMDB would;
-2. every page of every tree, with `_core.state.store.lmdb_verify`: page kinds and numbers, bounds, key order and the trees'
-   recorded counts;
-3. the free list, whose pages no tree may use, because LMDB would overwrite them;
-4. the content. The meta record has a checksum. All other records must add up to its state hash, which was written in
-   the same transaction (see `_core.state.state_hash`). This detects a flipped bit in any value.
+2. every page of every tree, with `_core.state.store.lmdb_verify`: page kinds and numbers, bounds, key order and the
+trees' recorded counts; 3. the free list, whose pages no tree may use, because LMDB would overwrite them; 4. the
+content. The meta record has a checksum. All other records must add up to its state hash, which was written in the same
+transaction (see `_core.state.state_hash`). This detects a flipped bit in any value.
 
 Step 4 reads every value, so the caller limits it by file size.
 """
