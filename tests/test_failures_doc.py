@@ -12,7 +12,7 @@ from fastkv._core.codes import Status
 from fastkv.cli.hints import HINTS
 from fastkv.errors import error_for
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
-from tests.api.http.test_docs import raised
+from tests.api.http.error_codes import raised
 from tests.failures_page import ALERT_SECTIONS, ROWS
 
 ALERTS = [

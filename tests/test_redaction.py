@@ -22,7 +22,7 @@ from fastkv.redaction import redact
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import read_first_line
 from fastkv.service.principal import UNRESTRICTED
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 # Every secret below is made of these parts, which occur in no message.
 PARTS = ("QZQ", "XJX", "§", "0xa7", "udca7")

@@ -8,48 +8,16 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
-from unittest import mock
 
 import pytest
 
 from fastkv.chaos import convergence, resources
-from fastkv.chaos.cluster import Cluster, ClusterError, eventually, settings
-from fastkv.chaos.network import ProxyNetwork
+from fastkv.chaos.cluster import Cluster, ClusterError, eventually
 from fastkv.client import AsyncClient
-from tests.e2e.cluster import TOLERANT_ELECTION_MS
-
-NAMES = ["node-1", "node-2", "node-3"]
-LIMIT_S = 60.0
+from tests.chaos.clusters import LIMIT_S, NAMES, with_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(400)]
-
-
-def tolerant_settings(log_bytes: int) -> dict[str, dict[str, Any]]:
-    """Return the settings of a chaos run, with an election timeout that a busy machine cannot trip."""
-    sections = settings(log_bytes)
-    sections["raft"]["election_timeout_ms"] = TOLERANT_ELECTION_MS
-    return sections
-
-
-def with_cluster(directory: Path, act: Callable[[Cluster], Awaitable[None]]) -> None:
-    """Three nodes behind proxies, and what a test does with them."""
-
-    async def run() -> None:
-        network = ProxyNetwork(NAMES)
-        with mock.patch("fastkv.chaos.cluster.settings", tolerant_settings):
-            cluster = Cluster(directory, network)
-        try:
-            await network.start()
-            await cluster.start()
-            await act(cluster)
-        finally:
-            cluster.kill_all()
-            await network.close()
-
-    asyncio.run(run())
 
 
 def test_processes_come_and_go(tmp_path: Path) -> None:

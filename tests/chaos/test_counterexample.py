@@ -12,8 +12,8 @@ from fastkv.chaos.formatting import window_lines
 from fastkv.chaos.linearizability import Verdict, check
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.wing_gong import Ambiguous, check_key
+from tests.chaos.anomalies import BAD
 from tests.chaos.histories import Register, cas, get, incr, op, put, spoil, unanswered
-from tests.chaos.test_linearizability import BAD
 
 PUTS = [put(f"v{i}", 10 * i, 10 * i + 5, i + 1) for i in range(40)]
 

@@ -11,7 +11,7 @@ from fastkv.api.etcd import errors
 from fastkv.chaos import etcd_adapter
 from fastkv.chaos.etcd_adapter import EtcdAdapter
 from fastkv.errors import NotDone, OutcomeUnknown
-from tests.chaos.test_http_client import answer, server
+from tests.chaos.http_server import answer, server
 
 DONE = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\na\r\n{"header":\r\n11\r\n{"revision":"7"}}\r\n0\r\n\r\n'
 """Chunked, as the gateway sends a response whose conversion takes a while."""

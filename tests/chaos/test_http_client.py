@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 
 import pytest
 
@@ -13,50 +12,13 @@ from fastkv.chaos.client_adapters import HttpAdapter
 from fastkv.chaos.http_client import HttpClient, HttpClientError, Response
 from fastkv.chaos.ports import free_ports
 from fastkv.errors import NotDone, OutcomeUnknown
-
-Serve = Callable[[bytes], Awaitable[bytes | None]]
-
-
-@asynccontextmanager
-async def server(serve: Serve) -> AsyncIterator[str]:
-    """Answers the head of each request with what `serve` makes of it; None hangs up."""
-    serving: dict[asyncio.Task[object], asyncio.StreamWriter] = {}
-
-    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        serving[task] = writer
-        try:
-            while True:
-                answer = await serve(await reader.readuntil(b"\r\n\r\n"))
-                if answer is None:
-                    break
-                writer.write(answer)
-        except (EOFError, ConnectionError):
-            pass
-        finally:
-            writer.close()
-
-    (port,) = free_ports(1)
-    listening = await asyncio.start_server(handle, "127.0.0.1", port)
-    try:
-        yield f"127.0.0.1:{port}"
-    finally:
-        listening.close()
-        await listening.wait_closed()
-        for writer in serving.values():
-            writer.transport.abort()
-        await asyncio.gather(*serving)
+from tests.chaos.http_server import answer, server
 
 
 async def until(true: Callable[[], bool]) -> None:
     """Wait for something that comes: the test's own time limit is the only one."""
     while not true():  # noqa: ASYNC110
         await asyncio.sleep(0.01)
-
-
-def answer(status: int, body: bytes) -> bytes:
-    return b"HTTP/1.1 %d Whatever\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)
 
 
 async def test_requests_share_a_connection() -> None:

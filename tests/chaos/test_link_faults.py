@@ -6,7 +6,7 @@ import asyncio
 
 from fastkv.chaos.proxy import CLIENT, PASS, RETRANSMISSION_S, Links, Rule
 from fastkv.wire.client import CLIENT_ROLE
-from tests.chaos.test_proxy import BLOCKED, LIMIT_S, Streams, echoed, hello, running, until
+from tests.chaos.proxied import BLOCKED, LIMIT_S, Streams, echoed, hello, running, until
 
 
 async def ended(streams: Streams) -> bytes:

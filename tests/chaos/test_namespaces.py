@@ -13,21 +13,10 @@ import pytest
 
 from fastkv.chaos import namespaces
 from fastkv.chaos.network import PrerequisiteError
+from tests.chaos.clusters import WHY_NOT
 
 ROOT = Path(__file__).parents[2]
 LIMIT_S = 110
-
-
-def _why_not() -> str:
-    try:
-        namespaces.check()
-    except PrerequisiteError as missing:
-        return str(missing)
-    tried = subprocess.run(["unshare", "--net", "true"], capture_output=True, text=True, check=False)
-    return "" if tried.returncode == 0 else f"cannot create a network namespace: {tried.stderr.strip()}"
-
-
-WHY_NOT = _why_not()
 
 
 @pytest.mark.long

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from fastkv.chaos.queue_checker import QueueOperation, QueueReport, check_queues
 from fastkv.chaos.run_checker import FAIL, NOT_ENOUGH, check_run
 from fastkv.cli.chaos import chaos
-from tests.chaos.test_run_checker import good
+from tests.chaos.runs import good
 
 
 def history(text: str) -> list[QueueOperation]:

@@ -31,9 +31,8 @@ from fastkv.chaos.workload import pad_token
 from fastkv.client import AsyncClient
 from fastkv.storage.lmdb.format import NAMED_DATABASES
 from fastkv.wire.client import Record, encode_record
-from tests.chaos.test_cluster import LIMIT_S, with_cluster
-from tests.chaos.test_namespaces import WHY_NOT
-from tests.chaos.test_run_checker import good
+from tests.chaos.clusters import LIMIT_S, WHY_NOT, with_cluster
+from tests.chaos.runs import good
 
 SECONDS = 5
 ROUNDED_S = 0.1

@@ -13,7 +13,7 @@ from fastkv.chaos.network import PrerequisiteError
 from fastkv.chaos.run_record import LeaderPeriod
 from fastkv.chaos.timeline import POINTS, timeline
 from fastkv.chaos.workload import OperationSample
-from tests.chaos.test_run_checker import good
+from tests.chaos.runs import good
 
 PNG = b"\x89PNG\r\n\x1a\n"
 LARGEST_BYTES = 150 * 1024

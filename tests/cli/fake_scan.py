@@ -5,7 +5,7 @@ from __future__ import annotations
 from fastkv._core.client.escape import format_page
 from fastkv.client import Item
 from fastkv.wire.client import Record, encode_scan_page
-from tests.core.test_client_items import encoded
+from tests.core.scan_items import encoded
 
 
 class FakeScan:

@@ -16,31 +16,16 @@ import pytest
 
 from fastkv.cli.bench import WORKLOADS
 from tests.cli.conftest import Fastkv
-from tests.cli.test_cluster_up import pids
+from tests.cli.processes import ROOT, fastkv, pids
 from tests.e2e.cluster import Cluster, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-ROOT = Path(__file__).parent.parent.parent
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_cluster(tmp_path_factory.mktemp("cluster")) as running:
         yield running
-
-
-def fastkv(endpoints: str, *arguments: str, stdin: bytes | None = None) -> tuple[int, bytes, str]:
-    """Exit status, output and errors of one command."""
-    result = subprocess.run(
-        [sys.executable, "-m", "fastkv", *arguments],
-        cwd=ROOT,
-        env={**os.environ, "FASTKV_ENDPOINTS": endpoints},
-        input=stdin,
-        capture_output=True,
-        timeout=60,
-        check=False,
-    )
-    return result.returncode, result.stdout, result.stderr.decode()
 
 
 def test_keys_and_values(cluster: Cluster) -> None:

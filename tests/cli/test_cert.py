@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 
 def test_a_ca_a_node_and_a_client(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.cli.processes import CLOSED_TO_ROOT
 from tests.faults.corruption import NODE, State, copied, make
 
 
@@ -24,11 +25,6 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, State]:
 @pytest.fixture
 def data(made: tuple[Path, State], tmp_path: Path) -> Path:
     return copied(made[0], tmp_path / "copy") / NODE
-
-
-READS_ALL = "-dac_override,-dac_read_search"
-CLOSED_TO_ROOT = ("setpriv", f"--bounding-set={READS_ALL}", f"--inh-caps={READS_ALL}")
-"""Runs a command for which permissions count even where root starts it."""
 
 
 def run(*arguments: str | Path, wrap: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:

@@ -10,7 +10,7 @@ import pytest
 import fastkv.cli.node_status
 from fastkv.cli.local_cluster.readiness import leader_of
 from fastkv.errors import FastKVError, Unavailable
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 
 def said(own: str, state: str, leader: str | None, term: int = 3) -> dict[str, Any]:

@@ -20,23 +20,10 @@ from fastkv.cli.local_cluster.readiness import fetch_status
 from fastkv.config import HostPort
 from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv
+from tests.cli.processes import pids
 from tests.e2e.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-
-
-def pids(supervisor: int) -> dict[str, int]:
-    """The nodes' process ids: the supervisor's children, as the kernel has them."""
-    found = {}
-    for entry in Path("/proc").glob("[0-9]*"):
-        try:
-            parent = int((entry / "stat").read_text().rpartition(")")[2].split()[1])
-            words = (entry / "cmdline").read_text().split("\0")
-        except (FileNotFoundError, ProcessLookupError):
-            continue  # it has ended since it was listed
-        if parent == supervisor and "--node-id" in words:
-            found[words[words.index("--node-id") + 1]] = int(entry.name)
-    return found
 
 
 # -- the foreground --------------------------------------------------------------------------------------------------

@@ -6,7 +6,6 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -15,7 +14,6 @@ from typing import Any, Self
 import click
 import pytest
 import yaml
-from click.testing import CliRunner, Result
 
 import fastkv.cli.bench
 import fastkv.cli.item_format
@@ -32,6 +30,7 @@ from fastkv.wire.client import Record
 from fastkv.wire.transactions import TTL_FLAG
 from fastkv.wire.watches import Lease, Leases
 from tests.cli.fake_scan import FakeScan
+from tests.cli.in_process import every_command, run
 
 ROOT = Path(__file__).parent.parent.parent
 
@@ -96,19 +95,6 @@ def store(monkeypatch: pytest.MonkeyPatch) -> FakeStore:
     monkeypatch.setattr(fastkv.cli.kv, "connect", fake.connect)
     monkeypatch.delenv("FASTKV_ENDPOINTS", raising=False)
     return fake
-
-
-def run(*arguments: str, stdin: bytes | None = None, env: dict[str, str] | None = None) -> Result:
-    return CliRunner().invoke(cli, arguments, input=stdin, env=env, prog_name="fastkv")
-
-
-def every_command(group: click.Group = cli, path: tuple[str, ...] = ()) -> Iterable[tuple[str, ...]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        yield (*path, name)
-        if isinstance(command, click.Group):
-            yield from every_command(command, (*path, name))
 
 
 # -- keys and values -------------------------------------------------------------------------------------------------

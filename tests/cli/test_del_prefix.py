@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fastkv.client import connect
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 
 @pytest.mark.e2e

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 ROOT = Path(__file__).parent.parent.parent
 

@@ -6,7 +6,7 @@ import click
 import pytest
 
 from fastkv.cli import cli
-from tests.cli.test_commands import every_command, run
+from tests.cli.in_process import every_command, run
 
 WITHOUT_A_CLUSTER = {
     "serve", "cluster up", "cluster stop", "chaos", "check", "repair", "config", "snapshot status", "snapshot restore",

@@ -11,7 +11,7 @@ import lmdb
 import pytest
 
 from fastkv.version import PROTOCOL_VERSION
-from tests.cli.test_against_a_cluster import fastkv
+from tests.cli.processes import fastkv
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e

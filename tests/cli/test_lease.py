@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.cli.conftest import Fastkv
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 pytestmark = pytest.mark.e2e
 

@@ -14,7 +14,7 @@ from fastkv.cli.output import escape_bytes
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client import connect
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 LINES = r"""
 # what both forms say

@@ -11,7 +11,7 @@ import pytest
 
 from fastkv.client import connect
 from tests.cli.conftest import Fastkv
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 
 pytestmark = pytest.mark.e2e
 

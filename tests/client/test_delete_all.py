@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 import fastkv
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.filterwarnings("error:delete_prefix")]

@@ -9,7 +9,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing import get_context
 
@@ -18,9 +18,8 @@ import pytest
 import fastkv
 from fastkv._core.codes import Opcode
 from tests.client.fake_node import FakeNode, threaded
+from tests.client.forks import LIMIT_S, ended
 from tests.e2e.cluster import eventually
-
-LIMIT_S = 30
 
 
 @pytest.fixture
@@ -28,16 +27,6 @@ def node() -> Iterator[FakeNode]:
     """A fake node on a thread of its own."""
     with threaded(FakeNode()) as node:
         yield node
-
-
-def ended(work: Callable[[], object]) -> int | None:
-    """The exit status of a forked child that does some work, and ends as a script does."""
-    child = get_context("fork").Process(target=work)
-    child.start()
-    child.join(LIMIT_S)
-    if child.exitcode is None:
-        child.kill()
-    return child.exitcode
 
 
 def test_a_child_uses_its_parent_s_client(node: FakeNode) -> None:

@@ -9,7 +9,7 @@ import threading
 import pytest
 
 import fastkv
-from tests.client.test_fork_safety import ended
+from tests.client.forks import ended
 from tests.e2e.cluster import eventually
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 import redis
 
+from tests.console.actions import FITS, choose, opened, search
 from tests.console.browser import Page
-from tests.console.test_databases import FITS
-from tests.console.test_keys import choose, opened, search
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e

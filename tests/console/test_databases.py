@@ -6,14 +6,11 @@ from urllib.parse import quote
 
 import pytest
 
+from tests.console.actions import FITS, choose, console_of, listed, opened, path_of, search, store, stored
 from tests.console.browser import Page
-from tests.console.test_keys import choose, listed, opened, path_of, search, store, stored
-from tests.console.test_page import console_of
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
-
-FITS = "document.documentElement.scrollWidth <= innerWidth"
 
 
 def select(page: Page, db: int) -> None:

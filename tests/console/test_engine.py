@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
+from tests.console.actions import opened
 from tests.console.browser import Page
-from tests.console.test_keys import opened
 from tests.e2e.cluster import running_cluster
 
 pytestmark = pytest.mark.e2e

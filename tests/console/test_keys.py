@@ -3,28 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from urllib.parse import quote
 
 import pytest
 
 import fastkv
+from tests.console.actions import MARKUP, choose, listed, opened, search, store, stored
 from tests.console.browser import Page
-from tests.console.test_page import console_of
 from tests.e2e.cluster import Cluster, Node
 
 pytestmark = pytest.mark.e2e
-
-
-def path_of(key: bytes) -> str:
-    return f"/kv/{quote(key, safe='')}"
-
-
-def store(node: Node, key: bytes, value: bytes) -> int:
-    status, answer = node.request("PUT", path_of(key), value)
-    assert status in (200, 201), answer
-    revision: int = answer["revision"]
-    return revision
 
 
 def store_many(node: Node, prefix: str, count: int) -> None:
@@ -35,41 +22,6 @@ def store_many(node: Node, prefix: str, count: int) -> None:
             await asyncio.gather(*(kv.put(f"{prefix}{number:03}", f"value {number}") for number in range(count)))
 
     asyncio.run(run())
-
-
-def stored(node: Node, key: bytes) -> bytes | None:
-    status, answer = node.request("GET", path_of(key), headers={"Accept": "application/octet-stream"})
-    return answer if status == 200 else None
-
-
-def opened(page: Page, node: Node) -> None:
-    """Open a node's console, and wait until it works."""
-    page.go(console_of(node))
-    page.until_text("#live", "Live")
-
-
-def listed(page: Page, prefix: str, note: str) -> None:
-    """Wait until the keys with the prefix are listed, and only these. The previous search may have had the same."""
-    page.until(
-        "!document.querySelector('#more').disabled && "
-        f"document.querySelector('#listing-note').innerText.startsWith({json.dumps(note)}) && "
-        "[...document.querySelectorAll('#list .key')].every(e => e.textContent.startsWith("
-        f"{json.dumps(prefix)}))"
-    )
-
-
-def search(page: Page, prefix: str, note: str) -> None:
-    page.fill("#prefix", prefix)
-    page.press("Enter")
-    listed(page, prefix, note)
-
-
-def choose(page: Page, shown: str) -> None:
-    """Click the key that is shown as this."""
-    page.until(f"[...document.querySelectorAll('#list .key')].some(e => e.textContent === {shown!r})")
-    number = page.js(f"[...document.querySelectorAll('#list .key')].findIndex(e => e.textContent === {shown!r}) + 1")
-    page.click(f"#list li:nth-child({number}) button")
-    page.until(f"document.querySelector('#value h3')?.textContent === {shown!r}")
 
 
 # -- read-only ---------------------------------------------------------------------------------------------------------
@@ -172,7 +124,6 @@ def test_automatic_refresh_keeps_no_views_open(node: Node, page: Page) -> None:
         assert held() <= before
 
 
-MARKUP = b"<img src=x onerror=alert(document.domain)>"
 ODD_KEYS = {
     b"odd/a b:c%41?d=e#f&g+h": "odd/a b:c%41?d=e#f&g+h",
     b"odd/../..": "odd/../..",

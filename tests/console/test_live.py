@@ -13,8 +13,8 @@ import fastkv
 from fastkv.client.leases import _write_lease_op
 from fastkv.codec import LeaseOp
 from fastkv.wire.requests import MAX_LEASE_ID
+from tests.console.actions import MARKUP, opened, search
 from tests.console.browser import Page
-from tests.console.test_keys import MARKUP, opened, search
 from tests.e2e.cluster import Node, eventually
 
 pytestmark = pytest.mark.e2e

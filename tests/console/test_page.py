@@ -10,14 +10,11 @@ import pytest
 import redis
 
 import fastkv
+from tests.console.actions import console_of
 from tests.console.browser import Page
 from tests.e2e.cluster import Cluster, Node, eventually, paused
 
 pytestmark = pytest.mark.e2e
-
-
-def console_of(node: Node) -> str:
-    return f"http://127.0.0.1:{node.http_port}/console"
 
 
 def look(page: Page, node: Node) -> None:

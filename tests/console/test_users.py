@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Iterator
 
 import pytest
 
 import fastkv
+from tests.console.actions import PASSWORD, authorization
 from tests.console.browser import Page
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
-
-PASSWORD = "a long enough password"
-
-
-def authorization(user: str) -> dict[str, str]:
-    return {"Authorization": "Basic " + base64.b64encode(f"{user}:{PASSWORD}".encode()).decode()}
 
 
 @pytest.fixture(scope="module")

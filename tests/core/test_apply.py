@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
 
 import pytest
 from hypothesis import given, settings
@@ -12,15 +11,14 @@ from hypothesis import strategies as st
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import PRIVATE_DB, KeyType, Kind
 from fastkv._core.log.command import encode_command, encode_session
-from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS, Argument, KeyAccess, NamedOperation
 from fastkv._core.state.apply import CorruptEntry, Table
 from fastkv._core.state.views.read_view import TableView
 from tests.core.strategies import idempotency_keys, sessions, u64
+from tests.core.tables import Entries, Stored, apply, batch_of, delete, put
 from tests.reference.state_machine import State, StateCopy
 from tests.sim.memory_store import MemoryView
 
-Entries = list[tuple[int, bytes]]
 numbers = st.integers(-9, 9) | st.integers(-(2**63), 2**63 - 1)
 arguments = {
     Argument.NOTHING: st.just(b""),
@@ -70,63 +68,6 @@ other_entries = st.tuples(
     st.binary(max_size=9),
 )
 entry_lists = st.lists(commands() | commands() | opened_sessions | other_entries, min_size=1, max_size=30)
-
-
-def batch_of(entries: Entries) -> EntryBatch:
-    builder = BatchBuilder()
-    for kind, body in entries:
-        builder.append(kind, body)
-    return builder.take()
-
-
-def put(key: bytes, value: bytes = b"", compare: int | None = None) -> tuple[int, bytes]:
-    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, compare=compare)
-
-
-def delete(key: bytes, compare: int | None = None) -> tuple[int, bytes]:
-    return Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, key, compare=compare)
-
-
-def apply(table: Table, entries: Entries, first_index: int = 1) -> bytes:
-    results = WriteBuffer()
-    table.apply(batch_of(entries), 0, len(entries), first_index, results)
-    return results.take()
-
-
-class Stored:
-    """A table over a store that is a dictionary, beside its twin."""
-
-    def __init__(self, cache_bytes: int = 0) -> None:
-        self.store: dict[bytes, bytes] = {}
-        self.table = Table(self.store.get, cache_bytes=cache_bytes)
-        self.reference = State()
-
-    def apply(self, entries: Entries) -> None:
-        first_index = self.reference.applied_index + 1
-        assert apply(self.table, entries, first_index) == self.reference.apply(entries)
-        self.check()
-
-    def check(self) -> None:
-        counts = self.reference.key_counts()
-        assert (self.table.revision, self.table.key_count) == (self.reference.revision, sum(counts.values()))
-        counts.pop(PRIVATE_DB, None)
-        assert (self.table.keys_by_db, self.table.user_key_count) == (counts, sum(counts.values()))
-        assert self.table.state_hash == self.reference.state_hash
-
-    def flush(self) -> None:
-        frozen = self.table.rotate()
-        self.write(frozen.items())
-        self.table.flushed()
-
-    def write(self, items: Iterator[tuple[bytes, bytes | None]]) -> None:
-        for key, record in items:
-            if record is None:
-                self.store.pop(key, None)
-            else:
-                self.store[key] = record
-
-    def view(self) -> tuple[TableView, StateCopy]:
-        return self.table.view(MemoryView(self.store)), self.reference.view()
 
 
 # -- commands --------------------------------------------------------------------------------------------------------

@@ -13,25 +13,12 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.log.command import encode_command
+from tests.core.request_frames import RESPONSE, get, ping, put
 from tests.core.tcp import FRAME_LIMIT, HELLO_LIMIT, Answer, run, serving
-
-RESPONSE = 0x80
-
-
-def get(request_id: int, key: bytes) -> bytes:
-    return encode_frame(Opcode.GET, 0, 0, request_id, struct.pack("<BBH", 0, 0, len(key)) + key)
-
-
-def put(request_id: int, key: bytes, value: bytes = b"") -> bytes:
-    return encode_frame(Opcode.PUT, 0, 0, request_id, encode_command(Kind.ENTRY_PUT, key, value))
 
 
 def delete(request_id: int, key: bytes) -> bytes:
     return encode_frame(Opcode.DELETE, 0, 0, request_id, encode_command(Kind.ENTRY_DELETE, key))
-
-
-def ping(request_id: int, body: bytes = b"") -> bytes:
-    return encode_frame(Opcode.PING, 0, 0, request_id, body)
 
 
 HELLO = encode_frame(Opcode.HELLO, 0, 0, 1, b"client")

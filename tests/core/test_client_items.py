@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import itertools
 import pickle
-import struct
 from dataclasses import FrozenInstanceError, replace
 
 import pytest
@@ -17,18 +16,13 @@ from fastkv._core.client.items import ItemFactory
 from fastkv.client import Item
 from fastkv.client.marshalling import item_of
 from fastkv.wire.client import Record, decode_scan_page, encode_record, encode_scan_page
+from tests.core.scan_items import encoded
 from tests.core.strategies import damaged, u64
 
 FACTORY = ItemFactory(Item)
 
 records = st.builds(Record, u64, u64, u64, u64, st.binary(max_size=20))
 rows = st.lists(st.tuples(st.binary(min_size=1, max_size=20), records), max_size=6)
-
-
-def encoded(row: tuple[bytes, Record]) -> bytes:
-    key, record = row
-    header = encode_record(replace(record, value=b""))
-    return struct.pack("<HHI", len(key), 0, len(record.value)) + header + key + record.value
 
 
 pages = st.builds(

@@ -16,8 +16,8 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.log.command import encode_command
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_reads
+from tests.core.request_frames import RESPONSE, get, ping, put
 from tests.core.tcp import OUTPUT_LIMIT, Answer, Client, run, serving
-from tests.core.test_binary_connection import RESPONSE, get, ping, put
 
 REFUSALS_PER_ITERATION = 32 * 65536 // len(get(1, b"k")) * 120
 """The loop reads up to 32 times 64 KiB before it has its turn; a refusal is an answer too, of little over 100 bytes."""

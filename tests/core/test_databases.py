@@ -12,9 +12,9 @@ from fastkv._core.internal_key import internal_key, internal_range
 from fastkv._core.log.command import decode_command, encode_command
 from fastkv._core.state.apply import Table
 from fastkv._core.state.system_records import load_system_state
-from tests.core.test_apply import apply, put
-from tests.core.test_ingress import IngressHarness, get_body, put_body
-from tests.core.test_transactions import (
+from tests.core.ingress_harness import IngressHarness, get_body, put_body
+from tests.core.tables import apply, put
+from tests.core.transactions import (
     KINDS,
     Harness,
     changes,

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from fastkv._core.codes import Opcode, Status
-from tests.core.test_transactions import do, transaction
-from tests.core.test_txn_codec import checked
+from tests.core.tables import checked
+from tests.core.transactions import do, transaction
 
 KEYS = [do(Opcode.PUT, b"%d" % number) for number in range(70_000)]
 RANGES = [do(Opcode.DELETE_RANGE, b"x%02d" % number, b"x%02d" % (number + 1)) for number in range(60)]

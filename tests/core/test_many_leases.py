@@ -6,8 +6,8 @@ import pytest
 
 from fastkv._core.codes import MAX_LEASES, LeaseOp, Status
 from fastkv._core.state.apply import Table
-from tests.core.test_apply import apply, batch_of
-from tests.core.test_transactions import lease
+from tests.core.tables import apply, batch_of
+from tests.core.transactions import lease
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.state.apply import Table
 from fastkv._core.state.state_hash import hash_of
-from tests.core.test_apply import apply
+from tests.core.tables import apply
 
 NOW_MS = 1_800_000_000_000
 RECORDS = [(b"L" + n.to_bytes(8, "big"), struct.pack("<QQ", n * 1000, 0)) for n in (5, 9)] + [(b"T", b"\1" + bytes(7))]

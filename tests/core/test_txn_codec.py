@@ -7,9 +7,9 @@ import random
 import pytest
 
 from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, Status
-from fastkv._core.log.command import InvalidCommand, encode_command
-from tests.core.test_apply import apply, batch_of
-from tests.core.test_transactions import (
+from fastkv._core.log.command import encode_command
+from tests.core.tables import apply, checked
+from tests.core.transactions import (
     KEYS,
     Harness,
     delete_range,
@@ -23,15 +23,6 @@ from tests.core.test_transactions import (
 )
 from tests.reference.state_machine import TTL_FLAG
 from tests.reference.txn_codec import OUTLINE, WIDE, Compare, Step, get
-
-
-def checked(entry: tuple[int, bytes], value_limit: int = 100) -> int:
-    """The status with which a command is refused before the log, or OK."""
-    try:
-        batch_of([entry]).check_commands(value_limit)
-    except InvalidCommand as refused:
-        return int(refused.status)
-    return int(Status.OK)
 
 
 def wide(*high_counts: int) -> tuple[int, bytes]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -141,3 +142,10 @@ def _unmount(directory: Path) -> None:
     for point in reversed([line.split()[4] for line in lines]):
         if point.startswith(f"{directory}/"):
             subprocess.run(["umount", "--lazy", point], check=False, capture_output=True)
+
+
+def typed(
+    engine: Engine, directory: Path, script: str, *, check: bool = True, **environ: str
+) -> subprocess.CompletedProcess[str]:
+    """Lines of a shell, of which each has to succeed, unless it may be too early for them."""
+    return engine.run("bash", "-ec", f"cd {shlex.quote(str(directory))}\n{script}", check=check, **environ)

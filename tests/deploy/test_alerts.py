@@ -13,15 +13,13 @@ from fastkv._core.operations import OPERATIONS
 from fastkv.version import PROTOCOL_VERSION
 from tests.deploy import label_lists
 from tests.deploy.alert_cases import CASES, Fires, Quiet
+from tests.deploy.monitoring import EVERY_RULE, RULES
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
 from tests.e2e.cluster import eventually, running_cluster
 from tests.e2e.redis_collections import raw_redis
 from tests.e2e.scrape import Scrape
 from tests.failures_page import ALERT_SECTIONS
 from tests.fixtures.features import wait_for_version
-
-EVERY_RULE = [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for rule in group["rules"]]
-RULES: dict[str, dict[str, Any]] = {rule["alert"]: rule for rule in EVERY_RULE if "alert" in rule}
 
 
 @pytest.mark.needs("promtool")

@@ -6,23 +6,12 @@ import itertools
 import json
 import re
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from tests.deploy.monitoring import DASHBOARD, EXPRESSIONS, PANELS, as_prometheus_gets_it
 from tests.deploy.promtool import DEPLOY, parses
-from tests.server.test_metrics import PROMISED
-
-DASHBOARD: dict[str, Any] = json.loads((DEPLOY / "grafana" / "fastkv.json").read_text())
-PANELS: list[dict[str, Any]] = DASHBOARD["panels"]
-EXPRESSIONS = [target["expr"] for panel in PANELS for target in panel.get("targets", ())]
-VARIABLES = {"$job": "fastkv", "$instance": ".*", "$__rate_interval": "5m"}
-
-
-def as_prometheus_gets_it(expression: str) -> str:
-    for name, value in VARIABLES.items():
-        expression = expression.replace(name, value)
-    return expression
+from tests.server.promised_metrics import PROMISED
 
 
 def asked_for(text: str) -> set[str]:

@@ -15,7 +15,7 @@ from fastkv.version import __version__
 from tests.deploy.compose import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
 from tests.deploy.engine import Engine
 from tests.e2e.cluster import eventually
-from tests.e2e.test_readme import walk_through
+from tests.e2e.readme import walk_through
 from tests.fixtures.release import content, keys_of, unpack
 
 # The image is made in the first test's setup: with debootstrap and a compiler, on a machine that may be busy.

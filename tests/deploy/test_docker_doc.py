@@ -6,7 +6,6 @@ import os
 import re
 import shlex
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,20 +15,13 @@ import yaml
 
 from fastkv.chaos.ports import free_ports
 from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S, composed
-from tests.deploy.engine import Engine
+from tests.deploy.engine import Engine, typed
 from tests.deploy.three_machines import blocks
 from tests.e2e.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 
 SERVING = re.compile(r"authentication is enabled; example: (.*)")
-
-
-def typed(
-    engine: Engine, directory: Path, script: str, *, check: bool = True, **environ: str
-) -> subprocess.CompletedProcess[str]:
-    """Lines of a shell, of which each has to succeed, unless it may be too early for them."""
-    return engine.run("bash", "-ec", f"cd {shlex.quote(str(directory))}\n{script}", check=check, **environ)
 
 
 @pytest.fixture

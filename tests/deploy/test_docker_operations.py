@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.deploy.compose import PASSWORD, ROOT, WITHIN_S
-from tests.deploy.engine import Engine
-from tests.deploy.test_docker_doc import typed
+from tests.deploy.engine import Engine, typed
 from tests.deploy.three_machines import blocks
 from tests.e2e.cluster import eventually
 from tests.offline.etcd_files import UNUSUAL

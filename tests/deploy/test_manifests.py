@@ -22,25 +22,12 @@ from fastkv.net.certificates import WILDCARD_NODE, node_uri
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from fastkv.version import __version__
 from tests.deploy.compose import CERTS, ROOT, SERVICES
+from tests.deploy.manifests import CONTAINER, MANIFESTS, POD, documents, resource, run_in_pod
 
 IMAGE = f"fastkv:{__version__}"
-MANIFESTS = sorted((ROOT / "kubernetes").glob("*.yaml"))
 UNIT = ROOT / "deploy" / "systemd" / "fastkv.service"
 
 
-def documents() -> list[dict[str, Any]]:
-    """Every Kubernetes resource; not the list of files for kustomize."""
-    parsed = [document for path in MANIFESTS for document in yaml.safe_load_all(path.read_text())]
-    return [document for document in parsed if document["kind"] != "Kustomization"]
-
-
-def resource(kind: str, name: str = "kvstore") -> dict[str, Any]:
-    (found,) = [one for one in documents() if (one["kind"], one["metadata"]["name"]) == (kind, name)]
-    return found
-
-
-POD = resource("StatefulSet")["spec"]["template"]["spec"]
-(CONTAINER,) = POD["containers"]
 COMPOSE = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 
 
@@ -163,15 +150,6 @@ def test_cert_manager_is_asked_for_what_the_pods_need() -> None:
     assert spec["uris"] == [node_uri(cluster["name"], WILDCARD_NODE)]
     assert {"localhost", *(node["raft"].split(":")[0] for node in cluster["nodes"].values())} <= set(spec["dnsNames"])
     assert {"server auth", "client auth"} <= set(spec["usages"])
-
-
-def run_in_pod(script: str, pod: str, **environment: str) -> str:
-    done = subprocess.run(
-        ["bash", "-ec", script], env={**os.environ, "POD_NAME": pod, **environment}, capture_output=True, text=True,
-        timeout=120, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 @pytest.mark.parametrize("ordinal", [0, 1, 2])

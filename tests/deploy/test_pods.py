@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.deploy.compose import ROOT
-from tests.deploy.test_manifests import CONTAINER, resource, run_in_pod
+from tests.deploy.manifests import CONTAINER, resource, run_in_pod
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]

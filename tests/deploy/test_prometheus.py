@@ -17,9 +17,8 @@ import yaml
 
 import fastkv
 from fastkv.chaos.ports import free_ports
+from tests.deploy.monitoring import EXPRESSIONS, RULES, as_prometheus_gets_it
 from tests.deploy.promtool import ALERTS, DEPLOY, promtool
-from tests.deploy.test_alerts import RULES
-from tests.deploy.test_dashboard import EXPRESSIONS, as_prometheus_gets_it
 from tests.e2e.cluster import Cluster, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos.test_namespaces import WHY_NOT
+from tests.chaos.clusters import WHY_NOT
 from tests.deploy.compose import ROOT
 
 LIMIT_S = 240

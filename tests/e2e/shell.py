@@ -48,3 +48,6 @@ class Shell:
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
+
+
+MAY_HAVE_NONE = subprocess.run("unshare --net true", shell=True, check=False).returncode == 0

@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import socket
-import struct
 import threading
 from pathlib import Path
 
 import pytest
 
-from fastkv._core.codes import FRAME_HEADER_BYTES, FrameFlag, Kind, Opcode, Status
-from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.log.command import encode_command
 from fastkv.client.addresses import Address
-from fastkv.loadgen import runner
 from tests.e2e import trace
+from tests.e2e.acknowledgements import WRITES_EACH, ack_of, early_acks, key_of, write
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [
@@ -24,50 +18,8 @@ pytestmark = [
 ]
 
 WRITERS = 8
-WRITES_EACH = 50
 PATIENT = "raft: {election_timeout_ms: 3000, heartbeat_timeout_ms: 300}\n"
 """A traced node is many times slower than it is otherwise."""
-
-
-def key_of(request_id: int) -> bytes:
-    return f"traced-key-{request_id:08}".encode()
-
-
-def ack_of(request_id: int) -> bytes:
-    """The end of the header of the answer: opcode, flags, status, request id."""
-    return struct.pack("<BBHQ", Opcode.PUT, FrameFlag.RESPONSE | FrameFlag.CREATED, Status.OK, request_id)
-
-
-def write(address: Address, first_id: int) -> None:
-    """Writes one after the other, on one connection."""
-    with runner.connect(address) as client:
-        client.settimeout(30)
-        for request_id in range(first_id, first_id + WRITES_EACH):
-            command = encode_command(Kind.ENTRY_PUT, key_of(request_id), os.urandom(100))
-            client.sendall(encode_frame(Opcode.PUT, 0, 0, request_id, command))
-            assert ack_of(request_id) in receive(client, FRAME_HEADER_BYTES + 8)
-
-
-def receive(client: socket.socket, nbytes: int) -> bytes:
-    received = b""
-    while len(received) < nbytes:
-        part = client.recv(nbytes - len(received))
-        assert part, "the node hung up"
-        received += part
-    return received
-
-
-def early_acks(traces: dict[str, list[trace.Call]], leader: str, request_ids: range) -> list[int]:
-    """The writes that were acknowledged before a majority had them on disk."""
-    early = []
-    for request_id in request_ids:
-        acked = trace.sent_at(traces[leader], ack_of(request_id))
-        assert acked is not None, f"no answer to {request_id} was traced"
-        durable = [trace.durable_at(traced, key_of(request_id)) for traced in traces.values()]
-        before = [at for at in durable if at is not None and at <= acked]
-        if len(before) <= len(traces) // 2:
-            early.append(request_id)
-    return early
 
 
 def test_every_ack_comes_after_the_syncs_of_two_nodes(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.chaos.ports import free_ports
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually
-from tests.e2e.test_permissions import PASSWORD, authorization, connected
+from tests.e2e.credentials import PASSWORD, authorization, connected
 
 pytestmark = pytest.mark.e2e
 

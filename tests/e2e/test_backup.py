@@ -26,8 +26,8 @@ from fastkv.wire.backup import BackupRequest, encode_backup_request
 from tests.e2e.backup_helpers import new_cluster, restore, restored_cluster, save, snapshot
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
+from tests.storage.backups import files_no_longer_than
 from tests.storage.logs import patch
-from tests.storage.test_backup_file import files_no_longer_than
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

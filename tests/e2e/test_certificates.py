@@ -17,7 +17,7 @@ from cryptography import x509
 import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.net.ca import CertificateAuthority
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.shell import ACTIVATE, ROOT, Shell
 

@@ -14,7 +14,7 @@ import redis
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
-from tests.e2e.test_permissions_on_followers import add_user, as_redis, change, disposable  # noqa: F401
+from tests.e2e.users import add_user, as_redis, change
 
 pytestmark = pytest.mark.e2e
 
@@ -168,7 +168,7 @@ def test_the_messages_of_a_connection_keep_their_order(cluster: Cluster) -> None
 
 
 @pytest.mark.long
-def test_the_order_holds_with_authentication(disposable: Cluster) -> None:  # noqa: F811
+def test_the_order_holds_with_authentication(disposable: Cluster) -> None:
     change(disposable, set="role", name="a", read=["a/*"], write=["a/*"])
     add_user(disposable, "a", "a")
     first, second = disposable.followers()
@@ -185,7 +185,7 @@ def test_the_order_holds_with_authentication(disposable: Cluster) -> None:  # no
 
 
 @pytest.mark.long
-def test_users_see_and_kill_only_their_own_on_other_nodes(disposable: Cluster) -> None:  # noqa: F811
+def test_users_see_and_kill_only_their_own_on_other_nodes(disposable: Cluster) -> None:
     for name in "ab":
         change(disposable, set="role", name=name, read=[f"{name}/*"], write=[f"{name}/*"])
         add_user(disposable, name, name)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.capacity import MIB, client, directory_bytes, etcdctl, metric
 from tests.e2e.cluster import Node, eventually, running_cluster
 

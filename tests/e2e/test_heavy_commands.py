@@ -13,7 +13,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
-from tests.e2e.test_stalls import metric
+from tests.e2e.scrape import metric
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 

@@ -12,9 +12,9 @@ import pytest
 import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.version import PROTOCOL_VERSION
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.cluster import Cluster, Node, eventually
-from tests.e2e.test_members import until_voters
+from tests.e2e.members import until_voters
 
 pytestmark = pytest.mark.e2e
 

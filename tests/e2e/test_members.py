@@ -13,6 +13,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
+from tests.e2e.members import add, until_voters, voters
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -31,21 +32,6 @@ def newcomer(directory: Path, node_id: str) -> Node:
     node = of_nobody(directory, node_id)
     node.start(environment={"KV_JOIN": "true", "KV_CLUSTER": ""})
     return node
-
-
-def add(at: Node, node: Node, **more: object) -> None:
-    asked = {"id": node.node_id, "raft": node.endpoint, "http": f"127.0.0.1:{node.http_port}", **more}
-    status, answer = at.request("POST", "/cluster/members", json.dumps(asked).encode())
-    assert status == 200, answer
-
-
-def voters(at: Node) -> set[str]:
-    _, answer = at.request("GET", "/cluster/members")
-    return {one["id"] for one in answer.get("members", []) if one["role"] == "voter"}     # none without a leader
-
-
-def until_voters(at: Node, wanted: set[str]) -> None:
-    eventually(lambda: voters(at) == wanted, within_s=60, what=f"the voters {wanted}")
 
 
 @contextmanager

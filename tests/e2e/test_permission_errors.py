@@ -17,8 +17,8 @@ from fastkv._core.redis.scan_cursors import cursor_for
 from fastkv.errors import PermissionDenied
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.cluster import Cluster, Node
-from tests.e2e.test_permissions import Call, txn
-from tests.e2e.test_permissions_on_followers import add_user, as_redis, authority_of, change, connect, started
+from tests.e2e.credentials import Call, txn
+from tests.e2e.users import add_user, as_redis, authority_of, change, connect, started
 
 pytestmark = pytest.mark.e2e
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -19,10 +18,10 @@ from fastkv.client.settings import Settings
 from fastkv.errors import PermissionDenied
 from fastkv.service.authentication import hash_token
 from tests.e2e.cluster import Cluster, Node, eventually
+from tests.e2e.credentials import PASSWORD, Call, authorization, connected, txn
 
 pytestmark = pytest.mark.e2e
 
-PASSWORD = "pass:word ü"
 ROLES: dict[str, dict[str, list[str]]] = {
     "nothing": {},
     "reader": {"read": ["a/*"]},
@@ -45,15 +44,6 @@ class Needs(NamedTuple):
 
 
 KEY, RANGE = "a/k", "a/*"
-Call = Callable[[fastkv.Client], object]
-
-
-def txn(fill: Callable[[fastkv.Transaction], object]) -> Call:
-    def call(kv: fastkv.Client) -> None:
-        with kv.txn() as transaction:
-            fill(transaction)
-
-    return call
 
 
 def first_change(kv: fastkv.Client) -> object:
@@ -141,10 +131,6 @@ def allowed(user: str, needs: Needs) -> bool:
     )
 
 
-def authorization(user: str) -> str:
-    return "Basic " + b64encode(f"{user}:{PASSWORD}".encode()).decode()
-
-
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """One node that asks who its clients are, with a user for each role."""
@@ -167,10 +153,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         yield only
     finally:
         cluster.close()
-
-
-def connected(node: Node, user: str) -> fastkv.Client:
-    return fastkv.connect(node.endpoint, user=user, password=PASSWORD, connect_timeout=10)
 
 
 @pytest.mark.parametrize("user", ROLES)

@@ -16,7 +16,7 @@ from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.leadership import transfer_leadership
 from tests.e2e.load import Writers
 from tests.e2e.redis_collections import fill, raw_redis
-from tests.e2e.test_rolling_upgrade import cluster_versions, until_agreed
+from tests.e2e.versions import cluster_versions, until_agreed
 from tests.fixtures import checkouts, features
 from tests.fixtures.release import SMALL, digest, unpack
 

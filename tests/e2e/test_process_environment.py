@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import pty
 import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from fastkv.server.runtime import EXIT_TEMPFAIL
 from tests.e2e.cluster import START_TIMEOUT_S, Node, eventually
+from tests.e2e.shell import MAY_HAVE_NONE
 
 pytestmark = pytest.mark.e2e
 
@@ -65,7 +65,6 @@ def test_a_node_whose_terminal_is_closed_stops_cleanly(node: Node) -> None:
 
 
 NO_NETWORK = ("unshare", "--net")
-MAY_HAVE_NONE = subprocess.run("unshare --net true", shell=True, check=False).returncode == 0
 
 
 @pytest.mark.parametrize(

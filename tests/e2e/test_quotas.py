@@ -11,7 +11,7 @@ import redis
 
 import fastkv
 from fastkv.chaos.ports import free_ports
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.capacity import MIB, client, etcdctl, metric, problems
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 

@@ -15,7 +15,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -27,22 +26,15 @@ from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, __version_
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
+from tests.e2e.versions import SPOKEN, WITHIN_S, cluster_versions, held, until_agreed
 from tests.fixtures.raw_client import Answer, RawClient
 from tests.fixtures.release import FIRST, PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
-SPOKEN = {FIRST: 1, "9a73eff": 2, PREVIOUS: 8}
-"""The newest version of the protocol that each of them speaks."""
-WITHIN_S = 120.0
 PAGE = (Path(__file__).parents[2] / "docs" / "upgrades.md").read_text()
 BLOCKS = re.findall(r"```console\n(.*?)```", PAGE, flags=re.DOTALL)
 COMMANDS = [shlex.split(line[2:]) for block in BLOCKS for line in block.splitlines() if line.startswith("$ ")]
-
-
-def held(release: str) -> dict[str, str]:
-    """The environment of a node that plays one of that release."""
-    return {"KV_PROTOCOL_VERSION": str(SPOKEN[release])}
 
 
 @pytest.fixture
@@ -68,18 +60,6 @@ def former(tmp_path: Path, release: str) -> Iterator[Cluster]:
             cluster.close()
 
 
-def cluster_versions(cluster: Cluster) -> set[int]:
-    """What the nodes take for their cluster's version."""
-
-    def answered(node: Node) -> int:
-        return int(node.status().get("protocol_version", 0))
-
-    return {
-        eventually(lambda node=node: answered(node), within_s=WITHIN_S, what=f"{node.node_id} to answer")
-        for node in cluster
-    }
-
-
 def until_known(cluster: Cluster, versions: dict[str, int]) -> None:
     """Every node has heard from every other what it speaks at most."""
 
@@ -97,17 +77,6 @@ def replace(cluster: Cluster, node: Node, writers: Writers, environment: dict[st
     node.start(environment=environment)
     cluster.leader(within_s=WITHIN_S)
     writers.until(20)
-
-
-def until_agreed(cluster: Cluster) -> dict[str, Any]:
-    """All nodes have applied the same and have the same state; what they say of it."""
-
-    def agreed() -> dict[str, Any] | None:
-        said = [node.request("GET", "/health")[1] for node in cluster]
-        states = {tuple(health[name] for name in ("applied_index", "revision", "state_hash")) for health in said}
-        return said[0] if len(states) == 1 else None
-
-    return eventually(agreed, within_s=WITHIN_S, what="the states to agree")
 
 
 def hello(node: Node, body: bytes) -> Answer:

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
-from tests.e2e.test_permissions_on_followers import add_user, as_redis, change, disposable  # noqa: F401
+from tests.e2e.users import add_user, as_redis, change
 
 pytestmark = pytest.mark.e2e
 
@@ -86,7 +86,7 @@ def test_a_restarted_node_does_not_deliver_old_messages(cluster: Cluster) -> Non
 
 
 @pytest.mark.long
-def test_a_lagging_follower_applies_a_revocation_before_a_later_message(disposable: Cluster) -> None:  # noqa: F811
+def test_a_lagging_follower_applies_a_revocation_before_a_later_message(disposable: Cluster) -> None:
     leader, follower = disposable.leader(), disposable.followers()[0]
     for name in "ab":
         change(disposable, set="role", name=name, read=["a/*", "end"], write=["a/*", "end"])

@@ -12,7 +12,8 @@ import pytest
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from tests.e2e.cluster import Cluster, Node, eventually
-from tests.e2e.test_tls import context, settings
+from tests.e2e.scrape import metric
+from tests.e2e.tls import context, settings
 
 pytestmark = pytest.mark.e2e
 
@@ -49,11 +50,6 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]
         yield cluster
     finally:
         cluster.close()
-
-
-def metric(node: Node, name: str) -> float:
-    lines = node.request("GET", "/metrics")[1].decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"fastkv_{name} "))
 
 
 def stall(*nodes: Node) -> None:

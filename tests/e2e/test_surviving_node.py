@@ -13,7 +13,7 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.e2e.backup_helpers import SMALL_SEGMENTS, restore
 from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
-from tests.e2e.test_members import add, until_voters
+from tests.e2e.members import add, until_voters
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -22,7 +22,8 @@ from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
-from tests.e2e.test_rolling_upgrade import cluster_versions, held
+from tests.e2e.tls import context, settings
+from tests.e2e.versions import cluster_versions, held
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -37,17 +38,6 @@ def certs(tmp_path: Path) -> Path:
     authority.node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
     authority.client("alice", days=1)
     return tmp_path / "certs"
-
-
-def settings(certs: Path, more: str) -> str:
-    return f'tls: {{ca: "{certs}/ca.crt", cert: "{certs}/nodes.crt", key: "{certs}/nodes.key", {more}}}\n'
-
-
-def context(certs: Path, name: str = "") -> ssl.SSLContext:
-    made = ssl.create_default_context(cafile=certs / "ca.crt")
-    if name:
-        made.load_cert_chain(certs / f"{name}.crt", certs / f"{name}.key")
-    return made
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e

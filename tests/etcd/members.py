@@ -27,3 +27,7 @@ def joining(cluster, name, ports, directory):
             yield SimpleNamespace(http_url=f"http://{HOST}:{http}", etcd_url=f"http://{HOST}:{etcd}")
         finally:
             process.kill()
+
+
+def pid_of(node):
+    return int((node.log_path.parent / node.name / "LOCK").read_text())

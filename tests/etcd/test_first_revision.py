@@ -16,7 +16,7 @@ from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.schema import METHODS
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Failure
-from tests.core.test_etcd_state import Node
+from tests.core.serving_table import Node
 from tests.e2e.cluster import eventually
 
 

@@ -17,8 +17,8 @@ from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
 from tests.etcd.gateway import b64, fetch, open_stream, post
+from tests.etcd.members import pid_of
 from tests.etcd.secure import PASSWORD, secure_nodes
-from tests.etcd.test_transport import pid_of
 
 pytestmark = pytest.mark.e2e
 

@@ -17,7 +17,7 @@ from fastkv.kv import range_reads
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
 from tests.node.conftest import Bench
-from tests.node.test_expiry import NEWEST, put, settled_alone
+from tests.node.single import NEWEST, put, settled_alone
 
 
 def in_loop(test):

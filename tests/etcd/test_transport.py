@@ -22,6 +22,7 @@ from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.testing import TemporaryCluster
 from tests.e2e.cluster import eventually
 from tests.etcd.client import TIMEOUT_S
+from tests.etcd.members import pid_of
 from tests.etcd.raw import RawClient, framed
 
 pytestmark = pytest.mark.e2e
@@ -47,10 +48,6 @@ def node():
 def client(node):
     with RawClient(node.etcd_url) as raw:
         yield raw
-
-
-def pid_of(node):
-    return int((node.log_path.parent / node.name / "LOCK").read_text())
 
 
 @pytest.mark.parametrize(

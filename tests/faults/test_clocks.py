@@ -21,7 +21,7 @@ from tests.e2e.load import Writers
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
 from tests.faults.network import LinkedCluster
 from tests.faults.stale_reads import PendingReads, StaleReadChecker
-from tests.faults.test_pauses import write
+from tests.faults.writes import write
 
 pytestmark = [
     pytest.mark.e2e,

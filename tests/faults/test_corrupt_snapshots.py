@@ -20,7 +20,7 @@ from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
 from fastkv.wire.peer import SnapshotRequest, encode_snapshot_request
-from tests.node.test_snapshot_fetch import parameters
+from tests.node.transfers import parameters
 from tests.storage.stores import OpenStore
 
 PAGE = 4096

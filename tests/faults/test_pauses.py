@@ -20,6 +20,7 @@ from fastkv.wire.client import decode_stale_prefix, encode_get
 from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
 from tests.faults.stale_reads import PendingReads, StaleReadChecker
+from tests.faults.writes import write
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -47,12 +48,6 @@ def test_a_leader_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: st
                 lambda wanted=after, node=old: node.get("k")[1].get("value") == wanted,
                 within_s=LIMIT_S, what="the new value on the one that was paused",
             )  # fmt: skip
-
-
-def write(cluster: Cluster, key: str, value: str, *, among: list[Node] | None = None) -> bool:
-    """Put it, through whichever node takes it: on a busy machine leaders change by themselves."""
-    nodes = itertools.cycle(among if among is not None else list(cluster))
-    return eventually(lambda: next(nodes).put(key, value)[0] in (200, 201), within_s=LIMIT_S, what="a write")
 
 
 @both_kinds_of_reads

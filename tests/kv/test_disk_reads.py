@@ -13,7 +13,7 @@ from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation
 from fastkv._core.log.command import encode_command
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv._core.state.store.store_lookup import Span
-from tests.core.test_transactions import delete_range, do, lease, random_entry, time, transaction, within
+from tests.core.transactions import delete_range, do, lease, random_entry, time, transaction, within
 from tests.kv.machine import Harness, put, segment
 from tests.reference.state_machine import TTL_FLAG, State
 from tests.reference.txn_codec import Compare, get, scan

@@ -12,7 +12,7 @@ from fastkv._core.internal_key import split_key
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv import range_reads
 from tests.kv.machine import NEVER, Harness, delete, put
-from tests.kv.test_over_lmdb import RestartableState
+from tests.kv.restartable import RestartableState
 
 
 def run(steps, between=lambda span: None):

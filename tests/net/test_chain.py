@@ -19,7 +19,7 @@ from fastkv.net import ca
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import CertificateFiles, Certificates
 from fastkv.net.listener import listen
-from tests.net.test_listener import Echo, ask, certificates
+from tests.net.echo import Echo, ask, certificates
 
 
 def intermediate(directory: Path, days: int) -> CertificateAuthority:

@@ -4,43 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 import pytest
 import uvloop
 
 from fastkv.net.resolver import Resolver, system_lookup
-from tests.server.test_peer_link import Events, Peer
+from tests.net.name_server import PATIENT_S, Server
+from tests.server.peers import Events, Peer
 
-PATIENT_S = 60.0
 AT_ONCE_S = 0.001
-
-
-class Server:
-    """A name server that answers what it is told to, and counts the questions."""
-
-    def __init__(self) -> None:
-        self.table: dict[str, list[str]] = {}
-        self.asked: list[str] = []
-        self._answers = threading.Event()
-        self._answers.set()
-
-    def lookup(self, host: str) -> list[str]:
-        self.asked.append(host)
-        assert self._answers.wait(PATIENT_S)
-        try:
-            return self.table[host]
-        except KeyError:
-            raise OSError(f"no such name: {host}") from None
-
-    @contextmanager
-    def silent(self) -> Iterator[None]:
-        self._answers.clear()
-        try:
-            yield
-        finally:
-            self._answers.set()
 
 
 def ran(body: Callable[[Server, Resolver], asyncio.Future[None] | object]) -> Server:

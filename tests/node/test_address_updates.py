@@ -6,7 +6,7 @@ import pytest
 
 from fastkv.raft import Member
 from tests.node.conftest import Bench
-from tests.node.test_versions import acknowledge, receive_status
+from tests.node.peers import acknowledge, receive_status
 
 OLD, NEW, MAPPED = "old:9001", "new:9001", "gate:31001"
 

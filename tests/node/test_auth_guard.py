@@ -9,7 +9,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.wire.peer import encode_forward
 from tests.node.conftest import Bench
-from tests.node.test_versions import acknowledge, receive_status
+from tests.node.peers import acknowledge, change_rules, finish_upgrade
 
 PUT = encode_command(1, b"k", b"v")
 
@@ -27,22 +27,6 @@ def former() -> Bench:
 def leader(former: Bench) -> Bench:
     finish_upgrade(former)
     return former
-
-
-def finish_upgrade(bench: Bench) -> None:
-    for other in ("node-2", "node-3"):
-        receive_status(bench, other, protocol=3)
-    bench.ticks(1)
-    acknowledge(bench)
-
-
-def change_rules(bench: Bench) -> list[int]:
-    """Begin a change, and return where its outcome will be."""
-    outcome: list[int] = []
-    asked = {"do": "rules", "set": "user", "name": "root", "roles": ["admin"]}
-    bench.node.admin(asked, lambda status, _: outcome.append(status))
-    bench.node.pump()
-    return outcome
 
 
 def forward(bench: Bench, stamp: int) -> None:

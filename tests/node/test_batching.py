@@ -8,8 +8,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv.node.requests.batching import MAX_DELAY_TICKS, SMALL_BATCH_WRITES, TARGET_BATCH_BYTES
 from fastkv.raft.messages import HEARTBEAT, Message
 from tests.node.conftest import Bench
-from tests.node.test_auth_guard import change_rules, finish_upgrade
-from tests.node.test_versions import acknowledge
+from tests.node.peers import acknowledge, change_rules, finish_upgrade
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from fastkv.kv import disk_reads
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
-from tests.core.test_transactions import within
+from tests.core.transactions import within
 from tests.node.conftest import Answer, Bench
 from tests.reference.txn_codec import get, scan
 

@@ -13,19 +13,11 @@ from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
 from fastkv.wire.peer import encode_forward
 from fastkv.wire.transactions import TTL_FLAG
-from tests.node.conftest import Answer, Bench
-from tests.node.test_versions import acknowledge, receive_status
+from tests.node.conftest import Bench
+from tests.node.peers import acknowledge, receive_status
+from tests.node.single import NEWEST, ending, put, settled_alone
 
-NEWEST = 3
 BEGIN_MS = 1_000_000_000
-
-
-def ending(ttl_ms: int, key: bytes = b"k") -> bytes:
-    return encode_command(Kind.ENTRY_PUT, key, b"v", lease=TTL_FLAG | ttl_ms)
-
-
-def put(bench: Bench, ttl_ms: int) -> list[Answer]:
-    return bench.ask(Opcode.PUT, ending(ttl_ms))
 
 
 def kinds(bench: Bench) -> list[int]:
@@ -157,16 +149,6 @@ def test_a_cluster_of_the_previous_version_gets_no_unsupported_entry() -> None:
     bench.ticks(35)
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
     assert kinds(bench) == []
-
-
-def settled_alone(version, **more):
-    """A single node that speaks this version, and knows the time."""
-    alone = Bench(("node-1",), protocol_version=version, **more)
-    alone.node.campaign()
-    for _ in range(15):
-        alone.ticks(1)
-        alone.sync()
-    return alone
 
 
 @pytest.mark.parametrize(("version", "together"), [(3, MAX_EXPIRED_PER_ENTRY), (4, EXPIRY_BATCH_KEYS)])

@@ -2,7 +2,7 @@
 
 from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY, Message
 from fastkv.wire.peer import encode_message
-from tests.node.test_reads_and_time import age_ms
+from tests.node.single import age_ms
 
 
 def test_a_follower_answers_a_heartbeat_immediately_and_knows_its_age(three):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import orjson
 import pytest
 
-from fastkv._core.codes import Consistency, FrameFlag, Opcode, Status
+from fastkv._core.codes import Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.node.requests.staleness import UNKNOWN_AGE_MS
@@ -13,6 +13,7 @@ from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, READ_INDEX, READ_INDEX_REPLY
 from fastkv.raft_log_types import Segment
 from tests.node.conftest import RECORD, Bench
+from tests.node.single import age_ms
 
 
 def write(bench: Bench, key: bytes, value: bytes) -> None:
@@ -164,16 +165,6 @@ def test_a_partitioned_leader_serves_no_read(three: Bench) -> None:
     three.ticks(101)
     assert answer
     assert answer[0][0] in (Status.NO_LEADER, Status.TIMEOUT)
-
-
-def age_ms(bench: Bench) -> int:
-    """What a stale read is told, before the node runs."""
-    answer = bench.get(b"a", Consistency.STALE_READ)
-    bench.node.outbox.flush()
-    ((_, flags, _, payload),) = answer
-    assert flags == FrameFlag.STALE
-    assert int.from_bytes(payload[:8], "little") == bench.node.raft.applied_index
-    return int.from_bytes(payload[8:12], "little")
 
 
 def test_a_stale_read_is_answered_immediately_with_its_age(three: Bench) -> None:

@@ -4,28 +4,16 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
 
 import pytest
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
-from fastkv.node.interfaces import NodeParameters
 from fastkv.node.replication.snapshots import FIRST_CHUNK_TIMEOUTS, SnapshotFetcher, SnapshotServer
 from fastkv.wire.peer import decode_snapshot_chunk, decode_snapshot_request
-from tests.node.conftest import Bench
+from tests.node.transfers import CHUNK_BYTES, TIMEOUT_TICKS, parameters
 from tests.sim.memory_store import MemoryIncoming, MemoryStore, StoredState
-
-CHUNK_BYTES = 100
-TIMEOUT_TICKS = 10
-
-
-def parameters() -> NodeParameters:
-    return replace(
-        Bench(("node-1",)).node.parameters,
-        snapshot_chunk_bytes=CHUNK_BYTES, snapshot_window_bytes=3 * CHUNK_BYTES, snapshot_timeout_ticks=TIMEOUT_TICKS,
-    )  # fmt: skip
 
 
 def store_at(index: int, *, keys: int = 100) -> MemoryStore:

@@ -16,22 +16,7 @@ from fastkv.raft.messages import APPEND_REPLY
 from fastkv.wire.counter import decode_number, encode_number
 from fastkv.wire.transactions import Compare, encode_transaction, get_step
 from tests.node.conftest import Bench
-
-STATUS: dict[str, Any] = {
-    "role": 0, "term": 1, "commit": 0, "applied": 0, "leader": "", "raft": "", "http": "", "hashes": [], "disks": {},
-}  # fmt: skip
-
-
-def receive_status(bench: Bench, node_id: str, **said: object) -> None:
-    """A node tells what it is; one of the former release says nothing of versions."""
-    bench.node.peer_frame(node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
-
-
-def acknowledge(bench: Bench) -> None:
-    """Everybody has the whole log."""
-    for follower in bench.node.raft.peers:
-        bench.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=bench.node.raft.log.last_index))
-    bench.sync()
+from tests.node.peers import acknowledge, receive_status
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv.node.requests import watches as module
-from tests.node.test_watches import Node, Watcher
+from tests.node.watchers import Node, Watcher
 
 
 def test_each_pump_notifies_a_limited_number_and_keeps_up_with_writes() -> None:

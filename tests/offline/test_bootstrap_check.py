@@ -13,7 +13,7 @@ from fastkv.config import load_config
 from fastkv.errors import DataElsewhere
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.storage.directory import DataDirectory
-from tests.cli.test_check import CLOSED_TO_ROOT
+from tests.cli.processes import CLOSED_TO_ROOT
 
 THREE = "cluster: {name: shop, nodes: {node-1: 'localhost:9001', node-2: 'localhost:9002', node-3: 'localhost:9003'}}"
 

@@ -21,7 +21,8 @@ from fastkv.raft import Membership
 from fastkv.raft_log_types import HardState
 from fastkv.storage.directory import DataDirectory
 from tests.kv.machine import segment
-from tests.kv.test_over_lmdb import RestartableState
+from tests.kv.restartable import RestartableState
+from tests.offline.configs import config_in
 from tests.offline.every_record import (
     AFTER_UPGRADE,
     BEFORE_UPGRADE,
@@ -32,14 +33,12 @@ from tests.offline.every_record import (
     USER_KEYS,
     at_time,
 )
-from tests.offline.test_restore import config_in
+from tests.storage.archived import archived
+from tests.storage.backups import save, save_portably
 from tests.storage.logs import CLUSTER, NODE, write
+from tests.storage.snapshots import finish, snapshot_of, whole
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
-from tests.storage.test_archive import archived
-from tests.storage.test_backup_file import save
-from tests.storage.test_lmdb_snapshot import finish, snapshot_of, whole
-from tests.storage.test_portable_backup import save_portably
 
 
 @dataclass

@@ -12,7 +12,6 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.config import ClusterSettings, HostPort, NodeAddress, NodeConfig, StorageSettings
 from fastkv.errors import BadArchive, DataElsewhere, NewerVersion, RestoreRefused
 from fastkv.kv.store import StoreMeta
 from fastkv.offline.check import check
@@ -23,12 +22,13 @@ from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.wal.wal import Wal
-from tests.kv.test_over_lmdb import RestartableState
+from tests.kv.restartable import RestartableState
+from tests.offline.configs import config_in
+from tests.storage.archived import Kept, archived, the_run
+from tests.storage.backups import save
 from tests.storage.logs import CLUSTER, NODE, write
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
-from tests.storage.test_archive import Kept, archived, the_run
-from tests.storage.test_backup_file import save
 
 BACKUP_AT = 30
 LAST = 96
@@ -101,18 +101,6 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> Old:
 @pytest.fixture
 def plan(old: Old, tmp_path: Path) -> RestorePlan:
     return RestorePlan(old.backup, config_in(tmp_path), bump=BUMP)
-
-
-def config_in(directory: Path, name: str = "new", node_id: str = NODE) -> NodeConfig:
-    nodes = {
-        each: NodeAddress(HostPort("10.0.0.1", 9000 + number), HostPort("10.0.0.1", 8000 + number))
-        for number, each in enumerate((NODE, "node-2", "node-3"))
-    }
-    return NodeConfig(
-        node_id=node_id,
-        cluster=ClusterSettings(name=name, nodes=nodes, data_dir=directory / "data"),
-        storage=StorageSettings(segment_bytes=65536, memtable_bytes=65536),
-    )
 
 
 def meta_of(plan: RestorePlan) -> StoreMeta:

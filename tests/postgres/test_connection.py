@@ -18,8 +18,8 @@ from fastkv.errors import ConfigError
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
 from fastkv.storage.postgres.rows import TTL_FLAG
+from tests.postgres.mirrors import NOTHING, opened, settings
 from tests.postgres.server import Server
-from tests.postgres.test_mirror import NOTHING, opened, settings
 
 POSTGRES = {"KV_STORAGE_ENGINE": "postgres"}
 

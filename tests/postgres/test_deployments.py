@@ -23,11 +23,10 @@ from fastkv.storage.postgres.tables import read_tables
 from fastkv.storage.postgres.writer_lease import advisory_lock_key
 from tests.cli.conftest import free_range
 from tests.e2e.cluster import Cluster, running_cluster
+from tests.postgres.mirrors import NOTHING, opened, record, rows, settings, write
+from tests.postgres.nodes import SCHEMA_1, refusal_of, restore_from, storage, until_shown
 from tests.postgres.pooler import PGBOUNCER, running_pooler
 from tests.postgres.server import PASSWORD, Server
-from tests.postgres.test_mirror import NOTHING, opened, record, rows, settings, write
-from tests.postgres.test_nodes import refusal_of, storage, until_shown
-from tests.postgres.test_recovery import SCHEMA_1, restore_from
 
 pytestmark = pytest.mark.e2e
 needs_pgbouncer = pytest.mark.needs(PGBOUNCER)

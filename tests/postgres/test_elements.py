@@ -20,11 +20,10 @@ from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.postgres.rows import as_text
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.offline.every_record import LONG_KEY
+from tests.postgres.mirrors import opened, record, settings, write
+from tests.postgres.nodes import kill, restore_from, shown, storage
 from tests.postgres.pooler import PGBOUNCER, running_pooler
 from tests.postgres.server import PASSWORD, Server
-from tests.postgres.test_mirror import opened, record, settings, write
-from tests.postgres.test_nodes import shown, storage
-from tests.postgres.test_recovery import kill, restore_from
 
 pytestmark = pytest.mark.e2e
 

@@ -22,7 +22,7 @@ from fastkv.raft import Membership
 from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.postgres.rows import MAX_INDEXED_KEY_BYTES, with_type
 from tests.e2e.cluster import Cluster
-from tests.kv.test_over_lmdb import RestartableState
+from tests.kv.restartable import RestartableState
 from tests.offline.every_record import (
     AFTER_UPGRADE,
     BEFORE_UPGRADE,
@@ -33,11 +33,10 @@ from tests.offline.every_record import (
     at_version,
 )
 from tests.postgres.engines import Engine
+from tests.postgres.mirrors import NOTHING, Items, opened, record, rows, settings, write
+from tests.postgres.nodes import SCHEMA_1, restore_from, storage
 from tests.postgres.pooler import PGBOUNCER, running_pooler
 from tests.postgres.server import PASSWORD, Server
-from tests.postgres.test_mirror import NOTHING, Items, opened, record, rows, settings, write
-from tests.postgres.test_nodes import storage
-from tests.postgres.test_recovery import SCHEMA_1, restore_from
 
 pytestmark = pytest.mark.e2e
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import random
-import struct
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
 from dataclasses import replace
@@ -12,26 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.config import PostgresSettings
 from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.raft import Member, Membership
 from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.restore_origin import RestoreOrigin
-from tests.e2e.cluster import eventually
+from tests.postgres.mirrors import NOTHING, Items, opened, record, rows, settings, until_released, write
 from tests.postgres.server import PASSWORD, Server
-
-NOTHING = Changes(tuple)
-Items = dict[bytes, bytes | None]
-
-
-def record(revision: int, value: bytes = b"v") -> bytes:
-    return struct.pack("<4Q", revision, revision, 1, 0) + value
-
-
-def settings(server: Server, schema: str, **more: object) -> PostgresSettings:
-    usual = PostgresSettings(host="127.0.0.1", port=server.port, password=PASSWORD, schema=schema)
-    return replace(usual, **more)  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -44,20 +30,6 @@ def copy(server: Server, schema_name: str) -> Iterator[PostgresMirror]:
     made = opened(server, schema_name)
     yield made
     made.close()
-
-
-def opened(server: Server, name: str, *, node_id: str = "node-1", disk: int = 7, **more: object) -> PostgresMirror:
-    return PostgresMirror(settings(server, name, **more), cluster="c", node_id=node_id, disk=disk)
-
-
-def write(copy: PostgresMirror, before: int, after: int, changes: Items, whole: Items | None = None) -> None:
-    meta = StoreMeta(after, 1, after, 0, (1 << 64) - after, b"members")
-    had = Changes(lambda: (whole or {}).items())
-    copy.write(replace(meta, applied_index=before), had, Changes(lambda: changes.items()), meta)
-
-
-def rows(server: Server, name: str) -> dict[str, str]:
-    return dict(server.ask(f"SELECT key, value FROM {name}.kv"))  # type: ignore[arg-type]
 
 
 def test_changes_and_progress_are_one_transaction(server: Server, copy: PostgresMirror, schema_name: str) -> None:
@@ -142,11 +114,6 @@ def test_rows_are_replaced_only_by_newer_data(
             other.write(meta, Changes(lambda: [(b"new", record(2))]), NOTHING, meta)
     until_released(server)
     assert list(rows(server, schema_name)) == ["new" if outcome == "replaced" else "old"]
-
-
-def until_released(server: Server) -> None:
-    locks = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"
-    eventually(lambda: not server.ask(locks), within_s=60, what="the end of the nodes' sessions")
 
 
 @pytest.mark.parametrize(

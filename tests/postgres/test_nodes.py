@@ -6,11 +6,10 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-import psycopg
 import pytest
 from click.testing import CliRunner
 
@@ -21,31 +20,10 @@ from tests.cli.conftest import free_range
 from tests.e2e.backup_helpers import restore, save
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
+from tests.postgres.nodes import refusal_of, shown, storage, until_shown
 from tests.postgres.server import PASSWORD, Server
 
 pytestmark = pytest.mark.e2e
-
-
-def storage(server: Server, **more: object) -> str:
-    """The section of a configuration file."""
-    lines = "".join(f"  {key}: {value}\n" for key, value in {"checkpoint_age_s": 1, **more}.items())
-    return f"storage:\n{lines}  engine: postgres\n  postgres: {{host: 127.0.0.1, port: {server.port}}}\n"
-
-
-def shown(server: Server, node: Node) -> dict[str, str]:
-    """What people see of a node; nothing before its first checkpoint."""
-    schema = node.node_id.replace("-", "_")
-    try:
-        return dict(server.ask(f"SELECT key, value FROM {schema}.kv"))  # type: ignore[arg-type]
-    except psycopg.errors.UndefinedTable:
-        return {}
-
-
-def until_shown(server: Server, nodes: Iterable[Node], wanted: dict[str, str]) -> None:
-    """Wait until each of these nodes has written that."""
-    for node in nodes:
-        same = partial(lambda node: shown(server, node) == wanted, node)
-        eventually(same, within_s=60, what=f"the table of {node.node_id}")
 
 
 @pytest.fixture(autouse=True)
@@ -95,14 +73,6 @@ def checked(node: Node, *, status: int) -> str:
     done = CliRunner().invoke(cli, ["check", str(node.data_path), "--config", str(node.config)])
     assert done.exit_code == status, done.output
     return next(line for line in done.output.splitlines() if line.startswith("postgres"))
-
-
-def refusal_of(node: Node) -> str:
-    """The last words of a node that does not start."""
-    node.start()
-    assert node.process is not None
-    assert node.process.wait(timeout=60) == 1
-    return node.log_text().splitlines()[-1]
 
 
 @pytest.mark.long

@@ -18,15 +18,12 @@ from fastkv.offline.check import check
 from fastkv.raft import Membership
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.backup_helpers import restore, save, snapshot
-from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.e2e.cluster import Cluster, eventually, running_cluster
+from tests.postgres.nodes import SCHEMA_1, kill, refusal_of, restore_from, shown, storage, until_shown
 from tests.postgres.server import PASSWORD, Server
-from tests.postgres.test_mirror import until_released
-from tests.postgres.test_nodes import refusal_of, shown, storage, until_shown
 
 pytestmark = pytest.mark.e2e
 
-SCHEMA_1 = Path(__file__).with_name("schema_1.sql")
-"""A dump of the tables that commit d3a7bfe wrote after `fill`."""
 CENTURY_S = 36_500 * 86_400
 ADMIN: dict[str, Any] = {"user": "admin", "password": "correct horse", "timeout": 60}
 VALUES = {b"plain": b"text", b"\xff\x00": b"\x00\xfe", b"expiring": b"1", b"leased": b"2"}
@@ -78,19 +75,6 @@ def assert_filled(server: Server, cluster: Cluster, expiry: list[tuple[Any, ...]
 
 def expiry_in(server: Server) -> list[tuple[Any, ...]]:
     return server.ask("SELECT key, ends_at FROM node_1.kv WHERE ends_at IS NOT NULL")
-
-
-def restore_from(schema: str, cluster: Cluster, node_id: str, *more: str) -> tuple[int, dict[str, Any]]:
-    return snapshot("restore", "--from-postgres", schema, "--config", str(cluster.config), "--node-id", node_id, *more)
-
-
-def kill(server: Server, *nodes: Node) -> None:
-    """Kill the last running nodes, wait until the server has noticed, and let their leases expire."""
-    for node in nodes:
-        node.kill()
-    until_released(server)
-    for node in nodes:
-        server.execute(f"UPDATE {node.node_id.replace('-', '_')}.writer SET expires_at = now()")
 
 
 def test_a_cluster_comes_back_from_a_dump_of_one_schema(server: Server, tmp_path: Path) -> None:

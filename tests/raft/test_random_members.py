@@ -30,7 +30,7 @@ from fastkv.raft import (
 )
 from fastkv.raft.membership import Change, Membership
 from tests.raft.harness import Disk
-from tests.raft.test_random_cluster import RandomRun
+from tests.raft.random_run import RandomRun
 from tests.seeds import seeds
 
 

@@ -12,7 +12,7 @@ from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPL
 from fastkv.raft.progress import NEEDS_SNAPSHOT, REPLICATE
 from tests.raft.harness import Cluster, batch
 from tests.raft.single_node import SingleNode, of_kind, same
-from tests.raft.test_thesis_snapshots import restore
+from tests.raft.snapshots import restore
 from tests.raft.thesis import leader
 
 

@@ -32,25 +32,10 @@ from fastkv.raft.messages import (
 from fastkv.raft_log_types import HardState
 from tests.raft.harness import Cluster, Disk, batch, log_of, members, membership_at
 from tests.raft.single_node import SingleNode, entry, same
+from tests.raft.snapshots import install, restore
 from tests.raft.thesis import config_entry, leader, state_of, voters
 
 LOGS = [log for size in range(5) for log in itertools.combinations_with_replacement((1, 2, 3), size)]
-
-
-def install(member: SingleNode, index: int, term: int, membership: Membership) -> bool:
-    """A snapshot takes the place of the log, or of its beginning, on the disk; Raft is not told yet."""
-    kept = member.raft.log.matches(index, term)
-    member.disk.install(index, term, membership, log_kept=kept)
-    member.disk.segments = [s for s in member.disk.segments if s.last_index > index]
-    return kept
-
-
-def restore(member: SingleNode, index: int, term: int, membership: Membership | None = None) -> list[Message]:
-    """It installs a snapshot; what it says to that."""
-    membership = membership or members(*"abc")
-    kept = install(member, index, term, membership)
-    member.raft.restored(index, term, membership, log_kept=kept)
-    return member.act()
 
 
 # -- 5.3: the follower -------------------------------------------------------------------------------------------------

@@ -11,8 +11,8 @@ from fastkv.net.resolver import Resolver
 from fastkv.server import dialer
 from fastkv.wire.client import HelloReply, encode_hello_reply
 from tests.net.blackhole import silent
-from tests.net.test_resolver import Server
-from tests.server.test_peer_link import DISK, Events, Peer, run
+from tests.net.name_server import Server
+from tests.server.peers import DISK, Events, Peer, run
 
 
 def test_silent_hanging_and_foreign_addresses_hide_no_peer(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ import yaml
 
 from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Node, eventually, running_cluster
-from tests.e2e.test_process_environment import MAY_HAVE_NONE
+from tests.e2e.shell import MAY_HAVE_NONE
 
 pytestmark = pytest.mark.e2e
 

@@ -3,35 +3,25 @@
 from __future__ import annotations
 
 import json
-import resource
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.state.state_hash import hash_of
 from fastkv.errors import BackupExists, BadBackup, NoSpace
-from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_file import (
     TRAILER_BYTES,
-    Backup,
     BackupWriter,
     encode_trailer,
     read_backup,
     verify_backup,
 )
 from fastkv.storage.lmdb.backup_stream import StreamInfo
+from tests.storage.backups import KEYS, MADE_AT, META, files_no_longer_than, fill, names, save
 from tests.storage.logs import patch
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
-from tests.storage.test_lmdb_snapshot import numbered
-
-MADE_AT = "2026-11-27T19:30:00Z"
-KEYS = numbered(2000)
-META = StoreMeta(700, 3, 90, len(KEYS), hash_of(KEYS.items()), b"")
 
 
 @pytest.fixture(scope="module")
@@ -49,28 +39,6 @@ def made(tmp_path_factory: pytest.TempPathFactory, sent: tuple[StreamInfo, bytes
     """A whole file."""
     path, _ = save(tmp_path_factory.mktemp("made"), *sent)
     return path.read_bytes()
-
-
-def fill(writer: BackupWriter, content: bytes) -> None:
-    """As a download does: into the writer's own memory."""
-    while content:
-        room = writer.get_buffer()[:10_000]
-        some, content = content[: len(room)], content[len(room) :]
-        room[: len(some)] = some
-        writer.buffer_updated(len(some))
-
-
-def save(directory: Path, info: StreamInfo, content: bytes, name: str = "b") -> tuple[Path, Backup]:
-    writer = BackupWriter(directory, info)
-    try:
-        fill(writer, content)
-        return writer.finish(MADE_AT, lambda backup: directory / name)
-    finally:
-        writer.abort()
-
-
-def names(directory: Path) -> list[str]:
-    return sorted(path.name for path in directory.iterdir())
 
 
 def test_a_backup_describes_itself(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
@@ -169,16 +137,6 @@ def test_a_corrupt_store_is_not_kept(tmp_path: Path, sent: tuple[StreamInfo, byt
     with pytest.raises(BadBackup, match="failed verification"):
         save(tmp_path, info, altered)
     assert names(tmp_path) == []
-
-
-@contextmanager
-def files_no_longer_than(nbytes: int) -> Iterator[None]:
-    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (nbytes, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
 @pytest.mark.parametrize("behind_stream", [-1000, 1000])

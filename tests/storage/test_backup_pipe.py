@@ -15,9 +15,9 @@ from fastkv.storage import backup_pipe
 from fastkv.storage.backup_format import MAGIC, StreamInfo
 from fastkv.storage.backup_pipe import PipeWriter
 from fastkv.storage.lmdb.format import IDENTITY_KEY, encode_identity
+from tests.storage.backups import KEYS, MADE_AT, META, fill, save
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
-from tests.storage.test_backup_file import KEYS, MADE_AT, META, fill, save
 
 IDENTITY = encode_identity("shop", "node-2")
 PAGE_BYTES = 4096

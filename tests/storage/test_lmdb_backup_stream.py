@@ -16,9 +16,9 @@ from fastkv.storage.lmdb import backup_stream
 from fastkv.storage.lmdb import store as lmdb_store
 from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamAborted
 from tests.storage.logs import patch
+from tests.storage.snapshots import numbered, snapshot_of, whole
 from tests.storage.stores import Items, OpenStore
 from tests.storage.streams import StreamClient, begin, take_all
-from tests.storage.test_lmdb_snapshot import numbered, snapshot_of, whole
 
 LARGE: Items = {b"%06d" % number: random.Random(number).randbytes(1000) for number in range(4000)}
 """More than a socket holds."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import struct
 
 import lmdb
 import pytest
@@ -15,16 +14,12 @@ from fastkv.kv.store import StoreMeta
 from fastkv.raft import Membership
 from fastkv.storage.lmdb.extended import CHUNK_BYTES
 from fastkv.storage.lmdb.format import DATA_FILE, EXTENDED_TREE, FORMAT, OLD_FORMAT
-from fastkv.storage.lmdb.verify import NO_LIMIT, check_store, read_raw_meta
+from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
+from tests.storage.extended_keys import LONG, record, stored_format
 from tests.storage.stores import MAP_BYTES, OpenStore
 
 DATABASES = (0, 0, 0, 1, 15, PRIVATE_DB)
 LENGTHS = (1, 2, 478, 479, 480, 481, 482, 510, 511, 512, 600, 958, 959, 960, 961, 2026, MAX_KEY_BYTES)
-LONG = b"p" * 600
-
-
-def record(value=b"", lease=0):
-    return struct.pack("<4Q", 1, 1, 1, lease) + value
 
 
 def random_user_key(rng):
@@ -33,10 +28,6 @@ def random_user_key(rng):
     for _ in range(rng.randrange(3)):
         key[min(len(key), rng.choice(LENGTHS)) - 1] = rng.choice(b"\0\1p\xff")
     return bytes(key)
-
-
-def stored_format(path):
-    return int.from_bytes(read_raw_meta(path / DATA_FILE)[:4], "little")
 
 
 def edit_trie(path, edit):

@@ -13,20 +13,16 @@ import pytest
 from fastkv._core.internal_key import internal_key
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.storage.lmdb.format import FORMAT, OLD_FORMAT
+from tests.storage.extended_keys import CHANGES, record, stored_format
 from tests.storage.stores import Items, OpenStore
-from tests.storage.test_lmdb_extended import LONG, record, stored_format
 
 BEFORE: Items = {b"kept": record(b"1"), internal_key(0, b"\xffkept"): record(b"2")}
-CHANGES: Items = {
-    b"kept": record(b"changed"),
-    **{internal_key(number % 2, LONG + b"%d" % number): record(bytes(1000)) for number in range(1000)},
-}
 
 KILLED_WRITER = """
 import os, pathlib, signal, sys
 from fastkv.storage.lmdb import store
 from tests.storage.stores import OpenStore
-from tests.storage.test_lmdb_extended_faults import CHANGES
+from tests.storage.extended_keys import CHANGES
 
 step = getattr(store, sys.argv[2])
 

@@ -9,10 +9,9 @@ import pytest
 
 from fastkv.errors import BackupExists, BadBackup, NoSpace
 from fastkv.storage.backup_format import StreamInfo
-from fastkv.storage.portable_backup import PortableBackupWriter
+from tests.storage.backups import KEYS, META, files_no_longer_than, names, save, save_portably
 from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
-from tests.storage.test_backup_file import KEYS, MADE_AT, META, files_no_longer_than, fill, names, save
 
 Sent = tuple[StreamInfo, bytes]
 
@@ -23,12 +22,6 @@ def sent(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         assert node.checkpoint(KEYS, replace(META, membership=request.param)) is None
         stream = begin(node)
         return stream.info, take_all(node, stream)
-
-
-def save_portably(directory: Path, info: StreamInfo, content: bytes) -> Path:
-    writer = PortableBackupWriter(directory, info)
-    fill(writer, content)
-    return writer.finish(MADE_AT, lambda backup: directory / "portable")[0]
 
 
 def test_both_writers_produce_the_same_file(tmp_path: Path, sent: Sent) -> None:

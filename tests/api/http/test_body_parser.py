@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import base64
 import json
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -12,6 +10,7 @@ from hypothesis import strategies as st
 
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.responses import HttpError
+from tests.api.http.bodies import value_of
 from tests.api.http.harness import HttpApi
 
 JSON = {"Content-Type": "application/json"}
@@ -55,14 +54,6 @@ def test_put_stores(api: HttpApi, body: bytes, headers: dict[str, str], stored: 
     assert api.service.data[b"k"].value == stored
     assert value_of(answer.json) == stored
     assert value_of(api.request("GET", "/kv/k").json) == stored
-
-
-def value_of(document: dict[str, Any]) -> bytes:
-    if "value_base64" in document:
-        assert "value" not in document
-        return base64.b64decode(document["value_base64"], validate=True)
-    value: str = document["value"]
-    return value.encode()
 
 
 def test_json_in_another_encoding_is_reported(api: HttpApi) -> None:

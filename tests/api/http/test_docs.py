@@ -3,27 +3,15 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
-import fastkv.api.http
 from fastkv.api.http import cluster, parser, protocol, scan, server
 from fastkv.api.http.protocol import State
-from fastkv.api.http.responses import _HTTP_STATUS
 from tests import failures_page
+from tests.api.http.error_codes import PACKAGE, raised
 
-PACKAGE = Path(fastkv.api.http.__file__).parent
 TEXT = (PACKAGE.parents[2] / "docs" / "http.md").read_text()
-
-
-def raised() -> set[tuple[int, str]]:
-    """Status and code of each error that stands in the package's source."""
-    pairs = {(status, code) for code, status in _HTTP_STATUS.items()}
-    for path in PACKAGE.glob("*.py"):
-        for status, code in re.findall(r'(?:HttpError|refuse)\(\s*(\d{3}),\s*"([A-Z_]+)"', path.read_text()):
-            pairs.add((int(status), code))
-    return pairs
 
 
 def test_every_error_is_documented_and_exists() -> None:

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 import fastkv
-from tests.console.test_users import PASSWORD, authorization
+from tests.console.actions import PASSWORD, authorization
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from fastkv._core.codes import FrameFlag, Status
 from fastkv.config import Limits
+from tests.api.http.bodies import value_of
 from tests.api.http.harness import AGE_MS, APPLIED_INDEX, HttpApi
-from tests.api.http.test_body_parser import value_of
 
 JSON = {"Content-Type": "application/json"}
 

@@ -9,7 +9,7 @@ import sysconfig
 import hiredis
 import pytest
 
-from tests.api.redis.test_server import run, serving
+from tests.api.redis.served import run, serving
 
 COUNTER = """
 #include <Python.h>

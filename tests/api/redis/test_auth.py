@@ -14,9 +14,9 @@ from fastkv.api.redis.session import Session
 from fastkv.kv.auth import AuthDocument
 from fastkv.service import authentication
 from tests.api.redis.conftest import Client
-from tests.api.redis.test_server import run, serving
+from tests.api.redis.served import run, serving
 from tests.reference.resp import encode
-from tests.server.test_authentication import PASSWORD, known_users, made
+from tests.server.users import PASSWORD, known_users, made
 
 WRONG = "WRONGPASS invalid username-password pair or user is disabled."
 ROLE = {"set": "role", "name": "web", "read": ["web:*"], "write": ["web:*"], "rights": []}

@@ -12,13 +12,7 @@ from fastkv.api.redis.replies import NO_REPLY, encode
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.results import Failure
 from tests.api.redis.conftest import Client, connected
-from tests.api.redis.test_readonly import replies_to
-from tests.api.redis.test_server import Conversation, run, serving
-
-
-async def until_blocked(client: Conversation, count: int) -> None:
-    while b"blocked_clients:%d\r" % count not in (await replies_to(client, "INFO clients"))[0]:  # noqa: ASYNC110
-        await asyncio.sleep(0.001)
+from tests.api.redis.served import replies_to, run, serving, until_blocked
 
 
 async def until_waiting(client: Client) -> None:

@@ -15,9 +15,7 @@ from fastkv._core.codes import Status
 from fastkv._core.redis import redis_connection
 from fastkv.api.redis.errors import CODES
 from fastkv.config import Limits
-from tests.api.redis.test_fast_path import run_loop
-from tests.api.redis.test_readonly import replies_to
-from tests.api.redis.test_server import run, serving
+from tests.api.redis.served import replies_to, run, run_loop, serving
 
 
 @pytest.mark.parametrize("commands", [("INCR", "KEYS"), ("GET", "INCR"), ("STRLEN", "INCR")])

@@ -19,9 +19,8 @@ from fastkv._core.redis import redis_connection
 from fastkv.config import Limits
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.tls import NodeTls
-from tests.api.redis.test_pipelines import until
-from tests.api.redis.test_server import PATIENCE_S, run, serving
-from tests.net.test_listener import certificates, client_context
+from tests.api.redis.served import PATIENCE_S, run, serving, until
+from tests.net.echo import certificates, client_context
 
 MIB = 1 << 20
 PATIENT = Limits(request_timeout_ms=2000 * PATIENCE_S)

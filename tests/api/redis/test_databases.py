@@ -10,9 +10,8 @@ from fastkv.api.redis.commands import databases, multi
 from fastkv.api.redis.replies import NULL_ARRAY, OK, encode
 from fastkv.service.principal import Caller
 from tests.api.redis.conftest import Client, connected
-from tests.api.redis.test_pubsub import heard
-from tests.api.redis.test_scans import scanned, store
-from tests.api.redis.test_server import run, serving
+from tests.api.redis.served import run, serving
+from tests.api.redis.sessions import heard, scanned, store
 
 NO_DATABASE = "ERR no database is selected because SELECT failed; select one from 0 to 15"
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import AsyncExitStack
 
 import hiredis
@@ -16,7 +15,7 @@ from fastkv.api.redis.session import Session
 from fastkv.config import Limits
 from fastkv.service.principal import Caller
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.redis.test_server import Conversation, Served, run, serving
+from tests.api.redis.served import Conversation, Served, run, run_loop, serving
 
 KEYS = [b"a", b"b", b"c"]
 VALUES = [b"", b"1", b"-5", b"abc", b"9" * 30, b"\r\n\0\xff", b"007", b"%d" % (2**63 - 1)]
@@ -149,12 +148,6 @@ def test_a_long_pipeline_runs_in_consecutive_batches():
             assert await client.answers(count) == [b"%d" % (count - 10 + number % 10) for number in range(count)]
 
     run(scenario)
-
-
-async def run_loop() -> None:
-    """Turns of the loop, in which what was sent is received."""
-    for _ in range(100):
-        await asyncio.sleep(0)
 
 
 def test_answers_wait_for_those_before_them():

@@ -14,7 +14,7 @@ from fastkv.service.results import Events, Failure
 from fastkv.wire.requests import Put, Watch
 from tests.api.redis.conftest import Client, connected
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.api.redis.test_pubsub import heard, words
+from tests.api.redis.sessions import heard, words
 
 COMMANDS = """
 set a 1|set a 2 ex 1000|persist a|expire a 1000|incr a|incrbyfloat a 0.5|append a 1|setrange a 0 7|setbit b 1 1

@@ -13,7 +13,7 @@ import uvloop
 from redis.exceptions import LockNotOwnedError, NoScriptError, ResponseError, WatchError
 
 from fastkv.api.redis.commands.scripts import CHANNEL
-from tests.api.redis.test_server import Served, serving
+from tests.api.redis.served import Served, serving
 
 Redis = redis.asyncio.Redis
 

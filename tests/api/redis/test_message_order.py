@@ -10,7 +10,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.service import peer_requests
 from fastkv.wire.peer_requests import DeliverMessages, decode_request
-from tests.api.redis.test_server import run, serving
+from tests.api.redis.served import run, serving
 
 SCRIPT = "EVAL return(redis.call('incr','ran')) 0"
 

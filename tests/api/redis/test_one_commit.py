@@ -8,9 +8,7 @@ import random
 
 import pytest
 
-from tests.api.redis.test_blocking import until_blocked
-from tests.api.redis.test_readonly import replies_to
-from tests.api.redis.test_server import run, serving
+from tests.api.redis.served import replies_to, run, serving, until_blocked
 from tests.seeds import seeds
 
 SCRIPT = "EVAL redis.call('incr','n')return(redis.call('publish','c',ARGV[1])) 0 {n}"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
 
 import hiredis
 import pytest
@@ -14,16 +13,10 @@ from fastkv._core.frontend import base_connection
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.config import Limits
-from tests.api.redis.test_readonly import replies_to
-from tests.api.redis.test_server import Conversation, Served, run, serving
+from tests.api.redis.served import Conversation, Served, replies_to, run, serving, until
 
 SMALL = Limits(output_bytes=64 << 10, pipeline_bytes=64 << 10)
 LONG_KEY = "k" * 500
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110 -- there is no event to wait for
-        await asyncio.sleep(0.005)
 
 
 async def limited_client(served: Served, monkeypatch: pytest.MonkeyPatch) -> tuple[Conversation, RateLimiter]:

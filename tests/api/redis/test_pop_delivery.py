@@ -12,8 +12,7 @@ from fastkv._core.codes import Status
 from fastkv.api.redis import pop_delivery
 from fastkv.api.redis.session import Session
 from fastkv.service.results import Failure
-from tests.api.redis.test_readonly import replies_to
-from tests.api.redis.test_server import Served, run, serving
+from tests.api.redis.served import Served, replies_to, run, serving
 
 
 @asynccontextmanager

@@ -7,6 +7,7 @@ import pytest
 from fastkv.api.redis.replies import encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.sessions import heard, words
 
 SAME = """
 publish a|publish a hi|subscribe|pubsub foo|pubsub channels a b|pubsub numsub|pubsub numpat|pubsub channels
@@ -24,13 +25,6 @@ def test_replies_match_redis(conn: Client, tmp_path) -> None:
             assert encode(conn(command), 2) == redis(*command.encode().split()), command
     finally:
         redis.close()
-
-
-def heard(client: Client) -> bytes:
-    client.bench.pass_time(0)
-    client.settle()
-    pushed, client.connection.pushed = client.connection.pushed, b""
-    return pushed
 
 
 def test_messages_reach_all_subscribers(conn: Client) -> None:
@@ -107,11 +101,6 @@ def test_keyspace_notifications_report_changes(conn: Client) -> None:
     of_key("unsubscribe")
     conn("set k v")
     assert heard(of_key) == b""
-
-
-def words(messages: bytes) -> list[bytes]:
-    """What the messages say behind their channels."""
-    return [line for kind in (b"*3", b"*4") for each in messages.split(kind)[1:] for line in [each.split(b"\r\n")[-2]]]
 
 
 @pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@16__:a"])

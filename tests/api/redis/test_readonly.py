@@ -9,7 +9,7 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv.config import Limits
-from tests.api.redis.test_server import Conversation, Served, run, serving
+from tests.api.redis.served import Served, replies_to, run, serving
 
 READS = {"GET k": b"v", "MGET k nothing": [b"v", None], "TTL k": -1}
 
@@ -24,13 +24,6 @@ def lose_the_majority(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
         turn()
 
     monkeypatch.setattr(served.bench, "_run", fail_reads)
-
-
-async def replies_to(client: Conversation, *commands: str | bytes) -> list[object]:
-    """The answers; of an error only its code."""
-    client.send(*commands)
-    answers = await client.answers(len(commands))
-    return [str(each).split()[0] if isinstance(each, Exception) else each for each in answers]
 
 
 @pytest.mark.parametrize("read", READS)

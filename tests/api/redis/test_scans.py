@@ -12,6 +12,7 @@ from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import encode
 from tests.api.redis.conftest import Client, connected
 from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.sessions import scanned, store
 from tests.seeds import seeds
 
 WRONG = """
@@ -25,22 +26,6 @@ def redis(tmp_path_factory):
     server = RealRedis(tmp_path_factory.mktemp("redis"))
     yield server
     server.close()
-
-
-def store(conn: Client, keys) -> None:
-    keys = list(keys)
-    for at in range(0, len(keys), 500):
-        assert conn("mset", *(word for key in keys[at : at + 500] for word in (key, "v"))) == "OK"
-
-
-def scanned(conn: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
-    cursor, found = b"0", []
-    while True:
-        cursor, keys = conn("scan", cursor, *options)
-        found += keys
-        if cursor == b"0":
-            return found
-        meanwhile()
 
 
 @installed

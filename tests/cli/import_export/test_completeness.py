@@ -19,7 +19,7 @@ from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.client import AsyncClient, connect
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.cli.test_commands import run
+from tests.cli.in_process import run
 from tests.e2e.cluster import Node, eventually, running_cluster
 from tests.fixtures.features import PASSWORD, wait_for_version
 

@@ -10,8 +10,8 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from fastkv.client import connect
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.cli.import_export.test_round_trip import fastkv
-from tests.cli.test_commands import run
+from tests.cli.import_export.command import fastkv
+from tests.cli.in_process import run
 from tests.e2e.cluster import eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, installed]

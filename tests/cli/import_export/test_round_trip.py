@@ -13,6 +13,7 @@ import pytest
 
 from fastkv.cli.output import as_fields
 from fastkv.client import Client, connect
+from tests.cli.import_export.command import fastkv
 from tests.e2e.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
@@ -31,13 +32,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 def kv(node: Node) -> Iterator[Client]:
     with connect(node.endpoint) as client:
         yield client
-
-
-def fastkv(node: Node, *arguments: str | Path, stdin: bytes = b"") -> tuple[int, bytes, str]:
-    """Exit status, output and errors."""
-    command = [sys.executable, "-m", "fastkv", *map(str, arguments), "--endpoints", node.endpoint]
-    done = subprocess.run(command, input=stdin, capture_output=True, timeout=60, check=False)
-    return done.returncode, done.stdout, done.stderr.decode()
 
 
 @pytest.mark.parametrize("kind", ["json", "csv"])

@@ -27,7 +27,7 @@ from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.lmdb.verify import verify
 from tests.core.redis.local import LocalEngine
-from tests.core.test_transactions import delete_range, do, time, transaction
+from tests.core.transactions import delete_range, do, time, transaction
 from tests.storage.stores import OpenStore
 
 RECORD_HEADER_BYTES = 32

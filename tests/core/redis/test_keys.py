@@ -11,10 +11,10 @@ from fastkv._core.redis.commands.databases import cursor_for
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import installed, kind_only, parse, unordered
+from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, other_type
 from tests.core.redis.local import LIMITS, LocalEngine, words
-from tests.core.redis.test_strings import KEYS, TIMES, expiry_command, other_type
-from tests.core.test_apply import batch_of
-from tests.core.test_transactions import lease
+from tests.core.tables import batch_of
+from tests.core.transactions import lease
 from tests.seeds import seeds
 
 OK = b"+OK\r\n"

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
-from tests.core.redis.differential import installed, within
+from tests.core.redis.differential import installed
+from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, moment, other_type
 from tests.core.redis.local import LocalEngine
 from tests.seeds import seeds
 
-KEYS = [b"a", b"b", b"c", b"\xff\0", b"k" * 4096]
 NUMBERS = [
     b"0", b"1", b"-1", b"7", b"12", b"-12", b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808",
     b"92233720368547758070", b"", b"+1", b"01", b"-0", b" 1", b"1 ", b"x",
@@ -21,22 +19,10 @@ FLOATS = [
     b"0e999999", b"0x10",
 ]  # fmt: skip
 DATA = [b"", b"hello", b"foobar\r\n", b"\0\xff", b"x" * 70, b"\0" * 20 + b"\1", b"\xff" * 21, *NUMBERS, *FLOATS]
-TIMES = {"ttl": within(60), "pttl": within(60_000), "expiretime": within(60), "pexpiretime": within(60_000)}
-WRONG_TYPES = [["rpush", "x"], ["hset", "f", "v"], ["sadd", "m"], ["zadd", 1, "m"], ["xadd", "1-1", "f", "v"]]
 
 
 def number(rng, limit=20):
     return rng.choice(NUMBERS) if rng.random() < 0.2 else rng.randint(-limit, limit)
-
-
-def moment(rng, *, in_ms, absolute):
-    """Return a time that is neither soon nor near another, so that the two servers' clocks cannot disagree on it."""
-    if rng.random() < 0.2:
-        return rng.choice([0, -1, -(2**63), "x", "", *[2**63 - 1] * (not absolute or not in_ms)])
-    seconds = rng.randrange(1, 10**6) * 1000
-    if absolute:
-        seconds = int(time.time()) + seconds * rng.choice([1, 1, 1, -1]) + 500
-    return seconds * 1000 if in_ms else seconds
 
 
 def timed_option(rng):
@@ -50,18 +36,6 @@ def options(rng, *likely):
     while rng.random() < 0.5:
         found += timed_option(rng) if rng.random() < 0.4 else [rng.choice([*likely * 3, "get", "persist", "NX", "odd"])]
     return found
-
-
-def expiry_command(rng, key):
-    name = rng.choice(["expire", "PEXPIRE", "expireat", "pexpireat"])
-    conditions = rng.choices(["nx", "XX", "gt", "LT"] * 2 + ["odd"], k=rng.choice([0, 0, 1, 1, 2]))
-    change = [name, key, moment(rng, in_ms=name[0] in "pP", absolute=name.endswith("at")), *conditions]
-    return rng.choice([change, change, [rng.choice([*TIMES, "persist"]), key]])
-
-
-def other_type(rng, key):
-    name, *rest = rng.choice(WRONG_TYPES)
-    return [name, key, *rest]
 
 
 def string_command(rng):

@@ -1,0 +1,44 @@
+"""Plays the peers of a node under test."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import orjson
+
+from fastkv._core.codes import Opcode
+from fastkv.raft import Message
+from fastkv.raft.messages import APPEND_REPLY
+from tests.node.conftest import Bench
+
+STATUS: dict[str, Any] = {
+    "role": 0, "term": 1, "commit": 0, "applied": 0, "leader": "", "raft": "", "http": "", "hashes": [], "disks": {},
+}  # fmt: skip
+
+
+def receive_status(bench: Bench, node_id: str, **said: object) -> None:
+    """A node tells what it is; one of the former release says nothing of versions."""
+    bench.node.peer_frame(node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
+
+
+def acknowledge(bench: Bench) -> None:
+    """Everybody has the whole log."""
+    for follower in bench.node.raft.peers:
+        bench.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=bench.node.raft.log.last_index))
+    bench.sync()
+
+
+def finish_upgrade(bench: Bench) -> None:
+    for other in ("node-2", "node-3"):
+        receive_status(bench, other, protocol=3)
+    bench.ticks(1)
+    acknowledge(bench)
+
+
+def change_rules(bench: Bench) -> list[int]:
+    """Begin a change, and return where its outcome will be."""
+    outcome: list[int] = []
+    asked = {"do": "rules", "set": "user", "name": "root", "roles": ["admin"]}
+    bench.node.admin(asked, lambda status, _: outcome.append(status))
+    bench.node.pump()
+    return outcome

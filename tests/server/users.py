@@ -1,0 +1,40 @@
+"""Users for tests of authentication."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from fastkv._core.frontend.request_metrics import RequestStats
+from fastkv.config.settings import AuthSettings
+from fastkv.kv.auth import AuthDocument, apply_change
+from fastkv.service.authentication import Authenticator, hash_password
+from fastkv.service.logins import Logins
+from fastkv.service.rate_limits import RateLimiterRegistry
+
+PASSWORD = "geheim: ü"
+HASH = hash_password(PASSWORD)
+
+
+class Guard:
+    """As much of a node's as is asked."""
+
+    def __init__(self, access: AuthDocument) -> None:
+        self.document = access.encode() if access.users else b""
+        self.auth_required = False
+        self.is_settled = self.has_replayed = True
+        self.on_auth_change: Any = None
+
+
+def known_users(*changes: dict[str, Any]) -> AuthDocument:
+    access = apply_change(AuthDocument(), {"set": "user", "name": "alice", "roles": ["admin"], "password": HASH})
+    for each in changes:
+        access = apply_change(access, each)
+    return access
+
+
+def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
+    node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
+    node.ingress = SimpleNamespace(table=SimpleNamespace(logins=b""))
+    logins = Logins(node, None, 3600)
+    return Authenticator(node, RateLimiterRegistry(RequestStats()), logins, AuthSettings(enabled=True))
