@@ -246,7 +246,8 @@ else
     finish_background
     if selected long; then
         step "tests that need a quiet machine" run_pytest -m alone
-        step "core and storage on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage
+        step "core and storage on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage \
+            --ignore tests/storage/postgres
     fi
 fi
 

@@ -15,8 +15,8 @@ from hypothesis import HealthCheck, settings
 
 from fastkv import compiled
 from fastkv.config import PostgresSettings
-from tests.postgres.engines import LMDB, Engine
-from tests.postgres.server import PASSWORD, Server
+from tests.storage.postgres.engines import LMDB, Engine
+from tests.storage.postgres.server import PASSWORD, Server
 from tests.tiers import TIERS, tier_of
 
 # Use the same examples in every run, and no limit that depends on the machine's speed.

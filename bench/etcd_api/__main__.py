@@ -20,7 +20,7 @@ from bench.compare.loads import Load
 from bench.compare.system import BenchmarkError
 from bench.etcd_api import apiserver, lists, rates, watches
 from bench.etcd_api.stores import Store, etcd_store, fastkv_store
-from tests.etcd.kubernetes import program
+from tests.api.etcd.kubernetes import program
 
 GROUPS = (
     ("get-c64", "get-c64x16", "put-c64", "put-c64x16"),     # gets first, because a burst of writes slows etcd's reads

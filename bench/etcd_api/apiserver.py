@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.etcd_api.stores import Store
-from tests.etcd.kubernetes import Api, Kubernetes
+from tests.api.etcd.kubernetes import Api, Kubernetes
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 OBJECTS_PER_SECOND = 20

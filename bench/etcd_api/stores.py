@@ -13,7 +13,7 @@ from bench.cluster.nodes import CHECKOUT, running
 from bench.compare.etcd import Etcd, flush_write_buffer, post
 from bench.compare.system import BenchmarkError
 from bench.processes import Servers
-from tests.etcd.client import EtcdClient
+from tests.api.etcd.client import EtcdClient
 
 VALUE = b"v" * 128
 FILL_BATCH = 128

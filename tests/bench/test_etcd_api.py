@@ -14,7 +14,7 @@ from bench.compare.system import BenchmarkError
 from bench.etcd_api import rates
 from bench.etcd_api.__main__ import LOADS, RATE, Result
 from bench.etcd_api.stores import fastkv_store
-from tests.etcd.kubernetes import needs_kubernetes
+from tests.api.etcd.kubernetes import needs_kubernetes
 
 pytestmark = pytest.mark.long
 

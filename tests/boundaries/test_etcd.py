@@ -14,8 +14,8 @@ from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.schema import METHODS, pb
 from fastkv.config import Limits
-from tests.etcd.client import TIMEOUT_S, EtcdClient
-from tests.etcd.gateway import fetch
+from tests.api.etcd.client import TIMEOUT_S, EtcdClient
+from tests.api.etcd.gateway import fetch
 from tests.seeds import seeds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("etcd boundaries")]

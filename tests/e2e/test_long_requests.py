@@ -14,13 +14,13 @@ from redis.retry import Retry
 
 import fastkv
 from fastkv.chaos.ports import free_ports
+from tests.api.etcd.client import EtcdClient
+from tests.api.etcd.watch_stream import WatchStream
 from tests.e2e.backup_helpers import new_cluster, restore, save
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 from tests.e2e.slow_link import slow_link
-from tests.etcd.client import EtcdClient
-from tests.etcd.watch_stream import WatchStream
-from tests.postgres.server import PASSWORD
+from tests.storage.postgres.server import PASSWORD
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 

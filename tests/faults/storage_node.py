@@ -28,7 +28,7 @@ from fastkv.kv.store import Snapshot, SnapshotInfo
 from fastkv.raft_log_types import HardState, Segment
 from fastkv.server.builder import NodeBuilder
 from fastkv.storage.directory import DataDirectory
-from tests.postgres.engines import LMDB, Engine
+from tests.storage.postgres.engines import LMDB, Engine
 
 NODE_ID = "node-1"
 RUN_TIMEOUT_S = 60.0

@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount
 from tests.faults.storage_node import Plan, Promises, check, run_until_killed
-from tests.postgres.engines import LMDB, Engine
+from tests.storage.postgres.engines import LMDB, Engine
 
 CYCLES = 3
 NEVER = 1 << 30

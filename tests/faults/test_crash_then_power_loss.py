@@ -18,7 +18,7 @@ from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount, mounted_or_skipped
 from tests.faults.storage_node import Plan, Promises, check, run_in_process, run_until_killed, save_snapshot
 from tests.faults.storage_rounds import storage_round
-from tests.postgres.engines import Engine
+from tests.storage.postgres.engines import Engine
 
 BEFORE_THE_FIRST_ENTRY = 13
 """So many directory syncs has a first start. Then another thread's come as well, which may be late."""

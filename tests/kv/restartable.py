@@ -7,7 +7,7 @@ from pathlib import Path
 from fastkv._core.buffer import WriteBuffer
 from fastkv.kv.state_machine import Page, StateMachine
 from tests.kv.machine import NEVER, ScanParameters, segment
-from tests.postgres.engines import LMDB, Engine
+from tests.storage.postgres.engines import LMDB, Engine
 from tests.storage.stores import MAP_BYTES, OpenStore
 
 

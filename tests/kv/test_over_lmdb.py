@@ -12,8 +12,8 @@ from fastkv._core.codes import Kind
 from fastkv.errors import CursorExpired
 from tests.kv.machine import NEVER, delete, put
 from tests.kv.restartable import RestartableState
-from tests.postgres.engines import Engine
 from tests.reference.state_machine import State, StateCopy
+from tests.storage.postgres.engines import Engine
 
 
 def random_entry(rng: random.Random) -> tuple[int, bytes]:

@@ -1,4 +1,4 @@
-"""Unusual etcd databases. tests/etcd/test_migration.py has the snapshots of a real etcd."""
+"""Unusual etcd databases. tests/api/etcd/test_migration.py has the snapshots of a real etcd."""
 
 from __future__ import annotations
 

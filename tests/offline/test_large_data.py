@@ -19,8 +19,8 @@ from tests.e2e.cluster import Cluster, eventually, running_cluster
 from tests.e2e.redis_collections import fill, raw_redis
 from tests.offline.etcd_files import write_large_snapshot
 from tests.offline.limited import DATA_MIB, MIB, SIZES, run_limited
-from tests.postgres.nodes import kill, storage
-from tests.postgres.server import PASSWORD, Server
+from tests.storage.postgres.nodes import kill, storage
+from tests.storage.postgres.server import PASSWORD, Server
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900), pytest.mark.xdist_group("large data")]
 

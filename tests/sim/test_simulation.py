@@ -15,7 +15,6 @@ import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.state.changes.history import Cause
-from tests.postgres.engines import Engine
 from tests.seeds import seeds
 from tests.sim.clients import DATABASES, SHARED
 from tests.sim.events import MS
@@ -23,6 +22,7 @@ from tests.sim.final_checks import replayed
 from tests.sim.plan import FAULTS, draw
 from tests.sim.real_store import RealStores
 from tests.sim.world import World
+from tests.storage.postgres.engines import Engine
 
 ROOT = Path(__file__).parents[2]
 

@@ -1,0 +1,154 @@
+"""Login tokens last while they are used, on every node, and reveal no password."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from base64 import urlsafe_b64decode
+from unittest.mock import Mock
+
+import pytest
+import redis
+
+from fastkv._core.redis.renew_logins import RENEW_LOGINS
+from fastkv.api.etcd import errors
+from fastkv.api.etcd.watch import REJECTED
+from fastkv.config.settings import AuthSettings
+from fastkv.kv.auth import ADMIN, AuthDocument, User
+from fastkv.service.authentication import Authenticator, hash_password
+from fastkv.service.logins import Logins
+from fastkv.service.upgrade import legacy_logins
+from tests.api.etcd.client import TIMEOUT_S
+from tests.api.etcd.secure import PASSWORD, connect, error_of, log_in, secure_nodes
+from tests.api.etcd.watch_stream import WatchStream
+from tests.e2e.cluster import eventually
+
+TTL_S = 4
+
+
+def start_nodes(directory, ttl_s):
+    (directory / "admin").write_text(f"admin:{PASSWORD}")
+    auth = {"enabled": True, "admin_file": str(directory / "admin"), "login_ttl_s": ttl_s}
+    return secure_nodes(
+        directory, 3, auth=auth, raft={"election_timeout_ms": 1000}, history={"bytes": 0},
+        storage={"segment_bytes": 1 << 20, "checkpoint_age_s": 1},
+    )  # fmt: skip
+
+
+def first_login(client):
+    def can_log_in():
+        return not error_of(client, "Auth/Authenticate", name="admin", password=PASSWORD)
+
+    eventually(can_log_in, within_s=TIMEOUT_S, what="the administrator")
+    return log_in(client, "admin")
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    with start_nodes(tmp_path_factory.mktemp("logins"), TTL_S) as running:
+        yield running
+
+
+@pytest.mark.e2e
+def test_a_token_lasts_while_a_connection_uses_it_and_expires_afterwards(nodes):
+    with connect(nodes, 0) as client, connect(nodes, 2) as unused:
+        token, abandoned = first_login(client), first_login(unused)
+        with WatchStream(client, [("token", token)]) as stream:
+            stream.create(b"k")
+            time.sleep(2.5 * TTL_S)
+            with connect(nodes, 1) as other:
+                assert error_of(other, "KV/Put", token, key=b"k") is None
+                assert error_of(other, "KV/Put", abandoned, key=b"k") == errors.INVALID_TOKEN
+            assert stream.events(1)[0].kv.key == b"k"
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize(("token", "error"), [("_admin.wrong", errors.INVALID_TOKEN), (None, errors.USER_EMPTY)])
+def test_a_watch_without_a_valid_token_is_cancelled_with_the_reason(nodes, token, error):
+    with connect(nodes) as client:
+        first_login(client)
+        with WatchStream(client, [("token", token)] if token else ()) as stream:
+            for _ in range(2):
+                response = stream.create(b"k")
+                assert (response.created, response.canceled, response.cancel_reason) == (True, True, REJECTED[error])
+
+
+@pytest.mark.e2e
+def test_a_token_is_random_is_not_stored_and_cannot_be_recorded_by_a_client(nodes):
+    with connect(nodes) as client:
+        token = first_login(client)
+    secret = token.rpartition(".")[2]
+    assert len(urlsafe_b64decode(secret)) == 24, "too short to hold a nonce, a tag and a password"
+    stored = b"".join(file.read_bytes() for file in (nodes.directory / "data").glob("*/wal/*.wal"))
+    assert b"argon2" in stored
+    assert secret.encode() not in stored
+    options = {"ssl": True, "ssl_ca_certs": nodes.ca, "username": "admin", "password": PASSWORD}
+    with redis.Redis("127.0.0.1", nodes.ports[0][0], **options) as session:
+        with pytest.raises(redis.ResponseError, match="unknown command"):
+            session.execute_command(RENEW_LOGINS, 0, bytes(24))
+        with pytest.raises(redis.ResponseError, match="Unknown Redis command"):
+            session.eval("return redis.call(ARGV[1], 0, ARGV[2])", 0, RENEW_LOGINS, bytes(24))
+
+
+@pytest.mark.long
+@pytest.mark.e2e
+def test_one_token_and_old_watches_outlast_random_kills_and_compactions(tmp_path):
+    rng, written, compacted = random.Random(46), [], 0
+    with start_nodes(tmp_path, 30) as nodes:
+        with connect(nodes) as client:
+            metadata = [("token", first_login(client))]
+        began = time.monotonic()
+        while time.monotonic() < began + 75:
+            nodes.restart(*rng.sample(range(3), rng.choice([1, 1, 2, 3])))
+            with connect(nodes, rng.randrange(3)) as client:
+                eventually(
+                    lambda: not error_of(client, "KV/Range", metadata[0][1], key=b"k"),
+                    within_s=TIMEOUT_S, what="a read with the token",
+                )  # fmt: skip
+                for _ in range(40):
+                    value = rng.randbytes(50_000)
+                    written.append((client.call("KV/Put", metadata, key=b"k", value=value).header.revision, value))
+                start = rng.randrange(compacted, len(written))
+                with WatchStream(client, metadata) as stream:
+                    stream.create(b"k", start_revision=written[start][0])
+                    events = stream.events(len(written) - start)
+                assert [(event.kv.mod_revision, event.kv.value) for event in events] == written[start:]
+                if start > compacted and rng.random() < 0.3:
+                    client.call("KV/Compact", metadata, revision=written[compacted := start][0])
+
+
+def test_a_token_of_the_previous_release_needs_the_password_and_is_accepted_until_it_expires():
+    stored = hash_password("secret\0")
+    node = Mock()
+    node.guard.document = AuthDocument({"a.b": User(stored, (ADMIN,))}).encode()
+    node.time.now_ms, node.ingress.table.logins, node.versions.cluster = 5, b"", 8
+
+    async def scenario(authenticator):
+        async def caller_of(token):
+            result = asyncio.get_running_loop().create_future()
+            authenticator.authenticate(f"Bearer {token}", "", lambda caller, _: result.set_result(caller))
+            return await result
+
+        assert await caller_of(legacy_logins.issue("a.b", "only the hash is known", stored, 5)) is None
+        tokens = []
+        for _ in range(2):
+            authenticator.issue_login_token("a.b", "secret\0", tokens.append)
+        assert legacy_logins.decrypt(tokens[0], stored), "older nodes must accept it"
+        node.time.now_ms = 2 * legacy_logins.PERIOD_MS - 1
+        caller = await caller_of(tokens[0])
+        assert (caller.name, caller.revoked) == ("a.b", False)
+        revoked = asyncio.Event()
+        authenticator.on_revoked.append(lambda _: revoked.set())
+        node.time.now_ms += 1
+        assert await caller_of(tokens[1]) is None
+        assert await caller_of(tokens[0]) is caller, "its use has extended it"
+        node.time.now_ms += 2000
+        await asyncio.wait_for(revoked.wait(), 60)
+        assert caller.revoked
+
+    authenticator = Authenticator(node, Mock(), Logins(node, Mock(), 1), AuthSettings(enabled=True))
+    try:
+        asyncio.run(scenario(authenticator))
+    finally:
+        authenticator.close()
