@@ -5,6 +5,8 @@
 
 from libc.stdlib cimport free, malloc
 
+from fastkv._core.state.memory.prefetch cimport prefetch_span
+
 cdef enum:
     STEP_BYTES = 128
     SIZES = 24                      # larger blocks are not kept
@@ -31,6 +33,13 @@ cdef inline void* take_block(Blocks* blocks, Py_ssize_t nbytes) except NULL:
     if block == NULL:
         raise MemoryError(f"out of memory allocating {nbytes} bytes for a Redis command")
     return block
+
+
+cdef inline void prefetch_block(Blocks* blocks, Py_ssize_t nbytes) noexcept:
+    """Prefetch the block that the next request of this size gets."""
+    cdef size_t size = <size_t>block_bytes(nbytes) // STEP_BYTES
+    if size <= SIZES and blocks.first[size] != NULL:
+        prefetch_span(blocks.first[size], nbytes)
 
 
 cdef inline void release_block(Blocks* blocks, void* block, Py_ssize_t nbytes) noexcept:

@@ -5,6 +5,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key
+from fastkv._core.state.memory.prefetch cimport prefetch
 
 
 cdef enum ChangeKind:
@@ -22,10 +23,12 @@ cdef struct Change:
     Py_ssize_t data_len
     uint64_t lease
     uint32_t hash
+    uint32_t effect_at              # where the workspace has prepared its effect
+    uint16_t effect_len             # 0 if it has not
     uint16_t key_len
     uint8_t kind
     uint8_t key_type
-    bint is_pending
+    uint8_t is_pending
 
 
 cdef inline Key key_of(const Change* change) noexcept:
@@ -34,6 +37,13 @@ cdef inline Key key_of(const Change* change) noexcept:
 
 cdef inline Key data_of(const Change* change) noexcept:
     return Key(<const uint8_t*>(change + 1) + change.key_len, change.data_len)
+
+
+cdef inline void prefetch_ahead(Change** changes, Py_ssize_t at, Py_ssize_t count) noexcept:
+    """Prefetch a later change of a list. Those of a large entry have left the CPU's cache."""
+    if at + 16 < count:
+        prefetch(changes[at + 16])
+        prefetch(<const void*>(<size_t>changes[at + 16] + sizeof(Change)))
 
 
 # Return a change whose data is `head` followed by `tail`. Pass it to `Changes.add` or `Changes.settle`.
@@ -70,6 +80,11 @@ cdef class Changes:
     cdef void retire(self, Py_ssize_t mark) noexcept
     # Return all changed keys, in no particular order.
     cdef list keys(self)
+
+    cdef inline void prefetch_keys(self, const uint32_t* hashes, int count) noexcept:
+        cdef int i
+        for i in range(count if self.bucket_count else 0):
+            prefetch(self.buckets + (hashes[i] & (self.bucket_count - 1)))
 
     cdef inline Py_ssize_t request_count(self) noexcept:
         return self.pending.length // <Py_ssize_t>sizeof(Change*)

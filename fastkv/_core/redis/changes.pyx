@@ -14,7 +14,7 @@ from libc.string cimport memcpy, memmove
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes
-from fastkv._core.redis.blocks cimport Blocks, release_block, take_block
+from fastkv._core.redis.blocks cimport Blocks, prefetch_block, release_block, take_block
 from fastkv._core.redis.slices cimport are_equal
 
 cdef enum:
@@ -25,15 +25,17 @@ cdef Blocks blocks
 
 
 cdef Change* new_change(ChangeKind kind, Key key, Key head, Key tail) except NULL:
-    cdef Change* change = <Change*>take_block(&blocks, sizeof(Change) + key.nbytes + head.nbytes + tail.nbytes)
+    cdef Py_ssize_t nbytes = sizeof(Change) + key.nbytes + head.nbytes + tail.nbytes
+    cdef Change* change = <Change*>take_block(&blocks, nbytes)
     cdef uint8_t* at = <uint8_t*>(change + 1)
     change.kind, change.key_len, change.data_len = kind, <uint16_t>key.nbytes, head.nbytes + tail.nbytes
-    change.hash, change.key_type, change.lease = hash_key(key.at, key.nbytes), 0, 0
+    change.hash, change.key_type, change.lease, change.effect_len = hash_key(key.at, key.nbytes), 0, 0, 0
     memcpy(at, key.at, key.nbytes)
     if head.nbytes:
         memcpy(at + key.nbytes, head.at, head.nbytes)
     if tail.nbytes:
         memcpy(at + key.nbytes + head.nbytes, tail.at, tail.nbytes)
+    prefetch_block(&blocks, nbytes)
     return change
 
 
@@ -130,6 +132,9 @@ cdef class Changes:
         if count <= 0:
             return
         for i in range(count):
+            prefetch_ahead(changes, i, count)
+            if i + 8 < count and changes[i + 8] != NULL:
+                self.prefetch_keys(&changes[i + 8].hash, 1)
             if changes[i] != NULL:
                 uncover(self, changes[i])
         self.settled.length -= count * sizeof(Change*)

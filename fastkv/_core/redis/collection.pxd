@@ -9,7 +9,7 @@
 # | stream | ID → fields | see `commands/stream_state.pyx` |
 
 cimport cython
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Context
@@ -18,6 +18,7 @@ from fastkv._core.redis.tree_node cimport PageStore
 
 
 cdef enum:
+    MAX_LIKELY_PAGES = 8
     MAX_TREES = 4
     HASH_BYTES = 6                  # so that a cursor is exact as a double
     SCORE_BYTES = 8
@@ -60,8 +61,9 @@ cdef Collection copy_collection(Context c, Collection source, Key key)
 # and has no address if it is missing. This is faster than opening the tree.
 cdef Key read_hashed(Context c, Key key, uint8_t key_type, uint8_t number, Key name) except *
 
-# Write the key of the page with the root of a head's last tree, to prefetch it. Return False if there is none.
-cdef bint root_page_key(const uint8_t* head, Py_ssize_t nbytes, uint8_t* key) noexcept
+# Guess the first pages that a command with this second argument reads. Store the hashes of their keys, at most
+# MAX_LIKELY_PAGES, and return their number.
+cdef int likely_pages(uint8_t key_type, Key head, Key argument, uint32_t* hashes) noexcept
 # Return a name prefixed with HASH_BYTES of its hash. `key[HASH_BYTES:]` is the name again.
 cpdef bytes hashed(bytes name)
 # The same, as a result of `Context.join`.

@@ -7,21 +7,22 @@ A root is empty for an empty tree, a whole node (`tree_node.pyx`) if that is sma
 """
 
 cimport cython
-from libc.stdint cimport uint16_t, uint64_t, uint8_t
+from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_u16, load_u64, store_u16, store_u64
-from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.internal_key cimport Key, hash_key, key_bytes
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.point_read cimport find_in_place
+from fastkv._core.redis.point_read cimport find_in_place, likely_children
 from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.tree cimport Tree, copy_pages, open_root
-from fastkv._core.redis.tree_node cimport LINK_BYTES, PAGED_ROOT, PageStore, corrupt, load_number, new_store
+from fastkv._core.redis.tree_node cimport MAX_INLINE_KEY_BYTES, PageStore, corrupt, new_store
 from fastkv._core.redis.workspace cimport Pages, Value, id_of
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.pages cimport (
-    HEAD_BYTES, HEAD_FORMAT, collection_id, last_page, load_big_endian, store_big_endian, store_page_key,
+    HEAD_BYTES, HEAD_FORMAT, PAGE_KEY_BYTES, collection_id, last_page, load_big_endian, store_big_endian,
+    store_page_key,
 )
 
 cdef enum:
@@ -81,8 +82,14 @@ cdef int delete_emptied(Collection collection, Key head) except -1:
 
 # -- heads -------------------------------------------------------------------------------------------------------------
 
-cdef int split_head(Key head, Head* parts) except -1:
-    """Find the meta and the roots in a head."""
+cdef inline int split_head(Key head, Head* parts) except -1:
+    if not try_split_head(head, parts):
+        raise corrupt(0)
+    return 0
+
+
+cdef bint try_split_head(Key head, Head* parts) noexcept:
+    """Find the meta and the roots in a head. Return False if it is invalid."""
     cdef const uint8_t* data = head.at
     cdef Py_ssize_t at = HEAD_BYTES
     cdef Key* part = &parts.meta
@@ -92,22 +99,31 @@ cdef int split_head(Key head, Head* parts) except -1:
         at += 2 + part.nbytes
         parts.tree_count += 1
         part = &parts.roots[0] + parts.tree_count
-    if at != head.nbytes or parts.tree_count < 1 or data[0] != HEAD_FORMAT or parts.meta.nbytes > MAX_META_BYTES:
-        raise corrupt(0)
-    return 0
+    return at == head.nbytes and parts.tree_count > 0 and data[0] == HEAD_FORMAT and parts.meta.nbytes <= MAX_META_BYTES
 
 
 cdef inline Key root_of(const Head* parts, uint8_t number) noexcept:
     return parts.roots[number] if number < parts.tree_count else Key(NULL, 0)
 
 
-cdef bint root_page_key(const uint8_t* head, Py_ssize_t nbytes, uint8_t* key) noexcept:
-    # An inline root may happen to end like a link. A wrong guess is harmless.
-    cdef Py_ssize_t at = nbytes - LINK_BYTES - 1
-    if at < HEAD_BYTES or head[at] != PAGED_ROOT or load_u16(head + at - 2) != 1 + LINK_BYTES:
-        return False
-    store_page_key(key, collection_id(head, nbytes), load_number(head + at + 1))
-    return True
+cdef int likely_pages(uint8_t key_type, Key head, Key argument, uint32_t* hashes) noexcept:
+    cdef uint64_t[MAX_LIKELY_PAGES] numbers
+    cdef uint8_t[PAGE_KEY_BYTES] key
+    cdef uint64_t prefix, collection = id_of(key_type, head)
+    cdef Key sought = nothing()
+    cdef int i, count = 0, limit = MAX_LIKELY_PAGES // 2 if key_type == KeyType.TYPE_SORTED_SET else 2
+    cdef Head parts
+    if not collection or not try_split_head(head, &parts):
+        return 0
+    if key_type in (KeyType.TYPE_HASH, KeyType.TYPE_SET) and 0 < argument.nbytes <= MAX_INLINE_KEY_BYTES:
+        prefix = hash_name(argument)
+        sought = Key(<const uint8_t*>&prefix, HASH_BYTES)
+    for i in range(min(parts.tree_count, 2)):
+        count += likely_children(parts.roots[i], sought, numbers + count, limit)
+    for i in range(count):
+        store_page_key(key, collection, numbers[i])
+        hashes[i] = hash_key(key, PAGE_KEY_BYTES)
+    return count
 
 
 cdef inline PageStore store_of(Key head, Pages pages):

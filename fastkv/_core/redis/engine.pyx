@@ -5,14 +5,15 @@ cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
-from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
-from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32
+from fastkv._core.codes cimport MAX_KEY_BYTES, Status
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u32, store_u32
 from fastkv._core.frontend.acl cimport decode_grants
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
+from fastkv._core.record cimport record_type, record_value
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.changes cimport Change
-from fastkv._core.redis.collection cimport root_page_key
+from fastkv._core.redis.collection cimport MAX_LIKELY_PAGES, likely_pages
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
@@ -26,7 +27,7 @@ from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
-from fastkv._core.state.pages cimport PAGE_KEY_BYTES
+from fastkv._core.state.memory.prefetch cimport prefetch_span
 
 import logging
 
@@ -312,10 +313,10 @@ cdef class Engine:
                     found += 1
             skip_request(&position.cursor, kind)
         if found > 1:
-            table.prefetch_keys(hashes, found)
+            prefetch_keys(self.workspace, hashes, found)
             if self.workspace.has_found_pages:      # then the next requests probably need pages too
                 self.workspace.has_found_pages = False
-                prefetch_roots(table, position.client.db, arguments, found)
+                prefetch_pages(self.workspace, position.client.db, arguments, found, position.cursor.end)
         return 0
 
 
@@ -323,16 +324,27 @@ cdef inline bint is_stopped(Engine engine, const Position* position) noexcept:
     return position.client_bytes * (EARLY_STOP if position.client.flags & RESUMES else 1) > engine.client_limit_bytes
 
 
-cdef void prefetch_roots(Keyspace table, uint8_t db, const Key* keys, int count) noexcept:
-    """Prefetch the root pages of the collections at some keys."""
-    cdef uint32_t[PREFETCH_BATCH] hashes
-    cdef uint8_t[PAGE_KEY_BYTES] page
-    cdef const uint8_t* record
-    cdef Py_ssize_t nbytes = 0
+cdef inline void prefetch_keys(Workspace workspace, const uint32_t* hashes, int count) noexcept:
+    workspace.changes.prefetch_keys(hashes, count)
+    workspace.table.prefetch_keys(hashes, count)
+
+
+cdef void prefetch_pages(Workspace workspace, uint8_t db, const Key* keys, int count, const uint8_t* end) noexcept:
+    """Prefetch pages of the collections at some keys, which lie in a batch. A wrong guess is harmless."""
+    cdef uint32_t[PREFETCH_BATCH * MAX_LIKELY_PAGES] hashes
+    cdef Key record, argument
+    cdef Cursor rest
+    cdef uint32_t nbytes = 0
     cdef int i, found = 0
     for i in range(count):
-        record = table.peek(table.internal(db, keys[i].at, keys[i].nbytes), &nbytes)
-        if record != NULL and root_page_key(record + RECORD_HEADER_BYTES, nbytes - RECORD_HEADER_BYTES, page):
-            hashes[found] = hash_key(page, PAGE_KEY_BYTES)
-            found += 1
-    table.prefetch_keys(hashes, found)
+        record.at = workspace.table.peek(workspace.table.internal(db, keys[i].at, keys[i].nbytes), &record.nbytes)
+        if record.at == NULL:
+            continue
+        prefetch_span(record.at, record.nbytes)
+        cursor_init(&rest, keys[i].at + keys[i].nbytes, end - keys[i].at - keys[i].nbytes)
+        argument.nbytes = 0 if read_u32(&rest, &nbytes) < 0 or read_span(&rest, nbytes, &argument.at) < 0 else nbytes
+        found += likely_pages(record_type(record.at), record_value(record.at, record.nbytes), argument, hashes + found)
+    while found:
+        count = min(found, <int>PREFETCH_BATCH)
+        found -= count
+        prefetch_keys(workspace, hashes + found, count)

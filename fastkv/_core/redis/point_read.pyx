@@ -69,3 +69,23 @@ cdef bint find_in_place(Workspace workspace, uint64_t collection, Key root, Key 
         if value.nbytes != LINK_BYTES or not read_page(workspace, collection, load_number(value.at), &node):
             return False
     return False
+
+
+cdef int likely_children(Key root, Key key, uint64_t* numbers, int limit) noexcept:
+    cdef Py_ssize_t at = 1
+    cdef int count = 0
+    cdef Key link
+    if root.nbytes == 1 + LINK_BYTES and root.at[0] == PAGED_ROOT:
+        numbers[0] = load_number(root.at + 1)
+        return 1
+    if not root.nbytes or root.at[0] & 0xF0 != INNER:
+        return 0
+    if key.nbytes and search_node(root, key, &link) and link.nbytes == LINK_BYTES:
+        numbers[0] = load_number(link.at)
+        return 1
+    while at + ITEM_HEADER_BYTES <= root.nbytes:
+        at += ITEM_HEADER_BYTES + load_u16(root.at + at) + LINK_BYTES
+        if at <= root.nbytes:
+            count = min(count + 1, limit)
+            numbers[count - 1] = load_number(root.at + at - LINK_BYTES)
+    return count

@@ -128,7 +128,7 @@ cdef class Node:
             raise corrupt(self.number)
         self.nbytes = self.size = self.total = 0
         resize(self, page.nbytes)
-        memcpy(self.base, page.at, page.nbytes)
+        memmove(self.base, page.at, page.nbytes)        # GCC would turn memcpy into a slow string instruction
         return parse(self, 1, page.nbytes)
 
     cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, Key items) except -1:

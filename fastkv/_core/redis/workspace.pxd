@@ -85,6 +85,7 @@ cdef class Workspace(Pages):
     cdef Py_ssize_t charged_work    # the part of `work` that the table has counted
     cdef double began_s             # when the request first checked its time, or 0
     cdef double began_cpu_s
+    cdef WriteBuffer page_effects   # prepared for the end of the entry
     cdef WriteBuffer events         # of the request, as effects
     cdef WriteBuffer messages       # likewise
     # Where the current command and request began.
@@ -125,6 +126,6 @@ cdef class Workspace(Pages):
     cdef void rollback_request(self) noexcept
     cdef int check_key_count(self) except -1
     cdef int log_revision(self) except -1
-    cdef Py_ssize_t log_change(self, const Change* change, uint8_t event) except -1
+    cdef Py_ssize_t log_change(self, WriteBuffer out, const Change* change, uint8_t event) except -1
     # Append the private records, and return the entry without its outcomes. It is valid until `reset`.
     cdef WriteBuffer finish_entry(self)

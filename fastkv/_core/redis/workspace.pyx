@@ -6,7 +6,7 @@ page. `changes.pyx` keeps what is not applied, and `overlay.pyx` follows the ent
 """
 
 cimport cython
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -19,7 +19,9 @@ from fastkv._core.limits cimport (
     KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory, rewritten_bytes,
 )
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
-from fastkv._core.redis.changes cimport Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change
+from fastkv._core.redis.changes cimport (
+    Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change, prefetch_ahead,
+)
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
 from fastkv._core.state.changes.key_events cimport EVENT_EXPIRED
 from fastkv._core.state.effects cimport (
@@ -45,6 +47,7 @@ cdef enum:
     CHECK_INTERVAL = 4096           # work between two readings of the clock
     BYTES_PER_WORK = 512
     MIN_PATCHED_BYTES = 64
+    MAX_PREPARED_BYTES = 1 << 19
     OVERHEAD_BYTES = 32             # counted for each change, event and message
 
 # One unit of work in the table's units. Not in the enum, because the debug build divides with a function.
@@ -130,6 +133,7 @@ cdef class Workspace(Pages):
         self.table, self.limits = table, table.limits
         self.changes, self.awaited, self.ready = Changes(), {}, []
         self.effects, self.events, self.messages = WriteBuffer(), WriteBuffer(), WriteBuffer()
+        self.page_effects = WriteBuffer()
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
@@ -306,6 +310,7 @@ cdef class Workspace(Pages):
         self.changes.rollback_entry()
         self.events.clear()
         self.messages.clear()
+        self.page_effects.clear()
         self.effects.clear()
         self.effects.extend(EFFECTS_HEADER_BYTES)
         self.limits = self.table.limits
@@ -370,13 +375,14 @@ cdef class Workspace(Pages):
             if is_large:
                 self.table.spend(KEY_WORK // 2)
             if not is_user_key(change):
+                prepare_effect(self, change)
                 continue
             signal(self, key_of(change))
             # The only event of most requests is stored with its write, which saves a copy of the key.
             if has_event and not cursor_left(&events) and are_equal(event.key, key_of(change)):
-                last, has_event = self.log_change(change, event.event), False
+                last, has_event = self.log_change(self.effects, change, event.event), False
             else:
-                last = self.log_change(change, 0)
+                last = self.log_change(self.effects, change, 0)
         if last < 0:
             return 0
         while has_event:
@@ -385,7 +391,7 @@ cdef class Workspace(Pages):
         self.effects.data[last + 1] |= ENDS_REVISION
         return 0
 
-    cdef Py_ssize_t log_change(self, const Change* change, uint8_t event) except -1:
+    cdef Py_ssize_t log_change(self, WriteBuffer out, const Change* change, uint8_t event) except -1:
         """Append the effect of a change, and return its offset."""
         cdef Effect effect = effect_of(EFFECT_DELETE if change.kind == DELETED else EFFECT_WRITE, key_of(change), event)
         cdef Key old = nothing(), new = data_of(change)
@@ -395,11 +401,11 @@ cdef class Workspace(Pages):
         if change.kind == EDITED and new.nbytes >= MIN_PATCHED_BYTES:
             old = self.value_before(change, &old_type)
         if old.at == NULL:
-            return log_effect(self.effects, effect, new)
+            return log_effect(out, effect, new)
         effect.flags = IS_PATCH
-        offset = begin_effect(self.effects, &effect)
-        write_patch(self.effects, old.at, old.nbytes, new.at, new.nbytes)
-        end_effect(self.effects, offset)
+        offset = begin_effect(out, &effect)
+        write_patch(out, old.at, old.nbytes, new.at, new.nbytes)
+        end_effect(out, offset)
         return offset
 
     cdef WriteBuffer finish_entry(self):
@@ -407,15 +413,28 @@ cdef class Workspace(Pages):
         cdef Change* change
         cdef Py_ssize_t i
         for i in range(self.changes.entry_count()):
+            prefetch_ahead(self.changes.of_entry(), i, self.changes.entry_count())
             change = self.changes.of_entry()[i]
-            if not is_user_key(change):
-                self.log_change(change, 0)
+            if change.effect_len:
+                self.effects.put(self.page_effects.data + change.effect_at, change.effect_len)
+            elif not is_user_key(change):
+                self.log_change(self.effects, change, 0)
                 self.table.spend(change.data_len)
         self.charge()
         store_u64(self.effects.data, revision if self.in_flight == NO_ENTRIES else at_least(revision))
         store_u64(self.effects.data + 8, self.now_ms if self.uses_time else 0)
         store_u32(self.effects.data + 16, <uint32_t>(self.effects.length - EFFECTS_HEADER_BYTES))
         return self.effects
+
+
+cdef inline int prepare_effect(Workspace workspace, Change* change) except -1:
+    """Encode a page's first change in the entry, while both versions are in the CPU's cache. It is usually the last."""
+    cdef WriteBuffer out = workspace.page_effects
+    cdef bint is_first = change.older == NULL or workspace.changes.is_in_flight(change.older)
+    if is_first and change.data_len < SMALL_REQUEST_BYTES and out.length < MAX_PREPARED_BYTES:
+        change.effect_at = <uint32_t>workspace.log_change(out, change, 0)
+        change.effect_len = <uint16_t>(out.length - change.effect_at)
+    return 0
 
 
 cdef inline Value value_of(const Change* change):

@@ -22,14 +22,15 @@ from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.operations cimport Change
 from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
+from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
-from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Slot, record_bytes
-from fastkv._core.state.memory.prefetch cimport prefetch_span
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Slot, record_bytes, slot_key
+from fastkv._core.state.memory.prefetch cimport prefetch, prefetch_span
 from fastkv._core.state.pages cimport is_private
 from fastkv._core.state.patch cimport apply_patch
 
 cdef enum:
-    EVICTED = 57                    # EVENT_EVICTED of `_core/state/changes/key_events.pxd`
+    PREFETCHED_BYTES = 1024         # ahead in the entry
     FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
 
@@ -83,11 +84,11 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
     cdef int i, count = 0
     slots.clear()
     while cursor_left(&cursor):
+        prefetch(cursor.at + PREFETCHED_BYTES)
         if not read_effect(&cursor, &effect):
             return False
         if effect.kind < EFFECT_EVENT:
             some[count], hashes[count] = effect.key, hash_key(effect.key.at, effect.key.nbytes)
-            keys.usage.prefetch_key(effect.key.at, effect.key.nbytes)
             count += 1
         if count == PREFETCH_BATCH or not cursor_left(&cursor):
             keys.prefetch_keys(hashes, count)
@@ -104,6 +105,17 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
             count = 0
     keys.wait_for_queued(queued)
     return True
+
+
+cdef inline void prefetch_slots(Keyspace keys, Slot** slots, Py_ssize_t count) noexcept:
+    """Prefetch the records of the next effects, in three stages, each of which needs what the previous has loaded."""
+    if count > 9:
+        prefetch(slots[9])
+    if count > 5 and slots[5] != NULL:
+        prefetch(slots[5].newest)
+        keys.usage.prefetch_key(slot_key(slots[5]), slots[5].key_len)
+    if count > 2 and slots[2] != NULL:
+        prefetch_span(record_bytes(slots[2].newest), slots[2].newest.nbytes)
 
 
 cdef int record_notification(Keyspace keys, const Effect* effect, HistoryPosition position) except -1:
@@ -148,14 +160,14 @@ cdef class EffectsReader:
                 slot += 1           # a time entry in flight has deleted the key
                 continue
             position = keys.history.end()
-            if slots_end - slot > 1 and slot[1] != NULL:
-                prefetch_span(slot[1].newest, slot[1].newest.nbytes)
+            prefetch(cursor.at + PREFETCHED_BYTES)
+            prefetch_slots(keys, slot, slots_end - slot)
             status = self.apply_effect(keys, &effect, slot[0] if effect.kind < EFFECT_EVENT else NULL)
             slot += effect.kind < EFFECT_EVENT
             if status == Status.OK and not is_private(effect.key.at, effect.key.nbytes):
                 record_notification(keys, &effect, position)
             expired_count[0] += effect.kind == EFFECT_EXPIRE
-            if effect.event == EVICTED:
+            if effect.event == EVENT_EVICTED:
                 keys.quotas.evicted[db_of(effect.key.at, effect.key.nbytes)] += 1
             if effect.flags & ENDS_REVISION:
                 keys.finish_entry(True)
