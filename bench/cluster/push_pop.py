@@ -73,7 +73,7 @@ def main() -> int:
                 samples.append(sample)
                 sizes = (f"{size / MIB:,.0f}" for size in (sample.resident_bytes, sample.store_bytes, sample.wal_bytes))
                 print(f"| {sample.elements:,} | {sample.seconds:.0f} | {' | '.join(sizes)} |", flush=True)
-        with Target(port, keys=1) as target:
+        with Target(port, keys=1, pid=nodes.servers.pids[nodes.wait_for_leader()]) as target:
             if (length := target.client.llen(KEY)) != options.burst:
                 raise BenchmarkError(f"the list has {length} elements instead of its backlog of {options.burst}")
     return 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -57,7 +58,7 @@ def target(tmp_path: Path) -> Iterator[Target]:
     with Servers(tmp_path) as servers:
         server = Redis()
         server.start(tmp_path, servers)
-        with Target(server.port, keys=10) as found:
+        with Target(server.port, keys=10, pid=os.getpid()) as found:
             yield found
 
 
