@@ -1,6 +1,6 @@
-"""Measure the job rates of Celery and BullMQ on three fastkv nodes, and on one Redis with `appendfsync always`.
+"""Measure the job rates of Celery and BullMQ on three fastkv nodes, and on one Valkey with `appendfsync always`.
 
-    python -m bench.cluster.queues --rounds 3 --jobs 2000
+    python -m bench.cluster.queues --valkey ../valkey/src/valkey-server
 
 One producer enqueues empty jobs, one at a time. Then the workers start and process them: two Celery processes, or two
 BullMQ processes with eight concurrent jobs each. Both store results. fastkv's clients connect to the leader. Each
@@ -26,7 +26,7 @@ from bench.processes import Servers
 from tests.redis.queues.application import Application, ApplicationError
 from tests.redis.queues.libraries import BULLMQ, CELERY, Library
 
-SYSTEMS = ("fastkv", "redis")
+SYSTEMS = ("fastkv", "valkey")
 PHASES = ("enqueue", "process")
 WARM_UP_JOBS = 100
 """These jobs are not timed, because processes are still starting and loading their scripts."""
@@ -34,14 +34,14 @@ POLL_S = 0.005
 
 
 @contextmanager
-def serving(system: str, directory: Path) -> Iterator[int]:
+def serving(system: str, directory: Path, valkey: str) -> Iterator[int]:
     """Start a system, and yield its port for Redis clients."""
     if system == "fastkv":
         with running("queues", directory) as nodes:
             yield nodes.raft_ports[nodes.wait_for_leader()]
     else:
         with Servers(directory) as servers:
-            redis = Redis()
+            redis = Redis(valkey)
             redis.start(directory, servers)
             yield redis.port
 
@@ -62,7 +62,7 @@ def measure(library: Library, system: str, options: argparse.Namespace) -> dict[
     jobs = [f"job-{number}" for number in range(WARM_UP_JOBS + options.jobs)]
     with (
         tempfile.TemporaryDirectory(prefix="queues-", dir=options.data_dir.resolve()) as directory,
-        serving(system, Path(directory)) as port,
+        serving(system, Path(directory), options.valkey) as port,
         Application(library, Path(directory)) as application,
     ):
         application.start_producer(port)
@@ -80,14 +80,16 @@ def main() -> int:
     """Print the median rates of each library and phase."""
     parser = common.make_parser("queues", __doc__, rounds=3)
     parser.add_argument("--jobs", type=int, default=2000, help="timed jobs per round (default: %(default)s)")
+    parser.add_argument("--valkey", default="valkey-server", metavar="PROGRAM", help="(default: %(default)s)")
     options = parser.parse_args()
+    options.valkey = common.find_valkey(parser, options.valkey)
     if min(options.rounds, options.jobs) < 1:
         parser.error("--rounds and --jobs must be at least 1")
-    if missing := [program for program in ("redis-server", "node", "npm") if not shutil.which(program)]:
+    if missing := [program for program in ("node", "npm") if not shutil.which(program)]:
         parser.error(f"not installed: {', '.join(missing)}")
     with common.record_results(options) as results:
-        results["redis"] = Redis().version()
-        print(f"| Jobs per second | fastkv, 3 nodes | Redis {results['redis']} | Ratio |\n|---|---:|---:|---:|")
+        results["valkey"] = Redis(options.valkey).version()
+        print(f"| Jobs per second | fastkv, 3 nodes | Valkey {results['valkey']} | Ratio |\n|---|---:|---:|---:|")
         for library in (CELERY, BULLMQ):
             rounds = results[library.name] = {system: [] for system in SYSTEMS}
             for number in range(options.rounds):
