@@ -217,9 +217,10 @@ cdef inline void uncover(Changes changes, Change* change) noexcept:
 
 cdef inline int reserve(Changes changes, WriteBuffer addresses) except -1:
     """Make room for one more change, so that adding it cannot fail halfway."""
+    cdef int spread = 16 if changes.bucket_count < MAX_IDLE_BUCKETS else 2      # each collision is a cache miss
     addresses.extend(sizeof(Change*))
     addresses.length -= sizeof(Change*)
-    return grow(changes) if 2 * changes.count >= changes.bucket_count else 0
+    return grow(changes) if changes.count * spread >= changes.bucket_count else 0
 
 
 cdef int grow(Changes changes) except -1:

@@ -20,13 +20,14 @@ from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, loa
 from fastkv._core.internal_key cimport KEY_BUFFER_BYTES, Key, db_of, hash_key, key_bytes
 from fastkv._core.limits cimport KEY_WORK
 from fastkv._core.operations cimport Change
+from fastkv._core.record cimport record_type, record_value
 from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.changes.history_records cimport NOTIFICATION_ONLY, SILENT, next_record, notification_of
 from fastkv._core.state.changes.key_events cimport EVENT_EVICTED
 from fastkv._core.state.keyspace cimport KeyState, Keyspace
-from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Slot, record_bytes, slot_key
+from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes, slot_key
 from fastkv._core.state.memory.prefetch cimport prefetch, prefetch_span
-from fastkv._core.state.pages cimport is_private
+from fastkv._core.state.pages cimport HEAD_BYTES, PAGE_KEY_BYTES, collection_id, is_private, store_page_key
 from fastkv._core.state.patch cimport apply_patch
 
 cdef enum:
@@ -109,13 +110,21 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
 
 cdef inline void prefetch_slots(Keyspace keys, Slot** slots, Py_ssize_t count) noexcept:
     """Prefetch the records of the next effects, in three stages, each of which needs what the previous has loaded."""
+    cdef uint8_t[PAGE_KEY_BYTES] page
+    cdef Record* newest
+    cdef Key head
     if count > 9:
         prefetch(slots[9])
     if count > 5 and slots[5] != NULL:
-        prefetch(slots[5].newest)
+        prefetch_span(slots[5].newest, sizeof(Record) + RECORD_HEADER_BYTES + HEAD_BYTES)
         keys.usage.prefetch_key(slot_key(slots[5]), slots[5].key_len)
     if count > 2 and slots[2] != NULL:
-        prefetch_span(record_bytes(slots[2].newest), slots[2].newest.nbytes)
+        newest = slots[2].newest
+        prefetch_span(record_bytes(newest), newest.nbytes)
+        if record_type(record_bytes(newest)):
+            head = record_value(record_bytes(newest), newest.nbytes)
+            store_page_key(page, collection_id(head.at, head.nbytes), 0)
+            keys.usage.prefetch_key(page, PAGE_KEY_BYTES)
 
 
 cdef int record_notification(Keyspace keys, const Effect* effect, HistoryPosition position) except -1:

@@ -27,6 +27,7 @@ from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory
 from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation, Operation
 from fastkv._core.record cimport (
     record_create_revision, record_lease, record_mod_revision, record_type, record_version, store_record_header,
+    visible_bytes,
 )
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY
 from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
@@ -436,9 +437,12 @@ cdef class Keyspace:
             self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         else:
             self.count_key(key.at, key.nbytes, 1)
-        # Copy the old record into the history first, because it may be overwritten in place.
+        # Copy the old record into the history first, because it may be overwritten in place. Only a rollback would
+        # read a collection's head there, and effects are never rolled back.
+        cdef Py_ssize_t prev_bytes = visible_bytes(old.record, old.nbytes) if self.applying_effects else old.nbytes
+        cdef Py_ssize_t copied_bytes = <Py_ssize_t>RECORD_HEADER_BYTES if key_type else nbytes
         history_copy = self.history.add(
-            Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, old.nbytes, nbytes, omitted)
+            Cause.CHANGED, self.revision + 1, key.at, key.nbytes, old.record, prev_bytes, copied_bytes, omitted)
         if old.slot == NULL:
             old.slot = self.active.add_slot(key.at, key.nbytes)
         record = self.active.put(
@@ -451,7 +455,7 @@ cdef class Keyspace:
             memmove(data + RECORD_HEADER_BYTES, change.value, change.value_len)
         if change.more_len:
             memcpy(data + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
-        memcpy(history_copy, data, nbytes)
+        memcpy(history_copy, data, copied_bytes)
         self.usage.add(key.at, key.nbytes, data, nbytes, 1)
         record.digest = digest_record(key.at, key.nbytes, data, nbytes)
         self.data_hash += record.digest - old.digest

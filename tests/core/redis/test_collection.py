@@ -256,3 +256,10 @@ def test_garbage_is_deleted_although_an_entry_of_the_collector_was_lost():
     assert engine.executor.run(engine.now_ms) is not None       # another leader overwrites this entry
     engine.run()
     assert engine.private_records == 1      # the last collection ID
+
+
+def test_the_history_keeps_no_heads():
+    local = LocalEngine()
+    for number in range(100):
+        local("hset", "key", "field", b"%0500d" % number)
+    assert 0 < local.table.history.nbytes < 100 * 100
