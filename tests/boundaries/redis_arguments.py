@@ -119,7 +119,7 @@ def _extreme(rng: random.Random):
 def command_line(rng: random.Random, command: Command) -> list[bytes]:
     """Return a command with boundary arguments."""
     name = command.name.split("|")
-    usage = command.usage or (command.on_session and command.on_session.__doc__) or ""
+    usage = command.engine.usage if command.engine else (command.on_session and command.on_session.__doc__) or ""
     usage = rng.choice(DETAILED_USAGE.get(command.name, [re.split(r": |\.$", usage, flags=re.MULTILINE)[0]]))
     words = []
     for word in _expand(rng, _parse(re.findall(r"[][]|[^][\s]+", usage)[len(name) :])):

@@ -106,7 +106,8 @@ def test_commands(node, form, seed):
             assert not [reply for reply in connection.exchange(*CONTENT) if reply.startswith(b"-")]
         for _ in range(50 if seed else 5):
             commands = wrapped(rng, form, command_line(rng, command))
-            reply = check(connection, commands, command.name, may_block=command.blocks)
+            may_block = bool(command.engine and command.engine.timeout_at)
+            reply = check(connection, commands, command.name, may_block=may_block)
             if not reply.removeprefix(b"*1\r\n").startswith(b"-"):
                 succeeded.add(command.name)
             if not connection.is_open:

@@ -29,14 +29,14 @@ REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
     "select unsubscribe unwatch wait",
-    "needs permissions on keys": "flushall flushdb keys psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
-    "randomkey scan subscribe watch",
+    "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
+    "subscribe watch",
     "covers only the user's connections": "client|kill client|list client|unblock",
     "changes nothing": "cluster debug function|flush script|kill swapdb",
     "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
     "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
-    "command|list config|get dbsize info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
+    "command|list config|get info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
     "sentinel|replicas sentinel|sentinels sentinel|slaves",
 }
 HTTP_KEYS = {b"/kv", b"/lease", b"/watch", b"/txn"}

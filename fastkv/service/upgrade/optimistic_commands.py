@@ -101,7 +101,7 @@ class OptimisticCommands:
             attempt = Attempt(node.commands.ingress.reader, pending.batch.data, now_ms, fetches)
         except WouldBlock as cold:
             resume = partial(self._execute, pending, fetches + 1)
-            node.machine.disk_reader.defer(cold.args[0], resume, partial(self._fail, pending))
+            self._node.machine.disk_reader.defer(cold.args[0], resume, partial(self._fail, pending))
             return
         if attempt.unsupported:
             self._fail(pending, Status.UNSUPPORTED, attempt.unsupported)
