@@ -304,7 +304,7 @@ def test_watches_survive_an_election_and_end_only_after_a_long_time_without_a_le
 
 
 @pytest.mark.long
-def test_a_node_that_installs_a_snapshot_sends_its_watchers_elsewhere():
+def test_a_watch_misses_nothing_when_its_node_installs_a_snapshot():
     settings = {
         "raft": {"election_timeout_ms": 2000, "snapshot_log_bytes": 65536, "log_memory_bytes": 1 << 20},
         "storage": {"segment_bytes": 65536, "memtable_bytes": 65536, "checkpoint_age_s": 1},
@@ -318,9 +318,4 @@ def test_a_node_that_installs_a_snapshot_sends_its_watchers_elsewhere():
             written = [kv.put("k", bytes(200_000)) for _ in range(300)]
             wait_until(lambda: kv.log(1, 1)["first_index"] > 250)
             send_signal(cluster, lagging, signal.SIGCONT)
-            responses, error = read_until_error(stream)
-        assert error.code == errors.STOPPED.code
-        seen = revisions(event for response in responses for event in response.events)
-        with EtcdClient(leader.etcd_url) as client, WatchStream(client) as stream:
-            stream.create(b"k", start_revision=seen[-1] + 1 if seen else written[0])
-            assert seen + revisions(stream.events(len(written) - len(seen))) == written
+            assert revisions(stream.events(len(written))) == written
