@@ -122,8 +122,8 @@ cdef class Search:
         cdef Change* change
         self.c.workspace.spend(self.c.workspace.changes.count)
         for name in self.c.workspace.changes.keys():
-            change = self.c.workspace.changes.find(borrow(name))
-            if change.kind != DELETED and start <= name < end:
+            change = self.c.workspace.changes.find(borrow(name)) if start <= name < end else NULL
+            if change != NULL and change.kind != DELETED:
                 self.add(key_bytes(to_user(name, len(name))), change.key_type, change.lease)
         if len(self.found) > before:
             self.found.sort()
@@ -233,10 +233,9 @@ cdef int64_t count_keys(Context c) except -1:
     cdef bytes name
     require_range_reads(c.workspace)
     c.workspace.spend(c.workspace.changes.count)
-    for name in sorted(c.workspace.changes.keys()):
-        if db_of(name, len(name)) == c.db:
-            count += c.workspace.changes.find(borrow(name)).kind != DELETED
-            count -= table.lookup(name, len(name), &record, &nbytes)
+    for name in sorted([each for each in c.workspace.changes.keys() if db_of(<bytes>each, len(each)) == c.db]):
+        count += c.workspace.changes.find(borrow(name)).kind != DELETED
+        count -= table.lookup(name, len(name), &record, &nbytes)
     return count
 
 
@@ -247,6 +246,7 @@ cdef int dbsize(Context c, Arguments arguments) except -1:
 cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except -1:
     cdef uint8_t selected = c.db
     cdef int64_t count = 0
+    cdef list searches = []
     cdef Search search
     cdef int db
     if arguments.count > 2 or (arguments.count == 2 and arguments[1].lower() not in (b"sync", b"async")):
@@ -258,6 +258,9 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
         count += count_keys(c)
         c.workspace.check(Limit.REQUEST_MEMORY, change_memory(count, 0))
         search.read(FIRST_KEY, UNLIMITED)
+        searches.append(search)
+    for db, search in enumerate(searches, first_db):        # only now, because each search visits all changed keys
+        c.db = db
         for key in search.found:
             c.delete(borrow(key))
     c.db = selected
