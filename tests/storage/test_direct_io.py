@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import mmap
 import os
 import random
 import resource
@@ -33,14 +35,12 @@ def written(path: Path, content: bytes, step: int) -> None:
 
 
 def is_cached(path: Path) -> bool:
-    """Whether the file's first bytes can be read without the disk. To be asked once: it has the kernel read ahead."""
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        return os.preadv(fd, [bytearray(1)], 0, os.RWF_NOWAIT) == 1
-    except BlockingIOError:
-        return False
-    finally:
-        os.close(fd)
+    """Return whether the file's first page is in memory. Even a read with RWF_NOWAIT could load it."""
+    resident = ctypes.c_ubyte()
+    with path.open("r+b") as file, mmap.mmap(file.fileno(), 1) as mapped:
+        address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
+        assert ctypes.CDLL(None).mincore(address, ctypes.c_size_t(1), ctypes.byref(resident)) == 0
+    return bool(resident.value & 1)
 
 
 @pytest.mark.parametrize("nbytes", [0, 1, 4095, 4096, CHUNK_BYTES, CHUNK_BYTES + 4096, 3 * CHUNK_BYTES + 4097])
