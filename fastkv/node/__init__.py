@@ -3,7 +3,7 @@
 * `node.Node` connects the parts. Requests and peer messages go in, and one synchronous `pump` per event-loop iteration
   produces frames and responses.
 * `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
-* `replication/` carries out Raft's work, `cluster/` follows the members, and `clocks/` keeps the time.
+* `replication/` executes Raft's work, `cluster/` follows the members, and `clocks/` keeps the time.
 * `status` reports the node's state as plain values.
 * `interfaces` defines what a node needs from its environment.
 

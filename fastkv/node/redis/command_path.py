@@ -219,7 +219,7 @@ class CommandPath:
                     self._unsent.append(pending)
 
     def _is_old_cluster(self, pending: PendingBatch) -> bool:
-        """A new cluster starts at version 1 too, but leaves it as soon as its first leader has heard from all nodes."""
+        """A new cluster starts at version 1 too, but leaves it once its first leader knows all nodes' versions."""
         version = self.ingress.ingress.protocol_version
         if version >= EFFECTS_MIN_VERSION:
             return False

@@ -1,1 +1,1 @@
-"""Carries out Raft's work: messages, log writes, applying entries, and snapshots."""
+"""Executes Raft's work: messages, log writes, applying entries, and snapshots."""
