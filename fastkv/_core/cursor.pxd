@@ -35,6 +35,14 @@ cdef inline uint64_t load_u64(const uint8_t* at) noexcept nogil:
     return value
 
 
+cdef inline uint64_t load_partial(const uint8_t* at, Py_ssize_t nbytes) noexcept nogil:
+    """Load a number of fewer than 8 bytes. Overlapping loads are faster than a `memcpy` of variable length."""
+    cdef Py_ssize_t middle = nbytes >> 1
+    if nbytes >= 4:
+        return load_u32(at) | <uint64_t>load_u32(at + nbytes - 4) << 8 * (nbytes - 4)
+    return at[0] | at[middle] << 8 * middle | at[nbytes - 1] << 8 * (nbytes - 1) if nbytes else 0
+
+
 cdef inline void store_u16(uint8_t* at, uint16_t value) noexcept nogil:
     memcpy(at, &value, 2)
 

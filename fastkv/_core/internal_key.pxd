@@ -4,7 +4,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, MAX_SHORT_KEY_BYTES
-from fastkv._core.cursor cimport load_u64
+from fastkv._core.cursor cimport load_partial, load_u64
 
 
 cdef enum:
@@ -95,10 +95,9 @@ cdef inline uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept n
     Each step multiplies by a secret factor and folds the upper half of the product into the lower (as in Wang Yi's
     wyhash). A truncated product is not enough: a change in the top bit would not propagate, whatever the factor.
     """
-    cdef uint64_t mixed = HASH_SEED ^ <uint64_t>key_len, rest = 0
+    cdef uint64_t mixed = HASH_SEED ^ <uint64_t>key_len
     while key_len >= 8:
         mixed = folded_product(mixed ^ load_u64(key), HASH_FACTOR)
         key += 8
         key_len -= 8
-    memcpy(&rest, key, key_len)
-    return <uint32_t>folded_product(mixed ^ rest, HASH_FACTOR)
+    return <uint32_t>folded_product(mixed ^ load_partial(key, key_len), HASH_FACTOR)

@@ -1,14 +1,24 @@
 """The engine's commands by name. Each module in `commands/` declares its own when it is imported."""
 
 from cpython.object cimport PyObject
-from libc.stdint cimport uint32_t, uint8_t
+from libc.stdint cimport uint64_t, uint8_t
 
 from fastkv._core.codes cimport Opcode
+from fastkv._core.cursor cimport load_partial, load_u64
+from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Command, Handler
+from fastkv._core.redis.slices cimport borrow, is_option
 
 cdef enum:
     SLOTS = 1024                    # of the hash table; a power of two
-    MAX_NAME_BYTES = 32
+
+cdef struct Slot:
+    uint64_t word                   # the `first_word` of the name
+    Py_ssize_t nbytes
+    PyObject* command               # borrowed from COMMANDS
+
+cdef extern from *:
+    const uint64_t EACH_BYTE "0x0101010101010101ULL"
 
 COMMANDS = {}
 """Every `Command` by name."""
@@ -19,33 +29,29 @@ cdef dict OPCODES = {
     b"incr": Opcode.INCR, b"decr": Opcode.INCR, b"incrby": Opcode.INCR, b"decrby": Opcode.INCR, b"mset": Opcode.TXN,
     b"ping": Opcode.PING,
 }
-cdef PyObject* slots[SLOTS]         # borrowed from COMMANDS
+cdef Slot slots[SLOTS]
 
 
-cdef inline uint8_t lower(uint8_t letter) noexcept nogil:
-    return letter | 0x20 if 0x41 <= letter <= 0x5A else letter
+cdef inline uint64_t first_word(const uint8_t* name, Py_ssize_t nbytes) noexcept nogil:
+    """Return up to 8 bytes of a name in lower case. Each sum carries into the top bit of a byte from A, or after Z."""
+    cdef uint64_t word = load_u64(name) if nbytes >= 8 else load_partial(name, nbytes), low = word & EACH_BYTE * 0x7F
+    return word | ((low + EACH_BYTE * 0x3F) & ~(low + EACH_BYTE * 0x25) & ~word & EACH_BYTE * 0x80) >> 2
 
 
-cdef uint32_t slot_of(const uint8_t* name, Py_ssize_t nbytes) noexcept:
+cdef inline Slot* slot_of(const uint8_t* name, Py_ssize_t nbytes) noexcept:
     """Return the slot that has this name, or the free one in which it belongs."""
-    cdef uint32_t slot = 0
-    cdef Py_ssize_t i
-    cdef const uint8_t* known
-    for i in range(nbytes):
-        slot = slot * 33 + lower(name[i])
-    while slots[slot % SLOTS] != NULL:
-        if len((<Command>slots[slot % SLOTS]).name) == nbytes:
-            known, i = (<Command>slots[slot % SLOTS]).name, 0
-            while i < nbytes and known[i] == lower(name[i]):
-                i += 1
-            if i == nbytes:
-                break
-        slot += 1
-    return slot % SLOTS
+    cdef uint64_t word = first_word(name, nbytes), at = (word + nbytes) * 0x9E3779B97F4A7C15ULL >> 32
+    cdef Slot* slot = &slots[at % SLOTS]
+    while slot.command != NULL and not (
+            slot.word == word and slot.nbytes == nbytes
+            and (nbytes <= 8 or is_option(Key(name, nbytes), (<Command>slot.command).name))):
+        at += 1
+        slot = &slots[at % SLOTS]
+    return slot
 
 
 cdef Command find_command(const uint8_t* name, Py_ssize_t nbytes):
-    cdef PyObject* found = slots[slot_of(name, nbytes)] if nbytes <= MAX_NAME_BYTES else NULL
+    cdef PyObject* found = slot_of(name, nbytes).command
     return None if found == NULL else <Command>found
 
 
@@ -64,5 +70,6 @@ cdef class CommandGroup:
         command.timeout_at, command.group, command.usage = timeout_at, self.name, usage
         command.metric = OPCODES.get(command.name, FIRST_METRIC + len(COMMANDS.keys() - OPCODES.keys()))
         COMMANDS[command.name] = command
-        slots[slot_of(command.name, len(command.name))] = <PyObject*>command
+        cdef Key name = borrow(command.name)
+        slot_of(name.at, name.nbytes)[0] = Slot(first_word(name.at, name.nbytes), name.nbytes, <PyObject*>command)
         return 0

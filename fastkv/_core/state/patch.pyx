@@ -3,38 +3,63 @@
 A patch is a sequence of segments: `u32 literal length | u32 copy offset | u32 copy length | literal`. Each appends its
 literal, and then a range of the old value.
 
-The encoder compares blocks at two alignments, with the start of the old value and with its end. That finds everything
-but the edit itself after any number of overwrites and one insertion or removal, in linear time.
+The encoder first takes the common suffix. It compares the rest in blocks at two alignments, with the start of the old
+value and with its end. That finds everything but the edit itself after any number of overwrites and one insertion or
+removal, in linear time. Without the first step, similar items would match in short pieces at the wrong alignment.
 """
 
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, read_span, store_u32
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, store_u32
+
+cdef extern from *:
+    int leading_zeros "__builtin_clzll"(uint64_t number) noexcept nogil
+    int trailing_zeros "__builtin_ctzll"(uint64_t number) noexcept nogil
 
 cdef enum:
     SEGMENT_BYTES = 12
     BLOCK_BYTES = 16                # the shortest copy
-    STRIDE_BYTES = 256              # compared at a time while a match continues
+    STRIDE_BYTES = 128              # compared at a time while a match continues
 
 
-cdef inline Py_ssize_t match_length(
-    const uint8_t* old, Py_ssize_t old_len, Py_ssize_t offset, const uint8_t* new, Py_ssize_t left,
-) noexcept nogil:
-    """Return how many bytes of `new` equal those of `old` from `offset`, or 0 if that is less than a block."""
-    cdef Py_ssize_t length = BLOCK_BYTES
-    left = min(left, old_len - offset)
-    if offset < 0 or left < BLOCK_BYTES or memcmp(old + offset, new, BLOCK_BYTES):
-        return 0
-    old += offset
-    while length + STRIDE_BYTES <= left and not memcmp(old + length, new + length, STRIDE_BYTES):
+cdef inline Py_ssize_t common_prefix(const uint8_t* old, const uint8_t* new, Py_ssize_t limit) noexcept nogil:
+    """Return how many bytes from two addresses on are equal, up to `limit`."""
+    cdef Py_ssize_t length = 0
+    cdef uint64_t difference
+    while length + STRIDE_BYTES <= limit and not memcmp(old + length, new + length, STRIDE_BYTES):
         length += STRIDE_BYTES
-    while length + BLOCK_BYTES <= left and not memcmp(old + length, new + length, BLOCK_BYTES):
-        length += BLOCK_BYTES
-    while length < left and old[length] == new[length]:
+    while length + 8 <= limit:
+        difference = load_u64(old + length) ^ load_u64(new + length)
+        if difference:
+            return length + (trailing_zeros(difference) >> 3)
+        length += 8
+    while length < limit and old[length] == new[length]:
         length += 1
     return length
+
+
+cdef inline Py_ssize_t common_suffix(const uint8_t* old, const uint8_t* new, Py_ssize_t limit) noexcept nogil:
+    """Return how many bytes before two addresses are equal, up to `limit`."""
+    cdef Py_ssize_t length = 0
+    cdef uint64_t difference
+    while length + STRIDE_BYTES <= limit and not memcmp(
+            old - length - STRIDE_BYTES, new - length - STRIDE_BYTES, STRIDE_BYTES):
+        length += STRIDE_BYTES
+    while length + 8 <= limit:
+        difference = load_u64(old - length - 8) ^ load_u64(new - length - 8)
+        if difference:
+            return length + (leading_zeros(difference) >> 3)
+        length += 8
+    while length < limit and old[-1 - length] == new[-1 - length]:
+        length += 1
+    return length
+
+
+cdef inline bint has_block(const uint8_t* old, Py_ssize_t old_len, Py_ssize_t offset, const uint8_t* new) noexcept:
+    """Return whether the block at `new` is in `old` at `offset`."""
+    return 0 <= offset <= old_len - BLOCK_BYTES and not memcmp(old + offset, new, BLOCK_BYTES)
 
 
 cdef int write_segment(
@@ -50,22 +75,23 @@ cdef int write_segment(
 cdef int write_patch(
     WriteBuffer out, const uint8_t* old, Py_ssize_t old_len, const uint8_t* new, Py_ssize_t new_len,
 ) except -1:
-    cdef Py_ssize_t at = 0, literal = 0, offset, length
-    while at < new_len:
-        offset = at
-        length = match_length(old, old_len, offset, new + at, new_len - at)
-        if not length and old_len != new_len:
-            offset = at + old_len - new_len
-            length = match_length(old, old_len, offset, new + at, new_len - at)
-        if not length:
+    cdef Py_ssize_t at = 0, literal = 0, old_at = 0, offset, before, after
+    cdef Py_ssize_t suffix = common_suffix(old + old_len, new + new_len, min(old_len, new_len))
+    if suffix < BLOCK_BYTES:
+        suffix = 0
+    old_len, new_len = old_len - suffix, new_len - suffix
+    while at + BLOCK_BYTES <= new_len and old_at < old_len:
+        offset = at if has_block(old, old_len, at, new + at) else at + old_len - new_len
+        if not has_block(old, old_len, offset, new + at):
             at += BLOCK_BYTES
             continue
-        while at > literal and offset > 0 and old[offset - 1] == new[at - 1]:
-            at, offset, length = at - 1, offset - 1, length + 1
-        write_segment(out, new + literal, at - literal, offset, length)
-        at = literal = at + length
-    if literal < new_len:
-        write_segment(out, new + literal, new_len - literal, 0, 0)
+        before = common_suffix(old + offset, new + at, min(offset, at - literal))
+        after = common_prefix(old + offset, new + at, min(old_len - offset, new_len - at))
+        write_segment(out, new + literal, at - before - literal, offset - before, before + after)
+        at = literal = at + after
+        old_at = offset + after
+    if literal < new_len or suffix:
+        write_segment(out, new + literal, new_len - literal, old_len, suffix)
     return 0
 
 

@@ -28,7 +28,14 @@ cdef inline void prefetch_all(const void* pointers, int count, int lines) noexce
 
 cdef inline void prefetch_span(const void* start, Py_ssize_t nbytes) noexcept nogil:
     """Prefetch the start of a record."""
-    cdef Py_ssize_t offset = 0
-    while offset < nbytes and offset < MAX_SPAN_BYTES:
-        prefetch(<const char*>start + offset)
-        offset += CACHE_LINE_BYTES
+    cdef const char* at = <const char*>start
+    cdef const char* end = at + min(nbytes, <Py_ssize_t>MAX_SPAN_BYTES)
+    while end - at > 3 * CACHE_LINE_BYTES:      # unrolled, because the loop would cost more than its body
+        prefetch(at)
+        prefetch(at + CACHE_LINE_BYTES)
+        prefetch(at + 2 * CACHE_LINE_BYTES)
+        prefetch(at + 3 * CACHE_LINE_BYTES)
+        at += 4 * CACHE_LINE_BYTES
+    while at < end:
+        prefetch(at)
+        at += CACHE_LINE_BYTES
