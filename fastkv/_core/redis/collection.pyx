@@ -11,7 +11,7 @@ from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.cursor cimport load_u16, load_u64, store_u16, store_u64
+from fastkv._core.cursor cimport load_partial, load_u16, load_u64, store_u16, store_u64
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.point_read cimport find_in_place, likely_children
@@ -240,13 +240,12 @@ cdef inline uint64_t mix(uint64_t state) noexcept:
 
 cdef uint64_t hash_name(Key name) noexcept:
     """Hash a field or a member. The hash is stored, so it must never change. Collisions are harmless."""
-    cdef uint64_t state = mix(name.nbytes + 1), rest = 0
+    cdef uint64_t state = mix(name.nbytes + 1)
     cdef Py_ssize_t at = 0
     while at + 8 <= name.nbytes:
         state = mix(state ^ load_u64(name.at + at))
         at += 8
-    memcpy(&rest, name.at + at, name.nbytes - at)
-    return mix(mix(state ^ rest))
+    return mix(mix(state ^ load_partial(name.at + at, name.nbytes - at)))
 
 
 cpdef bytes hashed(bytes name):
@@ -320,7 +319,7 @@ cdef class MemoryPages(Pages):
         """Return the value of a private record, or None."""
         return self.records.get(key)
 
-    cdef int store(self, Key key, Key head, Key tail) except -1:
+    cdef int store(self, Key key, Key head, Key tail, bint is_new) except -1:
         if head.at == NULL:
             del self.records[key_bytes(key)]
         else:

@@ -17,6 +17,7 @@ cdef enum:
     MAX_DEPTH = 40                  # ends a cycle of corrupt pages
     PAGE_BYTES = 1900               # with its record header and key, a page stays off LMDB's overflow pages
     MAX_ITEMS = 128                 # of a leaf; an inner node has half as many
+    LANES = 8                       # offsets are shifted in groups, for which the compiler uses vector instructions
     ITEM_HEADER_BYTES = 4
     IS_LONG = 0x8000                # in the length of a key or value
     LENGTH_MASK = 0x7FFF
@@ -41,6 +42,7 @@ cdef class PageStore:
     cdef Pages pages
     cdef uint64_t collection        # its ID; 0 until it needs a page
     cdef uint64_t last_page
+    cdef uint64_t last_old_page     # when it was opened
     cdef Py_ssize_t max_items
     cdef bint changed               # one of its trees was changed since the head was written
 
@@ -72,7 +74,7 @@ cdef class Node:
     cdef Py_ssize_t index           # the item at which the path continues or ends
     cdef Py_ssize_t size            # the number of its items
     cdef Py_ssize_t total           # the number of items in the leaves of its subtree
-    cdef uint16_t[MAX_ITEMS + 2] offsets    # of each item, and of the end
+    cdef uint16_t[MAX_ITEMS + 2 + LANES] offsets    # of each item, and of the end
 
     # Copy and parse a page.
     cdef int load(self, Key page) except -1

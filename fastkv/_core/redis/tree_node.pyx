@@ -68,11 +68,11 @@ cdef class PageStore:
 
     cdef int write(self, uint64_t number, uint8_t kind, Key rest) except -1:
         cdef uint8_t[PAGE_KEY_BYTES] key
-        return self.pages.store(key_of(self, number, key), Key(&kind, 1), rest)
+        return self.pages.store(key_of(self, number, key), Key(&kind, 1), rest, number > self.last_old_page)
 
     cdef int delete(self, uint64_t number) except -1:
         cdef uint8_t[PAGE_KEY_BYTES] key
-        return self.pages.store(key_of(self, number, key), nothing(), empty())
+        return self.pages.store(key_of(self, number, key), nothing(), empty(), False)
 
     cdef uint64_t allocate(self) except 0:
         if not self.collection:
@@ -99,7 +99,8 @@ cdef inline Key key_of(PageStore store, uint64_t number, uint8_t* buffer) noexce
 
 cdef PageStore new_store(Pages pages, uint64_t collection, uint64_t last_page):
     cdef PageStore store = PageStore.__new__(PageStore)
-    store.pages, store.collection, store.last_page, store.max_items = pages, collection, last_page, MAX_ITEMS
+    store.pages, store.collection, store.max_items = pages, collection, MAX_ITEMS
+    store.last_page = store.last_old_page = last_page
     return store
 
 
@@ -134,8 +135,9 @@ cdef class Node:
     cdef int splice(self, Py_ssize_t start, Py_ssize_t stop, Key items) except -1:
         cdef Py_ssize_t i, at = self.offsets[start], end = self.offsets[stop], later = self.size - stop
         cdef Py_ssize_t shift = at + items.nbytes - end, later_bytes = self.nbytes - end
-        cdef uint16_t[MAX_ITEMS + 2] offsets
+        cdef uint16_t[MAX_ITEMS + 2 + LANES] offsets
         cdef uint16_t* moved
+        cdef int lane
         for i in range(start, stop):
             self.total -= self.weight(i)
         memcpy(offsets, &self.offsets[stop], (later + 1) * sizeof(uint16_t))
@@ -147,8 +149,9 @@ cdef class Node:
         if self.size + later > MAX_ITEMS + 1:
             raise corrupt(self.number)
         moved = &self.offsets[self.size]
-        for i in range(later + 1):
-            moved[i] = <uint16_t>(offsets[i] + shift)
+        for i in range(later // LANES + 1):
+            for lane in range(LANES):
+                moved[i * LANES + lane] = <uint16_t>(offsets[i * LANES + lane] + shift)
         self.size += later
         return 0
 
@@ -170,7 +173,7 @@ cdef inline int resize(Node node, Py_ssize_t nbytes) except -1:
 cdef int parse(Node node, Py_ssize_t at, Py_ssize_t end) except -1:
     """Append the items between two offsets to those that a node counts."""
     cdef const uint8_t* base = node.base
-    cdef Py_ssize_t i, step, size = node.size
+    cdef Py_ssize_t i, step, last, size = node.size
     cdef int key_field, value_field
     cdef uint32_t header
     while at + ITEM_HEADER_BYTES <= end and size <= MAX_ITEMS:
@@ -179,7 +182,8 @@ cdef int parse(Node node, Py_ssize_t at, Py_ssize_t end) except -1:
         if at + step > end or not are_valid(node.is_leaf, key_field, value_field):
             raise corrupt(node.number)
         # Neighbours often have equal lengths. The CPU then need not wait for one header to find the next.
-        while at + step <= end and size <= MAX_ITEMS and load_u32(base + at) == header:
+        last = min(end - step, at + (MAX_ITEMS - size) * step)
+        while at <= last and load_u32(base + at) == header:
             node.offsets[size] = <uint16_t>at
             size += 1
             at += step

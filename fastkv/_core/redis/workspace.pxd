@@ -52,8 +52,9 @@ cdef class Pages:
     cdef int lookup(self, Key key, Key* data) except -1
     # Write a private record, or delete it for None.
     cdef int write(self, bytes key, bytes data) except -1
-    # The same for a record in two parts. It is deleted if `head` has no address.
-    cdef int store(self, Key key, Key head, Key tail) except -1
+    # The same for a record in two parts. It is deleted if `head` has no address. `is_new` saves the search for a
+    # previous value, which would reach the store.
+    cdef int store(self, Key key, Key head, Key tail, bint is_new) except -1
     cdef uint64_t new_collection_id(self) except 0
     cdef int check_time(self) except -1
     # Return the CPU time that the request has used, from an arbitrary start.

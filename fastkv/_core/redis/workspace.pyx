@@ -105,9 +105,9 @@ cdef class Pages:
         return 0
 
     cdef int write(self, bytes key, bytes data) except -1:
-        return self.store(borrow(key), nothing() if data is None else borrow(data), empty())
+        return self.store(borrow(key), nothing() if data is None else borrow(data), empty(), False)
 
-    cdef int store(self, Key key, Key head, Key tail) except -1:
+    cdef int store(self, Key key, Key head, Key tail, bint is_new) except -1:
         raise NotImplementedError(type(self).__name__)
 
     cdef uint64_t new_collection_id(self) except 0:
@@ -251,15 +251,15 @@ cdef class Workspace(Pages):
             self.drop_pages(old.stored)
         return old is not None
 
-    cdef int store(self, Key key, Key head, Key tail) except -1:
-        return self.add(new_change(DELETED if head.at == NULL else EDITED, key, head, tail))
+    cdef int store(self, Key key, Key head, Key tail, bint is_new) except -1:
+        return self.add(new_change(DELETED if head.at == NULL else WRITTEN if is_new else EDITED, key, head, tail))
 
     cdef uint64_t new_collection_id(self) except 0:
         cdef uint8_t[8] encoded
         cdef Key last
         self.lookup(borrow(LAST_ID_KEY), &last)
         store_u64(encoded, 1 if last.at == NULL else load_u64(last.at) + 1)
-        self.store(borrow(LAST_ID_KEY), Key(&encoded[0], 8), empty())
+        self.store(borrow(LAST_ID_KEY), Key(&encoded[0], 8), empty(), False)
         return load_u64(encoded)
 
     cdef int drop_pages(self, Key head) except -1:

@@ -50,7 +50,7 @@ cdef class EffectsReader:
     cdef public list outcomes       # the outcomes of each applied entry, as bytes
     cdef public list messages       # (channel, message) of each EFFECT_PUBLISH
     cdef WriteBuffer patched
-    cdef WriteBuffer slots          # for each effect on a record: its slot in the active memtable, or NULL
+    cdef WriteBuffer slots          # for each effect on a record: its slot in the active memtable, MISSING or NULL
 
     # Apply the body of an ENTRY_EFFECTS, and return a Status. Raises WouldBlock before it changes anything.
     cdef int apply(self, Keyspace keys, const uint8_t* body, Py_ssize_t nbytes, uint64_t* expired_count) except -1

@@ -34,6 +34,8 @@ cdef enum:
     PREFETCHED_BYTES = 1024         # ahead in the entry
     FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
+cdef Slot MISSING                   # the vacant slot of every key that did not exist before the entry
+
 
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1:
     cdef Py_ssize_t offset = out.length
@@ -97,8 +99,7 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
             for i in range(count):
                 found[i] = keys.active.find_slot(some[i].at, some[i].nbytes)
                 if found[i] == NULL or found[i].newest == NULL:
-                    found[i] = NULL
-                    keys.queue_if_cold(some[i].at, some[i].nbytes)
+                    found[i] = NULL if keys.queue_if_cold(some[i].at, some[i].nbytes) else &MISSING
             if count and not slots.length % (FETCHED_EFFECTS * sizeof(Slot*)):
                 keys.wait_for_queued(queued)
                 keys.spend(FETCHED_EFFECTS * KEY_WORK // 2)
@@ -108,6 +109,10 @@ cdef bint check_and_load(Keyspace keys, Cursor cursor, WriteBuffer slots) except
     return True
 
 
+cdef inline bint has_record(const Slot* slot) noexcept:
+    return slot != NULL and slot != &MISSING
+
+
 cdef inline void prefetch_slots(Keyspace keys, Slot** slots, Py_ssize_t count) noexcept:
     """Prefetch the records of the next effects, in three stages, each of which needs what the previous has loaded."""
     cdef uint8_t[PAGE_KEY_BYTES] page
@@ -115,10 +120,10 @@ cdef inline void prefetch_slots(Keyspace keys, Slot** slots, Py_ssize_t count) n
     cdef Key head
     if count > 9:
         prefetch(slots[9])
-    if count > 5 and slots[5] != NULL:
+    if count > 5 and has_record(slots[5]):
         prefetch_span(slots[5].newest, sizeof(Record) + RECORD_HEADER_BYTES + HEAD_BYTES)
         keys.usage.prefetch_key(slot_key(slots[5]), slots[5].key_len)
-    if count > 2 and slots[2] != NULL:
+    if count > 2 and has_record(slots[2]):
         newest = slots[2].newest
         prefetch_span(record_bytes(newest), newest.nbytes)
         if record_type(record_bytes(newest)):
@@ -196,7 +201,9 @@ cdef class EffectsReader:
             self.messages.append((key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len]))
         if effect.kind >= EFFECT_EVENT:
             return Status.OK
-        if slot == NULL or slot.newest.deleted:
+        if slot == &MISSING and keys.active.find_slot(effect.key.at, effect.key.nbytes) == NULL:
+            old = KeyState(NULL, NULL, 0, 0)        # saves a second search of the store
+        elif not has_record(slot) or slot.newest.deleted:
             keys.load_key_state(effect.key.at, effect.key.nbytes, &old)
         else:
             old = KeyState(slot, record_bytes(slot.newest), slot.newest.nbytes, slot.newest.digest)

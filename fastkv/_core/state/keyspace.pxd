@@ -125,15 +125,15 @@ cdef class Keyspace:
     cdef int fetch(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
     ) except -1
-    # Add a key to `fetch_queue` if its record is only on disk.
-    cdef int queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1
+    # Add a key to `fetch_queue` if its record is only on disk. Return False if it is known not to exist.
+    cdef bint queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1
     # Call `wait_for` if a `Span` is only on disk.
     cdef int require_span(self, span) except -1
     # The same for keys. Call this before an operation that cannot be rolled back.
     cdef int require_in_memory(self, list keys) except -1
-    # Prefetch keys by hash in both memtables and the cache. See memtable.pxd.
     # Like `lookup`, but never read the store. Return NULL unless the record is in a memtable or the cache.
     cdef const uint8_t* peek(self, Key key, Py_ssize_t* nbytes) noexcept nogil
+    # Prefetch keys by hash in both memtables and the cache. See memtable.pxd.
     cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 
     # Apply a single-key command at `revision + 1`. Return whether anything changed.

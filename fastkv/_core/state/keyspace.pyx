@@ -190,18 +190,18 @@ cdef class Keyspace:
         self.cache.write(key, key_len, record[0], nbytes[0])
         return 1
 
-    cdef int queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1:
+    cdef bint queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1:
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         cdef bint blocking = self.blocking
         self.blocking = blocking and not self.can_wait()
         try:
-            self.find_record(key, key_len, &record, &nbytes)
+            return self.find_record(key, key_len, &record, &nbytes)
         except WouldBlock as blocked:
             self.fetch_queue.append(blocked.args[0])
+            return True
         finally:
             self.blocking = blocking
-        return 0
 
     cdef int require_span(self, span) except -1:
         if self.is_applying:
