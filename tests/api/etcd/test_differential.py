@@ -1,4 +1,4 @@
-"""The same random requests go to a real etcd and to three fastkv nodes, whose leader is killed twice.
+"""The same random requests go to a real etcd and to fastkv, whose nodes are killed and restarted.
 
 Responses and watch events must be equal, apart from the differences in docs/etcd.md. To try other seeds, list them in
 FASTKV_ETCD_SEEDS, separated by spaces.
@@ -25,6 +25,7 @@ from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import TIMEOUT_S, EtcdClient
 from tests.api.etcd.conftest import SETTINGS, running_etcd
 from tests.api.etcd.kv_requests import NAMES, Requests
+from tests.api.etcd.secure import PASSWORD, log_in
 from tests.api.etcd.watch_stream import WatchStream
 
 SEEDS = [int(seed) for seed in os.environ.get("FASTKV_ETCD_SEEDS", "35").split()]
@@ -55,31 +56,42 @@ def normalized(response):
 class Server:
     """An etcd or a fastkv node. Responses are dictionaries in the gateway's format, also those of gRPC."""
 
-    def __init__(self, url, cleanup):
-        self.client = cleanup.enter_context(EtcdClient(url))
+    def __init__(self, url, cleanup, token=None):
+        self.client, self.token = cleanup.enter_context(EtcdClient(url)), token
         self._address, self._cleanup = urlsplit(url).netloc, cleanup
+
+    def _metadata(self):
+        return [("token", self.token)] if self.token else []
 
     def _post(self, method, request, cleanup):
         connection = cleanup.enter_context(closing(HTTPConnection(self._address, timeout=TIMEOUT_S)))
-        connection.request("POST", f"/v3/{METHODS[method].route}", json.dumps(as_dict(request)))
+        headers = {"Authorization": self.token} if self.token else {}
+        connection.request("POST", f"/v3/{METHODS[method].route}", json.dumps(as_dict(request)), headers)
         return cleanup.enter_context(connection.getresponse())
 
     def call(self, method, request, as_json=False):
         stub = self.client.stub(method)
         if METHODS[method].streams_requests:
-            (response,) = stub(iter([request]), timeout=TIMEOUT_S)
+            (response,) = stub(iter([request]), timeout=TIMEOUT_S, metadata=self._metadata())
             return normalized(as_dict(response))
         if as_json:
             with ExitStack() as cleanup:
                 response = self._post(method, request, cleanup)
                 return {**normalized(json.load(response)), "status": response.status}
         try:
-            return normalized(as_dict(stub(request, timeout=TIMEOUT_S)))
+            return normalized(as_dict(stub(request, timeout=TIMEOUT_S, metadata=self._metadata())))
         except grpc.RpcError as error:
             return {"code": error.code().value[0], "message": error.details()}
 
     def catch_up(self):
-        self.client.call("KV/Range", key=b"any")
+        self.client.call("KV/Range", self._metadata(), key=b"any")
+
+    def enable_authentication(self):
+        self.client.call("Auth/UserAdd", name="root", password=PASSWORD)
+        self.client.call("Auth/RoleAdd", name="root")
+        self.client.call("Auth/UserGrantRole", user="root", role="root")
+        self.client.call("Auth/AuthEnable")
+        self.token = log_in(self.client, "root")
 
     def watch(self, create, as_json):
         """Yield the responses of a new watch, until the server dies."""
@@ -88,7 +100,7 @@ class Server:
             with suppress(IncompleteRead, ConnectionResetError):
                 yield from (normalized(json.loads(line)["result"]) for line in lines if line.endswith(b"\n"))
             return
-        stream = self._cleanup.enter_context(WatchStream(self.client))
+        stream = self._cleanup.enter_context(WatchStream(self.client, self._metadata()))
         stream.send(create_request=create)
         try:
             yield from (normalized(as_dict(response)) for response in stream)
@@ -230,6 +242,27 @@ class Comparison:
         elif any(contains(create, key) for key in NAMES):
             self.watches.append((create, ours, theirs))
 
+    def open_old_watches(self):
+        for start in range(max(1, self.compacted - 1), self.compacted + 3):
+            self.open_watch(pb.WatchCreateRequest(key=b"\0", range_end=b"\0", prev_kv=True, start_revision=start))
+
+    def compare_refusals(self, token):
+        """Compare the responses to a client with another token."""
+        ours, theirs = copy(self.choose_node()), copy(self.etcd)
+        ours.token = theirs.token = token
+        requests = {
+            "KV/Range": pb.RangeRequest(key=b"k"), "KV/Put": pb.PutRequest(key=b"k"),
+            "KV/DeleteRange": pb.DeleteRangeRequest(key=b"k"),
+            "KV/Txn": pb.TxnRequest(success=[{"request_put": {"key": b"k"}}]),
+        }  # fmt: skip
+        for as_json in (False, True):
+            for method, request in requests.items():
+                expected = theirs.call(method, request, as_json)
+                assert ours.call(method, request, as_json) == expected, method
+                self.seen[expected["message"]] += 1
+            create = pb.WatchCreateRequest(key=b"k")
+            assert next(ours.watch(create, as_json)) == next(theirs.watch(create, as_json))
+
     def compare_events(self):
         """Put and delete every key, so that each watch has a known last event, and compare all events up to it."""
         put_all = pb.TxnRequest(success=[{"request_put": {"key": key}} for key in NAMES])
@@ -269,9 +302,7 @@ def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
                     cluster.restart(node)
                     nodes[node] = Server(node.etcd_url, cleanup)
                     nodes[node].catch_up()
-                for start in range(max(1, comparison.compacted - 1), comparison.compacted + 3):
-                    everything = {"key": b"\0", "range_end": b"\0", "prev_kv": True}
-                    comparison.open_watch(pb.WatchCreateRequest(**everything, start_revision=start))
+                comparison.open_old_watches()
             comparison.run()
             killed = cluster.kill_leader()
             del nodes[killed]
@@ -280,3 +311,28 @@ def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
             comparison.compare_events()
     expected = {"KV/Range", "KV/Put", "KV/DeleteRange", "KV/Txn", "Lease/LeaseGrant", "events", *STATE_ERRORS}
     assert expected <= set(+comparison.seen)
+
+
+@pytest.mark.needs("etcd")
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_client_that_logs_in_once_gets_the_responses_of_etcd_across_a_restart(seed, tmp_path):
+    with (
+        running_etcd(tmp_path) as etcd_url,
+        TemporaryCluster(etcd=True, settings={**SETTINGS, **ON_DISK}) as cluster,
+        ExitStack() as cleanup,
+    ):
+        (node,) = cluster.nodes
+        ours, theirs = Server(node.etcd_url, cleanup), Server(etcd_url, cleanup)
+        ours.enable_authentication()
+        theirs.enable_authentication()
+        comparison = Comparison(Random(seed), theirs, {node: ours})
+        comparison.run()
+        cluster.restart(node)
+        comparison.nodes[node] = Server(node.etcd_url, cleanup, ours.token)
+        comparison.nodes[node].catch_up()
+        comparison.open_old_watches()
+        for token in (None, "unknown.1"):
+            comparison.compare_refusals(token)
+        comparison.run()
+        comparison.compare_events()
+    assert {"KV/Compact", "events", errors.USER_EMPTY.text, errors.INVALID_TOKEN.text} <= set(+comparison.seen)
