@@ -215,8 +215,8 @@ class RaftSettings:
         Rule(
             bool,
             "Whether, under load, a follower that the majority does not need receives its entries in batches, five "
-            "times per heartbeat interval. This saves CPU and disk syncs. If another node stalls, requests wait until "
-            "the next batch.",
+            "times per heartbeat interval, or once if the CPUs are contended. This saves CPU and disk syncs. If "
+            "another node stalls, requests wait for up to two fifths of that interval.",
         ),
     )
 

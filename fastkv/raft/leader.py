@@ -53,7 +53,11 @@ def tick(raft: Raft, state: LeaderState) -> None:
     leader_transfer.tick(raft, state)
     if raft.leader_state is not state:
         return
-    resume_deferred(raft, state)
+    may_extend = state.deferred.may_extend(raft.ticks, raft.commit_index, raft.log.last_index)
+    if may_extend and raft.is_contended and state.since_heartbeat + 1 < parameters.heartbeat_ticks:
+        _resume_rounds(raft, state)
+    else:
+        resume_deferred(raft, state)
     state.since_quorum_check += 1
     if state.since_quorum_check >= parameters.election_ticks:
         state.since_quorum_check = 0
@@ -80,10 +84,14 @@ def skippable_ticks(raft: Raft, state: LeaderState) -> int:
 
 def resume_deferred(raft: Raft, state: LeaderState) -> None:
     """Send the deferred followers what they missed, and stop deferring them."""
-    deferred = state.deferred
-    if deferred.entries:
-        deferred.entries.clear()
+    if state.deferred.entries:
+        state.deferred.entries.clear()
         state.replicate_due = True
+    _resume_rounds(raft, state)
+
+
+def _resume_rounds(raft: Raft, state: LeaderState) -> None:
+    deferred = state.deferred
     if deferred.rounds:
         for peer in raft.peers:
             if peer in deferred.rounds and state.reads.in_flight:
@@ -293,6 +301,8 @@ def handle_read_index(raft: Raft, message: Message) -> None:
     state = raft.leader_state
     if state is None:
         return
+    if message.frm in state.progress:
+        state.deferred.readers_until[message.frm] = raft.ticks + raft.parameters.election_ticks
     if message.frm in state.deferred.entries:        # its reads need the deferred entries
         state.deferred.entries.remove(message.frm)
         send_entries(raft, state, message.frm)

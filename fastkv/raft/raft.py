@@ -93,6 +93,8 @@ class Raft:
         """Leader-only state; None unless `role` is LEADER."""
         self.may_lead = True
         """False while this node is unfit to lead, for example with a slow disk. It then does not campaign."""
+        self.is_contended = False
+        """Whether this node waits for CPUs. It then saves work, at some cost in latency."""
         self.now_ns = 0
         """The latest reading of the caller's monotonic clock; never ahead of that clock."""
         self.ticks = 0

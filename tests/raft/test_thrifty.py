@@ -1,4 +1,4 @@
-"""Deferred followers wait at most one tick, and a follower's read index request counts as its confirmation."""
+"""Deferred followers wait only briefly, and a follower's read index request counts as its confirmation."""
 
 from __future__ import annotations
 
@@ -30,6 +30,36 @@ def test_a_deferred_follower_gets_what_it_missed_in_one_message_at_the_next_tick
     assert appends(busy.tick()) == [("c", 3, 4)]
     assert busy.raft.skippable_ticks() > 1
     assert appends(busy.propose("x")) == [("b", 5, 5), ("c", 5, 5)]
+
+
+def commit_with_b(member):
+    """Commit an entry and tick. Return the entries that c was sent."""
+    sent = member.propose("x")
+    member.acknowledge("b", member.raft.log.last_index)
+    return [each for each in appends([*sent, *member.tick()]) if each[0] == "c"]
+
+
+def test_under_contention_a_follower_is_deferred_until_the_next_heartbeat(busy):
+    busy.raft.is_contended = True
+    ticks = busy.raft.parameters.heartbeat_ticks
+    assert ticks > 2
+    assert [commit_with_b(busy) for _ in range(ticks)] == [*[[]] * (ticks - 1), [("c", 3, 4 + ticks)]]
+
+
+def test_under_contention_a_stall_of_one_tick_ends_the_deferral(busy):
+    busy.raft.is_contended = True
+    busy.propose("x")
+    assert appends(busy.tick()) == []
+    assert appends(busy.tick()) == [("c", 3, 5)]
+
+
+def test_under_contention_a_follower_whose_clients_have_read_is_deferred_only_for_a_tick(busy):
+    busy.raft.is_contended = True
+    busy.receive(READ_INDEX, "c", 1, context=7)
+    assert commit_with_b(busy) == [("c", 5, 5)]
+    busy.propose("x")
+    busy.acknowledge("b", 6)
+    assert commit_with_b(busy) == [("c", 7, 7)]
 
 
 def test_a_deferred_follower_replaces_one_that_stalls(busy):

@@ -151,5 +151,5 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
         value_limit_bytes=1 << 20,
         open_limit_bytes=1 << 16,
     )
-    node.batcher.enabled = disk % 3 > 0        # as under CPU pressure
+    node.raft.is_contended = disk % 3 > 0
     return NodeParts(store, state, log, raft, node)

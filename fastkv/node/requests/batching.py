@@ -26,8 +26,6 @@ class WriteBatcher:
 
     def __init__(self, raft: Raft, ingress: Ingress, guard: AuthGuard) -> None:
         self._raft, self._ingress, self._guard = raft, ingress, guard
-        self.enabled = False
-        """Whether the CPUs are contended. Set by the node's scheduler."""
         self._awaited_index = self._until = self._commands_index = self._commands_until = 0
         self._delaying = False
         self._target_bytes = min(TARGET_BATCH_BYTES, ingress.open_limit_bytes // 4)  # a delay must not cause rejections
@@ -40,7 +38,9 @@ class WriteBatcher:
     def should_delay(self, now: int) -> bool:
         """Return whether to leave the writes in the ingress. Never true while an auth change may be pending."""
         raft = self._raft
-        if not self.enabled or raft.role != LEADER or raft.applied_index >= self._awaited_index or now >= self._until:
+        if not raft.is_contended or raft.role != LEADER:
+            return False
+        if raft.applied_index >= self._awaited_index or now >= self._until:
             return False
         return self._guard.is_settled and self._ingress.writes_bytes < self._target_bytes
 
@@ -51,7 +51,8 @@ class WriteBatcher:
 
     def should_delay_commands(self, now: int) -> bool:
         """Return whether Redis requests should wait for the previous ones to commit."""
-        return self.enabled and self._raft.applied_index < self._commands_index and now < self._commands_until
+        raft = self._raft
+        return raft.is_contended and raft.applied_index < self._commands_index and now < self._commands_until
 
     def update_wakeup(self, now: int) -> bool:
         """Keep delayed writes from waking the node, after a pump or a tick. Return True if writes need a pump now."""

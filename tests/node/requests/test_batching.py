@@ -17,7 +17,7 @@ def leader():
     bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3, value_limit_bytes=TARGET_BATCH_BYTES)
     bench.lead()
     finish_upgrade(bench)
-    bench.node.batcher.enabled = True
+    bench.node.raft.is_contended = True
     for _ in range(SMALL_BATCH_WRITES + 1):
         bench.put(b"first")
     bench.node.pump()
@@ -43,7 +43,7 @@ def test_writes_of_several_iterations_become_one_batch(leader):
 
 
 def test_nothing_is_delayed_without_cpu_pressure(leader):
-    leader.node.batcher.enabled = False
+    leader.node.raft.is_contended = False
     leader.put(b"a")
     leader.node.pump()
     assert in_flight(leader) == 2
