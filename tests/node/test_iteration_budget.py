@@ -156,3 +156,20 @@ def test_maintenance_runs_less_often_under_load(pumps: int, expected: list[int])
         bench.node.tick()
         maintained.append(history.now)
     assert maintained == expected
+
+
+def test_a_node_that_applies_entries_in_every_tick_is_under_load_although_it_pumps_only_once() -> None:
+    bench = Bench(("node-1", "node-2", "node-3"), loaded_ticks=3)
+    bench.follow()
+    history, maintained = bench.machine.table.history, []
+    before = history.now
+    for index in range(6):
+        put = BatchBuilder()
+        put.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", VALUE))
+        segments = [Segment(index + 1, 1, put.take())]
+        bench.node.idle.pumps = 0
+        bench.receive(Message(APPEND, "node-2", "node-1", 1, index, min(index, 1), index + 1, segments=segments))
+        assert (bench.node.idle.pumps, bench.machine.applied_index) == (1, index + 1)
+        bench.node.tick()
+        maintained.append(history.now - before)
+    assert maintained == [0, 0, 3, 3, 3, 6]

@@ -16,7 +16,7 @@ from fastkv.node.requests.write_path import WritePath
 from fastkv.raft import Raft
 
 LOADED_PUMPS: Final = 2
-"""A node is under load if it runs this many pumps within one tick."""
+"""A node is under load if it runs this many pumps within one tick, or applies entries: one pump can fill a tick."""
 
 
 class IdleTracker:
@@ -47,6 +47,7 @@ class IdleTracker:
         self._commands = commands
         self._state = (0, 0)
         self._settled = False
+        self._applied_index = raft.applied_index
         self.pumps = 0
         """The number of pumps since the last tick."""
 
@@ -55,7 +56,8 @@ class IdleTracker:
 
         Under load it runs less often: it costs as much as a batch, and the pumps do its urgent part anyway.
         """
-        is_loaded, self.pumps = self.pumps >= LOADED_PUMPS, 0
+        is_loaded = self.pumps >= LOADED_PUMPS or self._raft.applied_index > self._applied_index
+        self.pumps, self._applied_index = 0, self._raft.applied_index
         if is_loaded and passed < self._parameters.loaded_ticks and not self._machine.table.is_flushing:
             return False
         return passed >= self.maintenance_ticks()
