@@ -41,10 +41,8 @@ cdef class RequestReader(RecvBuffer):
     cdef void advance(self) noexcept
     cdef list argument_list(self)
     cdef bytes argument(self, Py_ssize_t i)
-    cdef bint read_count(self) except -1
-    cdef bint read_argument(self) except -1
     cdef void skip(self) noexcept
     cdef bint read_inline(self) except -1
-    cdef Py_ssize_t read_number(self, Py_ssize_t* number, str what) except -1
-    cdef int add(self, Py_ssize_t at, Py_ssize_t nbytes) except -1
+    cdef Py_ssize_t read_any_number(self, Py_ssize_t* number, str what) except -1
+    cdef int grow(self) except -1
     cdef int split(self, uint8_t* line, const uint8_t* end) except -1

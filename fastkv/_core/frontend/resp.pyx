@@ -58,9 +58,9 @@ cdef class RequestReader(RecvBuffer):
             if self.skip_bytes:
                 self.skip()
             elif self.expected_count:
-                more = self.read_argument()
+                more = read_argument(self)
             elif self.data[self.start] == b"*":
-                more = self.read_count()
+                more = read_count(self)
             else:
                 more = self.read_inline()
         return self.complete
@@ -75,39 +75,26 @@ cdef class RequestReader(RecvBuffer):
             self.arguments = NULL
             self.slots = 0
 
-    cdef int add(self, Py_ssize_t at, Py_ssize_t nbytes) except -1:
-        cdef Py_ssize_t slots
-        cdef Argument* grown
-        if self.count == self.slots:
-            slots = 2 * self.slots if self.slots else INITIAL_ARGUMENTS
-            grown = <Argument*>realloc(self.arguments, slots * sizeof(Argument))
-            if grown == NULL:
-                raise MemoryError(f"out of memory allocating {slots} arguments")
-            self.arguments = grown
-            self.slots = slots
-        self.arguments[self.count] = Argument(at, nbytes)
-        self.count += 1
+    cdef int grow(self) except -1:
+        cdef Py_ssize_t slots = 2 * self.slots if self.slots else INITIAL_ARGUMENTS
+        cdef Argument* grown = <Argument*>realloc(self.arguments, slots * sizeof(Argument))
+        if grown == NULL:
+            raise MemoryError(f"out of memory allocating {slots} arguments")
+        self.arguments, self.slots = grown, slots
         return 0
 
     # -- arrays ------------------------------------------------------------------------------------------------------
 
-    cdef Py_ssize_t read_number(self, Py_ssize_t* number, str what) except -1:
+    cdef Py_ssize_t read_any_number(self, Py_ssize_t* number, str what) except -1:
         """Parse the number after the next type byte. Returns the length of its line, or 0 if the line is incomplete.
 
         As in Redis, a plus sign or a leading zero is invalid. `number` is -2 if invalid, and -1 if negative.
         """
         cdef const uint8_t* at = self.data + self.start + self.parsed_bytes + 1
         cdef Py_ssize_t left = self.end - self.start - self.parsed_bytes - 1
-        cdef const uint8_t* end
-        cdef Py_ssize_t size = 0, digits = 0
+        cdef const uint8_t* end = <const uint8_t*>memchr(at, b"\r", left)
+        cdef Py_ssize_t size = 0, digits
         cdef bint negative
-        while digits < min(left - 2, <Py_ssize_t>SHORT_DIGITS) and ZERO <= at[digits] <= ZERO + 9:
-            size = 10 * size + (at[digits] - ZERO)
-            digits += 1
-        if digits and at[digits] == b"\r" and at[0] != b"0":      # nearly every number, without a call
-            number[0] = size
-            return 3 + digits
-        end, size = <const uint8_t*>memchr(at, b"\r", left), 0
         if end == NULL:
             if left >= MAX_LINE_BYTES:
                 raise RespProtocolError(f"too big {what} count string")
@@ -128,52 +115,6 @@ cdef class RequestReader(RecvBuffer):
             at += 1
         number[0] = -1 if negative else size
         return left
-
-    cdef bint read_count(self) except -1:
-        cdef Py_ssize_t count = 0
-        cdef Py_ssize_t line = self.read_number(&count, "mbulk")
-        if not line:
-            return False
-        if count == -2 or count > MAX_ARGUMENTS and not self.skips:
-            raise RespProtocolError("invalid multibulk length")
-        if self.unauthenticated and count > MAX_UNAUTHENTICATED_ARGUMENTS:
-            raise RespProtocolError("unauthenticated multibulk length")
-        self.parsed_bytes = line
-        if count > 0:
-            self.expected_count = count
-        else:
-            self.advance()             # an empty array
-        return True
-
-    cdef bint read_argument(self) except -1:
-        cdef uint8_t first = self.data[self.start + self.parsed_bytes]
-        cdef Py_ssize_t nbytes = 0, line
-        if first != b"$":
-            raise RespProtocolError(f"expected '$', got '{chr(first)}'")
-        line = self.read_number(&nbytes, "bulk")
-        if not line:
-            return False
-        if not self.oversized and (
-                self.parsed_bytes + line + nbytes > self.limit_bytes
-                or self.count and self.expected_count > MAX_ARGUMENTS):
-            self.oversized, self.oversized_bytes = True, self.parsed_bytes + line + nbytes
-            self.oversized_name = self.argument(0) if self.count else b""
-        if nbytes < 0 or self.oversized and (not self.skips or nbytes > MAX_SKIPPED_BYTES):
-            raise RespProtocolError("invalid bulk length")
-        if self.unauthenticated and nbytes > MAX_UNAUTHENTICATED_BYTES:
-            raise RespProtocolError("unauthenticated bulk length")
-        if self.oversized:
-            self.start += self.parsed_bytes
-            self.parsed_bytes = self.needed_bytes = 0
-            self.skip_bytes = line + nbytes + 2
-            return True
-        self.needed_bytes = self.parsed_bytes + line + nbytes + 2
-        if self.start + self.needed_bytes > self.end:
-            return False
-        self.add(self.parsed_bytes + line, nbytes)
-        self.parsed_bytes = self.needed_bytes
-        self.complete = self.count == self.expected_count
-        return True
 
     cdef void skip(self) noexcept:
         """Discard what has arrived of an argument of an oversized request."""
@@ -226,7 +167,7 @@ cdef class RequestReader(RecvBuffer):
                 to[0] = at[0]
                 to += 1
                 at += 1
-            self.add(word - line, to - word)
+            add(self, word - line, to - word)
 
     # -- Python interface ----------------------------------------------------------------------------------------------
 
@@ -253,6 +194,75 @@ cdef class RequestReader(RecvBuffer):
             self.advance()
         self.compact()
         return requests
+
+
+cdef inline int add(RequestReader self, Py_ssize_t at, Py_ssize_t nbytes) except -1:
+    if self.count == self.slots:
+        self.grow()
+    self.arguments[self.count] = Argument(at, nbytes)
+    self.count += 1
+    return 0
+
+
+cdef inline Py_ssize_t read_number(RequestReader self, Py_ssize_t* number, str what) except -1:
+    """Do what `read_any_number` does, but without a call for nearly every number."""
+    cdef const uint8_t* at = self.data + self.start + self.parsed_bytes + 1
+    cdef Py_ssize_t size = 0, digits = 0, limit = min(self.data + self.end - at - 2, <Py_ssize_t>SHORT_DIGITS)
+    while digits < limit and ZERO <= at[digits] <= ZERO + 9:
+        size = 10 * size + (at[digits] - ZERO)
+        digits += 1
+    if not digits or at[digits] != b"\r" or at[0] == b"0":
+        return self.read_any_number(number, what)
+    number[0] = size
+    return 3 + digits
+
+
+cdef inline bint read_count(RequestReader self) except -1:
+    cdef Py_ssize_t count = 0
+    cdef Py_ssize_t line = read_number(self, &count, "mbulk")
+    if not line:
+        return False
+    if count == -2 or count > MAX_ARGUMENTS and not self.skips:
+        raise RespProtocolError("invalid multibulk length")
+    if self.unauthenticated and count > MAX_UNAUTHENTICATED_ARGUMENTS:
+        raise RespProtocolError("unauthenticated multibulk length")
+    self.parsed_bytes = line
+    if count > 0:
+        self.expected_count = count
+    else:
+        self.advance()             # an empty array
+    return True
+
+
+cdef inline bint read_argument(RequestReader self) except -1:
+    cdef uint8_t first = self.data[self.start + self.parsed_bytes]
+    cdef Py_ssize_t nbytes = 0, line
+    if first != b"$":
+        raise RespProtocolError(f"expected '$', got '{chr(first)}'")
+    line = read_number(self, &nbytes, "bulk")
+    if not line:
+        return False
+    if not self.oversized and (
+            self.parsed_bytes + line + nbytes > self.limit_bytes
+            or self.count and self.expected_count > MAX_ARGUMENTS):
+        self.oversized, self.oversized_bytes = True, self.parsed_bytes + line + nbytes
+        self.oversized_name = self.argument(0) if self.count else b""
+    if nbytes < 0 or self.oversized and (not self.skips or nbytes > MAX_SKIPPED_BYTES):
+        raise RespProtocolError("invalid bulk length")
+    if self.unauthenticated and nbytes > MAX_UNAUTHENTICATED_BYTES:
+        raise RespProtocolError("unauthenticated bulk length")
+    if self.oversized:
+        self.start += self.parsed_bytes
+        self.parsed_bytes = self.needed_bytes = 0
+        self.skip_bytes = line + nbytes + 2
+        return True
+    self.needed_bytes = self.parsed_bytes + line + nbytes + 2
+    if self.start + self.needed_bytes > self.end:
+        return False
+    add(self, self.parsed_bytes + line, nbytes)
+    self.parsed_bytes = self.needed_bytes
+    self.complete = self.count == self.expected_count
+    return True
 
 
 cdef bint is_http_request_line(const uint8_t* line, Py_ssize_t nbytes) noexcept nogil:

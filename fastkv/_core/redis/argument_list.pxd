@@ -5,6 +5,9 @@ cimport cython
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport Key
 
+cdef enum:
+    MAX_IDLE_COUNT = 4096
+
 
 # `at` borrows an argument for the duration of the command. Indexing and slicing return copies, like a list of bytes.
 @cython.final
@@ -13,8 +16,15 @@ cdef class Arguments:
     cdef Py_ssize_t count
     cdef list owned                 # the arguments that nothing else keeps alive, or None
 
-    cdef int clear(self) except -1
     cdef int add_owned(self, bytes argument) except -1
+
+    cdef inline int clear(self) except -1:
+        if self.count > MAX_IDLE_COUNT:
+            self.slices = WriteBuffer()
+        if self.owned is not None:
+            self.owned = None
+        self.slices.length = self.count = 0
+        return 0
 
     cdef inline int add(self, Key argument) except -1:
         (<Key*>self.slices.extend(sizeof(Key)))[0] = argument

@@ -6,9 +6,6 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.internal_key cimport key_bytes
 from fastkv._core.redis.slices cimport borrow
 
-cdef enum:
-    MAX_IDLE_COUNT = 4096
-
 
 @cython.final
 @cython.no_gc
@@ -29,12 +26,6 @@ cdef class Arguments:
         if not 0 <= <Py_ssize_t>index < self.count:
             raise IndexError(f"a command with {self.count} arguments has none at position {index}")
         return key_bytes(self.at(index))
-
-    cdef int clear(self) except -1:
-        if self.count > MAX_IDLE_COUNT:
-            self.slices = WriteBuffer()
-        self.slices.length, self.count, self.owned = 0, 0, None
-        return 0
 
     cdef int add_owned(self, bytes argument) except -1:
         if self.owned is None:

@@ -61,7 +61,7 @@ cdef class Pipeline(Member):
         for number in range(self.head, self.end):
             request, record = self.request(number), self.record(number)
             self.client.db = request.db
-            batch.begin(self.sink, number, request.metric, self.client, request.received_us)
+            batch.begin(self.sink, number, request.metric, &self.client, request.received_us)
             batch.requests.put(record.at, record.nbytes)
         if self.scripts:
             batch.scripts |= self.scripts

@@ -49,7 +49,9 @@ cdef class CommandBatch:
     cdef Client client
 
     # Begin a request, and add its waiter. `metric` is passed to the sink as the opcode.
-    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client, uint32_t received_us) except -1
+    cdef int begin(
+        self, Sink sink, uint64_t request_id, uint8_t metric, const Client* client, uint32_t received_us,
+    ) except -1
     cdef int close(self) except -1
 
 

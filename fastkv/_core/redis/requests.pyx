@@ -36,7 +36,7 @@ from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u32, load_u64, read_span, read_u32, read_u8, store_u32, store_u64,
 )
 from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, NAMES_SCRIPT
@@ -71,12 +71,14 @@ cdef class CommandBatch:
         """The encoded requests."""
         return bytes(self.requests)
 
-    cdef int begin(self, Sink sink, uint64_t request_id, uint8_t metric, Client client, uint32_t received_us) except -1:
+    cdef int begin(
+        self, Sink sink, uint64_t request_id, uint8_t metric, const Client* client, uint32_t received_us,
+    ) except -1:
         cdef bytes grants
         cdef uint8_t* at
         if sink is not self.sink or client.db != self.client.db or client.protocol != self.client.protocol or (
                 client.client_id != self.client.client_id):
-            self.sink, self.client = sink, client
+            self.sink, self.client = sink, client[0]
             grants = b"" if sink.grants is None else sink.grants.encoded
             at = self.requests.extend(1 + CLIENT_BYTES)
             at[0], at[1], at[2], at[3] = RECORD_CLIENT, client.db, client.protocol, client.flags
@@ -87,6 +89,9 @@ cdef class CommandBatch:
 
     cdef int close(self) except -1:
         cdef Member member
+        cdef Py_ssize_t length = self.requests.length
+        self.requests.extend(self.member_bytes)     # about as much as they add, so that it grows only once
+        self.requests.length = length
         for member in self.members:
             member.add_to(self)
         self.members.clear()
@@ -106,7 +111,7 @@ cdef class CommandBatch:
             part, kind = CommandBatch(), read_kind(&cursor, &client, &new_client)
             start = cursor.at - 1
             skip_request(&cursor, kind)
-            part.begin(<Sink>waiter.sink, waiter.request_id, waiter.opcode, client, waiter.received_us)
+            part.begin(<Sink>waiter.sink, waiter.request_id, waiter.opcode, &client, waiter.received_us)
             part.requests.put(start, cursor.at - start)
             part.scripts = self.scripts
             parts.append(part)
@@ -129,8 +134,9 @@ cdef class CommandBatch:
         """
         cdef list arguments
         cdef Command command
+        cdef Client client = Client(client_id, NULL, 0, db, protocol, flags)
         self.sink = None
-        self.begin(sink, request_id, 0, Client(client_id, NULL, 0, db, protocol, flags), sink.stats.counts.now_us)
+        self.begin(sink, request_id, 0, &client, sink.stats.counts.now_us)
         self.sink = None
         self.requests.put_u8(RECORD_COMMAND if watches is None else RECORD_TRANSACTION)
         if watches is not None:
@@ -202,10 +208,14 @@ cdef int write_arguments(WriteBuffer out, list arguments) except -1:
     return 0
 
 
+cdef int raise_truncated() except -1:
+    raise ValueError("invalid Redis requests or outcomes: they are truncated")
+
+
 cdef inline const uint8_t* read_bytes(Cursor* cursor, size_t nbytes) except NULL:
     cdef const uint8_t* at = NULL
     if read_span(cursor, nbytes, &at) < 0:
-        raise ValueError("invalid Redis requests or outcomes: they are truncated")
+        raise_truncated()
     return at
 
 
@@ -213,30 +223,41 @@ cdef uint32_t read_count(Cursor* cursor) except? 0:
     return load_u32(read_bytes(cursor, 4))
 
 
+cdef inline int read_argument(Cursor* cursor, Key* argument) except -1:
+    cdef uint32_t nbytes = 0
+    if read_u32(cursor, &nbytes) < 0 or read_span(cursor, nbytes, &argument.at) < 0:
+        return raise_truncated()
+    argument.nbytes = nbytes
+    return 0
+
+
 cdef list read_arguments(Cursor* cursor):
-    cdef uint32_t i, nbytes, count = read_count(cursor)
+    cdef uint32_t i, count = read_count(cursor)
+    cdef Key argument
     if count > cursor_left(cursor):
         raise ValueError(f"invalid Redis requests or outcomes: {count} elements do not fit")
     cdef list arguments = [None] * count
     for i in range(count):
-        nbytes = read_count(cursor)
-        arguments[i] = (<const char*>read_bytes(cursor, nbytes))[:nbytes]
+        read_argument(cursor, &argument)
+        arguments[i] = key_bytes(argument)
     return arguments
 
 
 cdef int borrow_arguments(Cursor* cursor, Arguments arguments) except -1:
-    cdef uint32_t _, nbytes, count = read_count(cursor)
+    cdef uint32_t _, count = read_count(cursor)
+    cdef Key argument
     arguments.clear()
     for _ in range(count):
-        nbytes = read_count(cursor)
-        arguments.add(Key(read_bytes(cursor, nbytes), nbytes))
+        read_argument(cursor, &argument)
+        arguments.add(argument)
     return 0
 
 
 cdef uint32_t skip_arguments(Cursor* cursor) except? 0:
     cdef uint32_t _, count = read_count(cursor)
+    cdef Key argument
     for _ in range(count):
-        read_bytes(cursor, read_count(cursor))
+        read_argument(cursor, &argument)
     return count
 
 

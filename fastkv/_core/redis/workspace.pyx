@@ -15,9 +15,7 @@ from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, sto
 from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.lease_field cimport TTL_FLAG
-from fastkv._core.limits cimport (
-    KEY_WORK, Limit, Limits, WORK_PER_MS, allowed, change_memory, dirty_memory, rewritten_bytes,
-)
+from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory, rewritten_bytes
 from fastkv._core.record cimport record_lease, record_mod_revision, record_type, record_value
 from fastkv._core.redis.changes cimport (
     Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change, prefetch_ahead,
@@ -49,9 +47,8 @@ cdef enum:
     MIN_PATCHED_BYTES = 64
     MAX_PREPARED_BYTES = 1 << 19
     OVERHEAD_BYTES = 32             # counted for each change, event and message
+    TABLE_WORK = 163                # one unit of work in the table's units: a ten-thousandth of WORK_PER_MS
 
-# One unit of work in the table's units. Not in the enum, because the debug build divides with a function.
-cdef Py_ssize_t TABLE_WORK = WORK_PER_MS // 10_000
 cdef bytes LAST_ID_KEY = b"\xff\xffn"
 
 

@@ -3,7 +3,9 @@
 cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
 
-from fastkv._core.codes cimport PRIVATE_DB
+from fastkv._core.codes cimport PRIVATE_DB, RECORD_HEADER_BYTES
+from fastkv._core.internal_key cimport ESCAPE
+from fastkv._core.record cimport record_lease, record_type
 
 
 # How a key ends, which decides whether it may be evicted.
@@ -36,8 +38,9 @@ cdef class Usage:
         int sign,
     ) noexcept nogil
     # The same for an internal key.
-    cdef int add(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes, int sign,
-                 ) except -1
+    cdef int add_any(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes, int sign,
+    ) except -1
     # Start to load what `add` needs for an internal key into the CPU's cache.
     cdef void prefetch_key(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Return the size of a collection's pages; 0 for the ID 0.
@@ -47,6 +50,16 @@ cdef class Usage:
     cdef PagedCollection* find_or_add(self, uint64_t collection) noexcept nogil
     cdef bint grow(self) noexcept nogil
     cdef void remove_if_unused(self, PagedCollection* cell) noexcept nogil
+
+    # Like `add_any`, but without a call for a persistent string in database 0.
+    cdef inline int add(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes, int sign,
+    ) except -1:
+        if nbytes < RECORD_HEADER_BYTES or key[0] == ESCAPE or record_type(record) or record_lease(record):
+            return self.add_any(key, key_len, record, nbytes, sign)
+        self.accounts[<int>PERSISTENT] += sign * (key_len + nbytes)
+        self.all_bytes += sign * (key_len + nbytes)
+        return 0
 
     cdef inline int64_t bytes_of(self, int db, Lifetime lifetime) noexcept nogil:
         return self.accounts[db * LIFETIMES + lifetime]

@@ -78,8 +78,9 @@ cdef class Usage:
         self.remove_if_unused(cell)
         return True
 
-    cdef int add(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes, int sign,
-                 ) except -1:
+    cdef int add_any(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes, int sign,
+    ) except -1:
         cdef Key user_key = to_user(key, key_len)
         if not self.count_record(db_of(key, key_len), user_key.at, user_key.nbytes, record, nbytes, sign):
             raise MemoryError("out of memory allocating the sizes of collections")
@@ -149,7 +150,7 @@ cdef class Usage:
         """Add (internal key, record) pairs, in any order."""
         cdef bytes key, record
         for key, record in items:
-            self.add(key, len(key), record, len(record), 1)
+            self.add_any(key, len(key), record, len(record), 1)
 
     @property
     def live_bytes(self):
