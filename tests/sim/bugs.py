@@ -443,7 +443,7 @@ def _() -> AbstractContextManager[Any]:
     return BUGS["redis-unapplied-log"].switch()     # these transactions read nothing else
 
 
-@bug("redis-old-overlay", "a leader keeps the changes that it had in flight in an earlier term", **IN_FLIGHT)
+@bug("redis-old-overlay", "a leader keeps the changes that it had in flight in an earlier term")
 def _() -> AbstractContextManager[Any]:
     follow = CommandLeader.follow_raft
 

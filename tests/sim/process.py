@@ -106,8 +106,11 @@ class Process:
         if self.paused:
             self._missed.append((self.receive, (sender, frame)))
             return
-        for opcode, _, code, request_id, body in self._reader.feed(frame):
-            self.node.peer_frame(sender, opcode, code, request_id, body)
+        try:
+            for opcode, _, code, request_id, body in self._reader.feed(frame):
+                self.node.peer_frame(sender, opcode, code, request_id, body)
+        except DiskFailed:      # in a tick that the node has slept through
+            self.world.exit_process(self.machine, "its disk failed")
         self._note_proposals()
 
     def lost(self, peer: str) -> None:

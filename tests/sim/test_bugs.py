@@ -20,6 +20,8 @@ OF_REDIS = (
 )  # fmt: skip
 RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice", *OF_TIME, *OF_REDIS}
 """They need several things to come together: they are hunted in plans that are made for them."""
+SCRIPTED = {"redis-old-overlay"}
+"""Too rare even for such a plan. `test_redis.py` brings it about step by step."""
 
 
 @pytest.mark.long
@@ -29,7 +31,7 @@ def test_a_bug_is_caught(name: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", sorted(RARE))
+@pytest.mark.parametrize("name", sorted(RARE - SCRIPTED))
 def test_a_rare_bug_is_caught(name: str) -> None:
     assert seeds_until_caught(name, limit=150, hunted=True) is not None
 

@@ -25,6 +25,7 @@ from tests.reference.state_machine import ABSOLUTE_FLAG, NO_LIMIT, State
 from tests.reference.txn_codec import Transaction
 from tests.seeds import seeds
 from tests.sim.clients import NOT_DONE
+from tests.sim.final_checks import converged
 from tests.sim.lab import Lab
 from tests.sim.oracle import Violation
 from tests.sim.redis_clients import RedisClient
@@ -91,6 +92,7 @@ class Round:
             raise Violation("the lock has two holders")
         lab.heal()
         self.repeat(Opcode.LEASE, encode_lease_argument(LeaseOp.REVOKE, self.lease))
+        lab.wait(lambda: converged(lab), "the backlog of expiries", elections=1000)
         lab.settle()
 
 
@@ -144,14 +146,14 @@ def test_seeds(seed: int) -> None:
 def rewriting_entries(rewrite):
     propose = Raft.propose
 
-    def propose_rewritten(self, batch):
+    def propose_rewritten(self, batch, **options):
         builder = BatchBuilder()
         entries = [(entry.kind, bytes(entry.body)) for entry in batch.entries()]
         if all(rewrite(*entry) == entry[1] for entry in entries):
-            return propose(self, batch)
+            return propose(self, batch, **options)
         for kind, body in entries:
             builder.append(kind, rewrite(kind, body))
-        return propose(self, builder.take())
+        return propose(self, builder.take(), **options)
 
     return mock.patch.object(Raft, "propose", propose_rewritten)
 

@@ -160,7 +160,9 @@ def test_acknowledged_writes_survive_crashes_and_partitions(seed: int, condition
     lab.ready()
     lab.network.conditions = conditions
     lab.serve(10)
-    for _ in range(40):
+    for turn in range(400):
+        if turn >= 40 and len(lab.acknowledged()) > 10:     # an unlucky seed rarely has a majority
+            break
         if lab.rng.random() < 0.2:
             lab.cut(lab.rng.choice(lab.all))
         if lab.rng.random() < 0.5:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from dataclasses import replace
 from typing import Any
@@ -11,9 +12,11 @@ import pytest
 from fastkv._core.codes import Kind, Status
 from tests.reference.effects import EXPIRE, PRIVATE, decode_effects
 from tests.seeds import seeds
+from tests.sim.bugs import BUGS
 from tests.sim.events import MS
 from tests.sim.final_checks import converged
 from tests.sim.lab import ORDERLY, Lab
+from tests.sim.machine import Machine
 from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PARTITIONS, draw
 from tests.sim.redis_clients import RedisClient, RedisRequest
 from tests.sim.world import World
@@ -125,3 +128,45 @@ def test_a_blocking_command_with_an_unknown_outcome_takes_no_later_element(is_lo
     lab.wait(lambda: converged(lab), "the disks")
     assert execute("RPUSH jobs first").payload == b":1\r\n"
     assert execute("LPOP jobs").payload == b"$5\r\nfirst\r\n"
+
+
+def read_after_losing_entries() -> int:
+    """Let a leader lose eight increments that it had in flight, and lead again. Return the counter that it then reads.
+
+    The leader in between adds 100, and the increments are sent to it again.
+    """
+    lab = Lab(1, **ORDERLY)
+    leader = lab.ready()
+    lab.pass_time(2)
+
+    def send(machine: Machine, *commands: str) -> list[RedisRequest]:
+        client = RedisClient(next(numbers), lab)
+        client.stopped = True
+        client.send(machine.process, [command.encode().split() for command in commands])
+        return client.requests
+
+    numbers, log = itertools.count(), leader.process.raft.log
+    lab.cut(leader)
+    for _ in range(8):
+        send(leader, "INCR n")
+        lab.wait(lambda before=log.last_index: log.last_index > before, "an entry", step_us=100)
+    lost_index, successor = log.last_index, lab.one_leader()
+    send(successor, "INCRBY n 100")
+    lab.join(leader)
+    lab.pass_time(3)
+    successor.process.node.admin({"do": "transfer", "to": leader.node_id}, lambda *reply: None)
+    lab.wait(lambda: leader.leads and converged(lab), "the transfer")
+    assert log.last_index < lost_index, "the lost entries must still look as if they were in flight"
+    requests = send(leader, "INCR other", "GET n")
+    lab.wait(lambda: bool(requests) and requests[-1].status is not None, "the reply")
+    return int(requests[-1].payload.split()[1])
+
+
+def test_a_leader_forgets_what_it_had_in_flight_in_an_earlier_term() -> None:
+    assert read_after_losing_entries() == 108
+
+
+@pytest.mark.interpreted
+def test_a_leader_that_keeps_its_overlay_is_caught() -> None:
+    with BUGS["redis-old-overlay"].switch(), pytest.raises(AssertionError, match="cannot follow entry"):
+        read_after_losing_entries()
