@@ -165,7 +165,7 @@ class StateMachine:
         """Whether a request has paused on the leader. No entry may change keys or permissions before its own."""
         self.ticket = 0
         """Ticket of the fetch that the next entry waits for, or 0."""
-        self.applied_index = meta.applied_index
+        self.applied_index = self.table.applied_index = meta.applied_index
         self.applied_term = meta.applied_term
         self.membership = b""
         """Body of the last applied ENTRY_CONFIG; empty before the first."""
@@ -256,7 +256,7 @@ class StateMachine:
         last = segment.first_index + stop - 1
         if (membership := batch.config) is not None:
             self._set_membership(membership)
-        self.applied_index = last
+        self.applied_index = table.applied_index = last
         self.applied_term = segment.term
         # A segment is often applied in several calls; each counts its share of the bytes.
         self._log_bytes += segment.nbytes * (last - first + 1) // batch.count
@@ -596,7 +596,7 @@ class StateMachine:
         meta = self._store.install()
         self.table.restart(meta.revision, meta.key_count, meta.state_hash, self._store.system_records())
         self.history.restart()
-        self.applied_index = self.durable_applied_index = meta.applied_index
+        self.applied_index = self.table.applied_index = self.durable_applied_index = meta.applied_index
         self.applied_term = meta.applied_term
         self._set_membership(meta.membership)
         self.checkpoint_error = None

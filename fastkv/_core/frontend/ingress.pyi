@@ -19,7 +19,6 @@ class Ingress:
     growth_limit_bytes: int
     refuse_reads: int
     separates_keep_alives: bool
-    applied_index: int
     age_ms: int
     age_measured_ns: int
     clock: Callable[[], int] | None

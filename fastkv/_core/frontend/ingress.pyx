@@ -84,7 +84,6 @@ cdef class Ingress:
         self.session_limit = SESSION_LIMIT
         self.refuse_writes = Status.OK
         self.refuse_reads = Status.OK
-        self.applied_index = 0
         self.age_ms = 0
         self.age_measured_ns = 0
         self.clock = self.random_bits = None
@@ -355,7 +354,7 @@ cdef class Ingress:
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t record_bytes = 0
         cdef uint16_t status = Status.OK
-        store_u64(prefix, self.applied_index)
+        store_u64(prefix, self.table.applied_index)
         store_u32(prefix + 8, <uint32_t>self.age_now())
         store_u32(prefix + 12, 0)
         if not self.table.lookup(key, key_bytes, &record, &record_bytes):

@@ -40,6 +40,7 @@ cdef class Table(Keyspace):
     cdef TreePosition warm_position       # next key of the flushed memtable to copy into the cache
     cdef bint is_stored                   # whether the frozen memtable is in the store
     cdef readonly EffectsReader effects   # applies ENTRY_EFFECTS, and keeps their replies and messages
+    cdef public uint64_t applied_index    # set by the owner, and reported with a stale read
     cdef readonly uint64_t expired_count  # keys expired since this object was created
     cdef uint64_t hash_before             # the state hash before the current call of `apply`
 

@@ -16,6 +16,7 @@ SLICE_WORK: int
 class CorruptEntry(AssertionError): ...
 
 class Table(Keyspace):
+    applied_index: int
     expired_count: int
     auth: AuthState
     effects: EffectsReader

@@ -41,9 +41,8 @@ class StalenessTracker:
             self._backlog_until_ns = now_ns + self._backlog_ns
 
     def publish(self) -> None:
-        """Publish the applied index and the age to the ingress, which serves stale reads itself."""
-        ingress, raft = self._ingress, self._raft
-        ingress.applied_index, ingress.age_ms, ingress.age_measured_ns = raft.applied_index, self.age_ms(), raft.now_ns
+        """Publish the age to the ingress, which serves stale reads itself."""
+        self._ingress.age_ms, self._ingress.age_measured_ns = self.age_ms(), self._raft.now_ns
 
     def on_leader_message(self) -> None:
         """Record contact with the leader."""

@@ -325,7 +325,7 @@ def test_reads_of_any_consistency_are_rejected_while_the_node_refuses_them(
 
 def test_a_stale_read_is_answered_immediately_with_its_age(harness: IngressHarness) -> None:
     record = harness.apply(b"k", b"value")
-    harness.ingress.applied_index = 2**40 + 5
+    harness.ingress.table.applied_index = 2**40 + 5
     harness.ingress.age_ms = 1234
     prefix = struct.pack("<QII", 2**40 + 5, 1234, 0)
     found = harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))

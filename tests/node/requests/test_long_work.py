@@ -112,6 +112,15 @@ def test_a_leader_sends_heartbeats_and_serves_reads_during_a_long_write():
     assert cluster.finish(script) == (Status.OK, b"$-1\r\n")
 
 
+def test_a_stale_read_that_has_waited_for_a_long_entry_reports_its_index():
+    cluster = Cluster()
+    cluster.fill(4000)
+    cluster.start_long_deletion()
+    index = cluster.machine.applied_index + 1
+    status, payload = cluster.finish(cluster.get(b"a999", Consistency.STALE_READ))
+    assert (status, int.from_bytes(payload[:8], "little")) == (Status.KEY_NOT_FOUND, index)
+
+
 def test_other_writes_wait_for_a_long_write_and_do_not_time_out():
     cluster = Cluster()
     script, began = cluster.start_long_write(), cluster.node.now
