@@ -283,6 +283,10 @@ class Node:
             self._admission.update(self.now)
             self._wake()
 
+    def set_contended(self, is_contended: bool) -> None:
+        """Record whether this process has had to wait for a CPU, in which case a leader sends fewer messages."""
+        self.raft.is_contended = is_contended
+
     def _poll_commit(self) -> None:
         if self._prompt_watches and (len(self.watches) or self.commands.has_subscribers()):
             self._reads.poll_commit()
@@ -543,6 +547,11 @@ class Node:
     def request_limits(self) -> RequestLimits:
         """The limits on one request: the cluster's, or this node's until it has agreed on any."""
         return self.machine.limits
+
+    @property
+    def applied_index(self) -> int:
+        """The index of the last entry that is visible in the state machine."""
+        return self.machine.applied_index
 
     @property
     def delayed_s(self) -> float:

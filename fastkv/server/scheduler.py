@@ -89,7 +89,7 @@ class Scheduler:
         self._scheduled = False
         self._iterations += 1
         if self._iterations % CPU_SAMPLE_ITERATIONS == 0:
-            node.raft.is_contended = self._cpu_pressure.was_contended(self._loop.time())
+            node.set_contended(self._cpu_pressure.was_contended(self._loop.time()))
         try:
             node.pump()
         except Exception as error:

@@ -533,7 +533,7 @@ class NodeService:
     @property
     def applied_index(self) -> int:
         """The index of the last log entry that this node has applied."""
-        return self._node.machine.applied_index
+        return self._node.applied_index
 
     @property
     def protocol_version(self) -> int:

@@ -20,7 +20,7 @@ from fastkv._core.redis.tree_node cimport (
 from fastkv._core.state.pages cimport load_big_endian
 
 cdef enum:
-    MAX_INLINE_INNER_BYTES = 256    # a head is copied to the history with each change, and a page is not
+    MAX_INLINE_INNER_BYTES = 256    # a head is logged for each command, and a page once per entry
     OBJECT_BYTES = 40               # counted for each key and value of a result
     KEYS = 1
     VALUES = 2
