@@ -16,7 +16,7 @@ from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Node, running_cluster
 
 ROOT = Path(__file__).parent.parent.parent
-DRIVE = Path(__file__).with_name("fake_node_cli.py")
+DRIVE = Path(__file__).parent / "local_cluster" / "fake_node_cli.py"
 LIMIT_S = 60.0
 
 
