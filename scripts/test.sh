@@ -69,6 +69,7 @@ if selected integration; then
     need systemd systemd-analyze command -v systemd-analyze
     need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
 fi
+! selected long || need ruby-sidekiq Sidekiq command -v sidekiq
 if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests are skipped
     need docker.io "a Docker engine (dockerd)" command -v dockerd
     need docker-compose docker-compose command -v docker-compose

@@ -31,8 +31,9 @@ class Application:
     def __init__(self, library: Library, directory: Path, **settings: str) -> None:
         self._library = library
         self._directory = directory
+        installed = packages.provide(library.requirements) if library.requirements else {}
         self._environment = {
-            **os.environ, **packages.provide(library.requirements), **library.environment, **settings,
+            **os.environ, **installed, **library.environment, **settings,
             "JOURNALS": str(directory), "PYTHONUNBUFFERED": "1",
         }  # fmt: skip
         self._producer: subprocess.Popen[bytes] | None = None

@@ -16,8 +16,8 @@ class Library:
     name: str
     producer: Command
     workers: tuple[Command, ...]
-    requirements: str = "python"
-    """The name of a file in requirements/."""
+    requirements: str | None = "python"
+    """The name of a file in requirements/, or None if the library comes from Debian."""
     environment: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -57,4 +57,10 @@ CHANNELS = Library(
     (_python("-m django runworker jobs"),),
     environment={"DJANGO_SETTINGS_MODULE": "channels_app"},
 )
-LIBRARIES = (CELERY, RQ, BULLMQ, DRAMATIQ, HUEY, ARQ, CHANNELS)
+SIDEKIQ = Library(
+    "sidekiq",
+    ("ruby", "sidekiq_app.rb"),
+    (("sidekiq", "--require", "./sidekiq_app.rb", "--concurrency", "4"),) * 2,
+    requirements=None,
+)
+LIBRARIES = (CELERY, RQ, BULLMQ, SIDEKIQ, DRAMATIQ, HUEY, ARQ, CHANNELS)

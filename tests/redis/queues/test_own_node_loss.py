@@ -14,7 +14,7 @@ from tests.e2e.cluster import Cluster
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import forwarding
-from tests.redis.queues.libraries import ARQ, BULLMQ, CELERY, CHANNELS, DRAMATIQ, HUEY, RQ, Library
+from tests.redis.queues.libraries import ARQ, BULLMQ, CELERY, CHANNELS, DRAMATIQ, HUEY, RQ, SIDEKIQ, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -22,7 +22,7 @@ VICTIM = "victim"
 LATER_JOBS = [f"later-{number}" for number in range(20)]
 RQ_SEVERAL_QUEUES = replace(RQ, workers=RQ.workers[:1])
 RQ_ONE_QUEUE = replace(RQ, workers=RQ.workers[1:])
-POPPING = (CELERY, RQ_SEVERAL_QUEUES, HUEY, CHANNELS)
+POPPING = (CELERY, RQ_SEVERAL_QUEUES, SIDEKIQ, HUEY, CHANNELS)
 """These libraries remove a job from the server when they take it."""
 NEED_RESTART = (DRAMATIQ, ARQ, CHANNELS)
 """Dramatiq recovers only the jobs of dead workers. The other two stop working when their connection breaks."""
@@ -77,7 +77,7 @@ def test_only_the_popped_job_is_lost(cluster: Cluster, tmp_path: Path, library: 
 
 
 @pytest.mark.parametrize("server_settings", [{"redis_pop_recovery": True}], ids=["recovery"])
-@pytest.mark.parametrize("library", [CELERY, RQ_SEVERAL_QUEUES, HUEY], ids=lambda library: library.name)
+@pytest.mark.parametrize("library", [CELERY, RQ_SEVERAL_QUEUES, SIDEKIQ, HUEY], ids=lambda library: library.name)
 def test_pop_recovery_returns_the_job_to_its_list(cluster: Cluster, tmp_path: Path, library: Library) -> None:
     with losing_a_reply(cluster, tmp_path, library) as application:
         application.wait_for("ran", [VICTIM])
