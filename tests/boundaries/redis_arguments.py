@@ -34,6 +34,8 @@ PLAUSIBLE = {
     "offset": [0, 1, 7, "#1", f"#{2**61}"], "script": ["return {KEYS, ARGV}", "#!lua flags=\nreturn 1", "#!"],
     "name": ["get", "client|id", "maxmemory", "notify-keyspace-events", "fastkv"],
     "command": ["eval", "xread", "sort", "zunionstore", "mset", "lmpop", "blmpop", "xreadgroup", "object", "streams"],
+    "longitude": [0, 13.4, -180, 180], "latitude": [0, 52.5, -85.05112878, 85.05112878], "unit": ["m", "km"],
+    "radius": [0, 1, 20_000], "width": [0, 1, 40_000], "height": [0, 1, 40_000],
     "filter": ["id", "addr", "laddr", "type", "user", "skipme", "maxage"],
     "channel": ["news", "__keyspace@0__:s", "__keyevent@0__:set", f"__keyspace@{2**64}__:*", "__keyspace@"],
 }  # fmt: skip
@@ -41,9 +43,12 @@ PLAUSIBLE = {
 KEY_PLACEHOLDERS = {"key", "key1", "key2", "newkey", "source", "destination"}
 KEYS = {
     "x": ["x", "x", "x:paged", "x:full", "x:empty"], "z": ["z", "z:paged"], "h": ["h", "h:paged"],
-    "l": ["l", "l:paged"], "set": ["set", "set:paged"], "s": ["s", "s:highest", "s:lowest", "s:empty", "s:expiring"],
+    "l": ["l", "l:paged"], "set": ["set", "set:paged"], "pf": ["pf", "pf:dense", "missing"],
+    "s": ["s", "s:highest", "s:lowest", "s:empty", "s:expiring"],
 }  # fmt: skip
-KEY_TYPES = {"x": "x", "b?z": "z", "h": "h", "b?[lr](?!cs|ena|and)|sort": "l", "s(?!et|tr|ub)": "set", "": "s"}
+KEY_TYPES = {
+    "x": "x", "b?z|geo": "z", "h": "h", "b?[lr](?!cs|ena|and)|sort": "l", "s(?!et|tr|ub)": "set", "pf": "pf", "": "s",
+}  # fmt: skip
 """The keys that commands with these prefixes usually get."""
 MANY = [f"element-{number:020}" for number in range(200)]
 CONTENT = [
@@ -52,6 +57,7 @@ CONTENT = [
     ["sadd", "set", 1, 2, -(2**63)], ["sadd", "set:paged", *MANY], ["hset", "h:paged", *MANY],
     ["hset", "h", "a", 2**63 - 1, "b", -(2**63), "1", "1e308"], ["zadd", "z", "-inf", "a", 1, "b", "inf", "1"],
     ["zadd", "z:paged", *[word for member in MANY for word in (0, member)]],
+    ["pfadd", "pf", *NAMES], ["set", "pf:dense", b"HYLL" + bytes(11) + b"\x80" + b"\xff" * 12288],
     *(["xadd", "x", f"{number}-1", "a", "b"] for number in (1, 2, 3)), ["xadd", "x:full", f"{TOP}-{TOP}", "a", "b"],
     *(["xadd", "x:paged", f"{number}-1", *MANY] for number in (1, 2)),
     *(["xgroup", "create", key, "g", 0, "mkstream"] for key in dict.fromkeys(KEYS["x"])),
@@ -64,6 +70,12 @@ DETAILED_USAGE = {
         "XGROUP CREATECONSUMER|DELCONSUMER key group consumer",
     ],
     "xinfo": ["XINFO STREAM key [FULL [COUNT count]]", "XINFO GROUPS key", "XINFO CONSUMERS key group"],
+    **{
+        name: [f"{name} {keys} {origin} {shape} [DESC] [COUNT count [ANY]] [{option}]"
+               for origin in ("FROMMEMBER member", "FROMLONLAT longitude latitude")
+               for shape in ("BYRADIUS radius unit", "BYBOX width height unit")]
+        for name, keys, option in (("geosearch", "key", "WITHDIST"), ("geosearchstore", "destination key", "STOREDIST"))
+    },
     "command|getkeys": ["COMMAND GETKEYS command argument argument [argument ...]"],
     "client|kill": ["CLIENT KILL address", "CLIENT KILL filter value [filter value ...]"],
 }  # fmt: skip

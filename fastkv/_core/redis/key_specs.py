@@ -62,5 +62,21 @@ class SortKeys(KeyRange):
         return found
 
 
+@dataclass(frozen=True)
+class RadiusKeys(KeyRange):
+    """The key of GEORADIUS or GEORADIUSBYMEMBER, and its destination."""
+
+    options_at: int = 0
+
+    def find(self, arguments: Sequence[bytes]) -> Sequence[bytes] | None:
+        at, found = self.options_at, [arguments[1]]
+        while at < len(arguments):
+            if arguments[at].lower() in (b"store", b"storedist"):
+                at += 1
+                found[1:] = arguments[at : at + 1]
+            at += 1
+        return found
+
+
 NO_KEYS, ONE_KEY, TWO_KEYS = KeyRange(), KeyRange(1, 1, 1), KeyRange(1, 2, 1)
 ALL_KEYS, ALL_BUT_LAST = KeyRange(1, -1, 1), KeyRange(1, -2, 1)

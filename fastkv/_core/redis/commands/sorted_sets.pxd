@@ -1,6 +1,7 @@
 # What the modules for sorted sets share. See sorted_sets.pyx. An *entry* is a key of tree 0: a score and a member.
 
 from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collection cimport Collection
 from fastkv._core.redis.context cimport Context
 
@@ -25,6 +26,8 @@ cdef int write_entry(Context c, Key entry, Layout layout) except -1
 cdef int write_range(
     Context c, Collection zset, Py_ssize_t start, Py_ssize_t stop, bint reverse, Layout layout) except -1
 
+# The handler of ZADD.
+cdef int zadd(Context c, Arguments arguments) except -1
 # Add a new member, whose entry sorts after all others.
 cdef int append_entry(Collection zset, bytes entry) except -1
 cdef int remove_range(Collection zset, Py_ssize_t start, Py_ssize_t stop) except -1

@@ -1,4 +1,5 @@
 # The events of keyspace notifications. The log stores their numbers, so a number is never reused.
+# Watches select events with a mask of 64 bits, and an older node ignores the numbers that it does not know.
 
 cpdef enum KeyEvent:
     EVENT_SET = 1
@@ -58,3 +59,6 @@ cpdef enum KeyEvent:
     EVENT_XGROUP_CREATECONSUMER = 55
     EVENT_XGROUP_DELCONSUMER = 56
     EVENT_EVICTED = 57              # `_core/state/effects.pyx` counts these
+    EVENT_PFADD = 58
+    EVENT_GEORADIUSSTORE = 59
+    EVENT_GEOSEARCHSTORE = 60

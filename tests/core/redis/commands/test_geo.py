@@ -1,0 +1,141 @@
+"""Geospatial commands in the engine."""
+
+from __future__ import annotations
+
+import math
+import random
+
+import pytest
+
+from tests.core.redis.arguments import disturb, element, key
+from tests.core.redis.differential import installed, parse, unordered
+from tests.core.redis.local import LocalEngine
+from tests.seeds import seeds
+
+MAX_LATITUDE = 85.05112878
+EARTH_RADIUS_M = 6372797.560856
+PLACES = [(13.4, 52.5), (0, 0), (-58.4, -34.6), (179.9, -16.8)]
+SEARCHES = ["georadius", "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch"]
+
+
+def point(rng):
+    if rng.random() < 0.02:
+        return rng.choice([[181, 0], [0, -85.1], ["x", 0], [0, ""], ["inf", 0], ["nan", 1]])
+    (longitude, latitude), spread = rng.choice(PLACES), rng.choice([0.001, 0.3, 5])
+    return [(longitude + rng.uniform(-spread, spread) + 180) % 360 - 180, latitude + rng.uniform(-spread, spread)]
+
+
+def lengths(rng, count):
+    if rng.random() < 0.04:
+        return [*rng.choices([-1, "x", "", 0, 5], k=count), rng.choice(["m", "yards", ""])]
+    unit = rng.choice(["m", "KM", "ft", "mi"])
+    return [*(rng.choice([30, 300, 1000]) * rng.uniform(0.5, 1) for _ in range(count)), unit]
+
+
+def options(rng, *further):
+    choices = [["withdist"], ["WITHHASH"], ["withcoord"], ["asc"], ["desc"], ["count", rng.randint(0, 20)], *further]
+    if rng.random() < 0.05:     # which members ANY selects is unspecified, so let it select all
+        choices = [["any"], ["count", 10_000]]
+    return [word for option in rng.sample(choices, rng.randrange(3)) for word in option]
+
+
+def area(rng):
+    parts = [
+        rng.choice([["frommember", element(rng, 30)], ["FROMLONLAT", *point(rng)]]),
+        rng.choice([["byradius", *lengths(rng, 1)], ["bybox", *lengths(rng, 2)]]),
+        rng.choice([["frommember", "1"], ["bybox", 1, 1, "m"], ["byradius", 1], ["asc"]]),
+    ]
+    return [word for part in rng.sample(parts[: 2 if rng.random() < 0.9 else 3], 2) for word in part]
+
+
+def command(rng):
+    members = [element(rng, 30) for _ in range(rng.randrange(4))]
+    added = [word for _ in range(rng.choice([1, 3, 12])) for word in (*point(rng), element(rng, 30))]
+    stores = [rng.choice(["store", "STOREDIST"]), "result"]
+    return disturb(rng, rng.choice([
+        ["geoadd", key(rng), *added],
+        ["geoadd", key(rng), *rng.sample(["nx", "XX", "ch"], rng.randrange(3)), *added],
+        [rng.choice(["geopos", "geohash"]), rng.choice([key(rng), "result", "edges"]), *members],
+        ["geoadd", "edges", rng.choice([-180, 0, 180]), rng.choice([-1, 0, 1]) * MAX_LATITUDE, element(rng, 30)],
+        ["geodist", key(rng), element(rng, 30), element(rng, 30), *lengths(rng, 0)[: rng.randrange(2)]],
+        [rng.choice(SEARCHES[:2]), key(rng), *point(rng), *lengths(rng, 1), *options(rng, stores)],
+        [rng.choice(SEARCHES[2:4]), key(rng), element(rng, 30), *lengths(rng, 1), *options(rng, stores)],
+        ["geosearch", key(rng), *area(rng), *options(rng, ["storedist"])],
+        ["geosearchstore", "result", key(rng), *area(rng), *options(rng, ["storedist"], ["storedist"])],
+        ["zrange", "result", 0, -1, "withscores"],
+    ]))  # fmt: skip
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(10))
+def test_random_commands_match_redis(compare, seed):
+    compare(command, seed, normalise=dict.fromkeys(SEARCHES, unordered), events=True)
+
+
+def distance_m(first, second):
+    """Measure with the chord between the points, which the engine does not use."""
+
+    def vector(longitude, latitude):
+        east, north = math.radians(longitude), math.radians(latitude)
+        return math.cos(north) * math.cos(east), math.cos(north) * math.sin(east), math.sin(north)
+
+    return 2 * EARTH_RADIUS_M * math.asin(min(1, math.dist(vector(*first), vector(*second)) / 2))
+
+
+def members_in(reply):
+    return [int(member.value) for member in parse(reply).value]
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_a_search_finds_every_member_in_its_area_in_order(seed):
+    """Also across the date line, around the poles, on the edges of the map, and in areas larger than the Earth."""
+    rng, local = random.Random(seed), LocalEngine()
+
+    def anywhere():
+        east = rng.choice([1, 1 - rng.random() ** 6, rng.random(), rng.random()])
+        north = 1 - rng.random() ** rng.choice([1, 6])
+        return rng.choice([-180, 180]) * east, rng.choice([-MAX_LATITUDE, MAX_LATITUDE]) * north
+
+    local("geoadd", "places", *(word for number in range(300) for word in (*anywhere(), number)))
+    positions = parse(local("geopos", "places", *range(300))).value
+    points = [tuple(float(degrees.value) for degrees in position.value) for position in positions]
+    for _ in range(40):
+        center, width, height = anywhere(), 10 ** rng.uniform(4, 7.7), 10 ** rng.uniform(4, 7.7)
+        distances = [distance_m(center, each) for each in points]
+        in_circle = {number for number in range(300) if distances[number] <= width}
+        in_box = {
+            number
+            for number, (longitude, latitude) in enumerate(points)
+            if distance_m(center, (center[0], latitude)) <= height / 2
+            and distance_m((longitude, latitude), (center[0], latitude)) <= width / 2
+        }
+        for shape, expected in ((["byradius", width], in_circle), (["bybox", width, height], in_box)):
+            search = ["geosearch", "places", "fromlonlat", *center, *shape, "m"]
+            nearest_first = members_in(local(*search, "asc"))
+            assert sorted(nearest_first) == sorted(expected)
+            found = [distances[number] for number in nearest_first]
+            assert found == pytest.approx(sorted(found))
+            assert [distances[number] for number in members_in(local(*search, "desc"))] == pytest.approx(found[::-1])
+            some = members_in(local(*search, "count", 3, "any"))
+            assert len(set(some) & expected) == len(some) == min(3, len(expected))
+
+
+def test_the_nearest_members_are_found_among_more_than_fit_in_a_request():
+    local = LocalEngine()
+    for start in range(0, 20_000, 1000):
+        local("geoadd", "line", *(word for n in range(start, start + 1000) for word in (n / 1000, 0, n)))
+    local.set_limits(memory_bytes=1 << 20)
+    search = "geosearch line fromlonlat 20 0 byradius 5000 km"
+    assert local(search).startswith(b"-ERR")
+    assert members_in(local(f"{search} count 3")) == [19_999, 19_998, 19_997]
+    assert members_in(local(f"{search} count 2 desc")) == [0, 1]
+
+
+@pytest.mark.parametrize("score", ["inf", "-inf", "1e300", "-1", "0.5"])
+def test_any_score_gives_a_valid_position(score):
+    local = LocalEngine()
+    local("zadd", "places", score, "odd")
+    longitude, latitude = (float(degrees.value) for degrees in parse(local("geopos places odd")).value[0].value)
+    assert abs(longitude) <= 180
+    assert abs(latitude) <= MAX_LATITUDE
+    assert local("geosearch places frommember odd bybox inf inf km count 1").startswith(b"*")
