@@ -14,11 +14,12 @@ PACKAGE = ROOT / "fastkv"
 
 LEAVES = {
     "codec", "config", "errors", "file_kinds", "logging_setup", "lookalikes", "nonblocking_stream", "raft_log_types",
-    "redaction", "version",
+    "rdb", "redaction", "version",
 }  # fmt: skip
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
-    "_core": set(),
+    "rdb": set(),
+    "_core": {"rdb"},
     "version": set(),
     "compiled": set(),
     "raft_log_types": {"_core"},
@@ -177,9 +178,9 @@ def f(self, node, config):
 
 
 @pytest.mark.parametrize("path", CYTHON_FILES, ids=short)
-def test_the_compiled_core_is_a_leaf(path: Path) -> None:
+def test_the_compiled_core_imports_only_the_rdb_decoder(path: Path) -> None:
     modules = re.findall(r"^\s*(?:from|c?import)\s+(fastkv[\w.]*)", path.read_text(), re.MULTILINE)
-    assert all(module.startswith("fastkv._core") for module in modules), modules
+    assert all(module.startswith(("fastkv._core", "fastkv.rdb")) for module in modules), modules
 
 
 CORE_LAYERS = {"": 0, "log": 1, "state": 2, "frontend": 3, "redis": 4, "grpc": 4, "client": 4, "loadgen": 4}

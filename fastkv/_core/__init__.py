@@ -1,4 +1,4 @@
-"""The compiled core: code that runs once per operation. It imports nothing from the rest of fastkv.
+"""The compiled core: code that runs once per operation. Of the rest of fastkv, it imports only `rdb`.
 
 * `frontend`: connections, frame parsing, request batching and replies.
 * `log`: entries and batches, AppendEntries, WAL records and the WAL writer thread.

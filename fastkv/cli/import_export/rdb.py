@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 import string
-import struct
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -29,6 +28,7 @@ from fastkv.cli.import_export.records import (
     lost_library,
     refused_key,
 )
+from fastkv.rdb.values import INVALID_DATA
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
 HEADER_BYTES = 9
@@ -183,7 +183,7 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
                 unsupported.add(row[0])
             else:
                 elements.extend([row])
-    except (ValueError, IndexError, struct.error) as error:
+    except INVALID_DATA as error:
         raise cursor.corruption_error(f"invalid {name} ({error})") from None
     if UNOWNED in unsupported:
         return refused_key(number, key, "the stream has pending entries without a consumer; claim them first", database)

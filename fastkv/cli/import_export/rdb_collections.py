@@ -1,226 +1,23 @@
-"""Decodes the lists, hashes, sets, sorted sets and streams of an RDB file into the rows of `elements`.
-
-The functions raise ValueError, IndexError or struct.error for invalid data.
-"""
+"""Decodes the collections of an RDB file into the rows of `elements`, which lack the time of a consumer."""
 
 from __future__ import annotations
 
-import math
-import struct
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
-from itertools import islice
 
-from fastkv.cli.import_export.elements import Row
-from fastkv.cli.import_export.rdb_encoding import Cursor
-
-END = 0xFF
-ZIPLIST_INTEGERS = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
-LENGTH_BOUNDARIES = (127, 16_383, 2_097_151, 268_435_455)
-LISTPACK_INTEGERS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
-"""Map the first byte of an integer to its size."""
-PLAIN_NODE = 1
-DELETED, SAME_FIELDS = 1, 2
-"""The flags of a stream entry."""
-UNKNOWN_COUNT = (1 << 64) - 1
-UNOWNED = b"unowned"
-PRODUCERS = b"producers"
-"""Tags of stream rows for state that fastkv cannot store: a released pending entry, and idempotent producers."""
-
-Unpacker = Callable[[bytes], Iterator[bytes]]
+from fastkv.rdb import values
+from fastkv.rdb.cursor import Cursor
+from fastkv.rdb.values import PRODUCERS as PRODUCERS
+from fastkv.rdb.values import UNOWNED as UNOWNED
+from fastkv.rdb.values import Decoder, Row
 
 
-def _integer(data: bytes, at: int, nbytes: int) -> bytes:
-    return b"%d" % int.from_bytes(data[at : at + nbytes], "little", signed=True)
+def _stream(decode: Decoder, cursor: Cursor) -> Iterator[Row]:
+    return (row[:3] if row[0] == b"consumer" else row for row in decode(cursor))
 
 
-def _ziplist(data: bytes) -> Iterator[bytes]:
-    at = 10
-    while data[at] != END:
-        at += 5 if data[at] == 0xFE else 1      # the length of the previous entry
-        first, at = data[at], at + 1
-        if first >= 0xC0:
-            nbytes = ZIPLIST_INTEGERS.get(first, 0)
-            yield _integer(data, at, nbytes) if nbytes else b"%d" % ((first & 0x0F) - 1)
-        else:
-            extra = (0, 1, 4)[first >> 6]
-            nbytes = (first & 0x3F) << 8 * extra | int.from_bytes(data[at : at + extra], "big")
-            at += extra
-            yield data[at : at + nbytes]
-        at += nbytes
-
-
-def _listpack(data: bytes) -> Iterator[bytes]:
-    at = 6
-    while (first := data[at]) != END:
-        if first < 0x80:
-            size = 1
-            yield b"%d" % first
-        elif 0xC0 <= first < 0xE0:
-            size = 2
-            yield b"%d" % ((((first & 0x1F) << 8 | data[at + 1]) ^ 0x1000) - 0x1000)
-        elif first in LISTPACK_INTEGERS:
-            size = 1 + LISTPACK_INTEGERS[first]
-            yield _integer(data, at + 1, size - 1)
-        else:
-            if first < 0xC0:
-                header, nbytes = 1, first & 0x3F
-            elif first < 0xF0:
-                header, nbytes = 2, (first & 0x0F) << 8 | data[at + 1]
-            else:
-                header, nbytes = 5, struct.unpack_from("<I", data, at + 1)[0]
-            size = header + nbytes
-            yield data[at + header : at + size]
-        at += size
-        # Skip the entry's length. At a boundary, older releases of Redis write one more byte, which is 0.
-        if size > LENGTH_BOUNDARIES[0]:
-            is_padded = size in LENGTH_BOUNDARIES and data[at] == 0
-            at += sum(size > boundary for boundary in LENGTH_BOUNDARIES) + is_padded
-        at += 1
-
-
-def _intset(data: bytes) -> Iterator[bytes]:
-    width, count = struct.unpack_from("<II", data)
-    if width not in (2, 4, 8) or len(data) != 8 + width * count:
-        raise ValueError("invalid set of integers")
-    return (_integer(data, at, width) for at in range(8, len(data), width))
-
-
-def _zipmap(data: bytes) -> Iterator[bytes]:
-    at, is_value = 1, False
-    while data[at] != END:
-        nbytes, at = (data[at], at + 1) if data[at] < 254 else (struct.unpack_from("<I", data, at + 1)[0], at + 5)
-        unused = data[at] if is_value else 0
-        at += is_value
-        yield data[at : at + nbytes]
-        at, is_value = at + nbytes + unused, not is_value
-
-
-def _rows(cells: Iterable[bytes], width: int) -> Iterator[Row]:
-    return zip(*[iter(cells)] * width, strict=True)
-
-
-def _plain(width: int, cursor: Cursor) -> Iterator[Row]:
-    return _rows((cursor.string() for _ in range(cursor.length() * width)), width)
-
-
-def _packed(unpack: Unpacker, width: int, cursor: Cursor) -> Iterator[Row]:
-    return _rows(unpack(cursor.string()), width)
-
-
-def _quicklist(version: int, cursor: Cursor) -> Iterator[Row]:
-    for _ in range(cursor.length()):
-        if version == 2 and cursor.length() == PLAIN_NODE:
-            yield (cursor.string(),)
-        else:
-            yield from _packed(_listpack if version == 2 else _ziplist, 1, cursor)
-
-
-def _score(number: float) -> bytes:
-    if math.isnan(number):
-        raise ValueError("a score is not a number")
-    return repr(number).encode()
-
-
-def _sorted_set(version: int, cursor: Cursor) -> Iterator[Row]:
-    for _ in range(cursor.length()):
-        member = cursor.string()
-        if version == 2:
-            yield member, _score(struct.unpack("<d", cursor.read(8))[0])
-        else:
-            nbytes = cursor.number(1)
-            yield member, _score(float(cursor.read(nbytes) if nbytes < 253 else ("nan", "inf", "-inf")[nbytes - 253]))
-
-
-def _packed_sorted_set(unpack: Unpacker, cursor: Cursor) -> Iterator[Row]:
-    return ((member, _score(float(score))) for member, score in _packed(unpack, 2, cursor))
-
-
-def _raw_id(cursor: Cursor) -> bytes:
-    return b"%d-%d" % struct.unpack(">QQ", cursor.read(16))
-
-
-def _id(cursor: Cursor) -> bytes:
-    return b"%d-%d" % (cursor.length(), cursor.length())
-
-
-def _stream_node(base: bytes, cells: Iterator[bytes]) -> Iterator[Row]:
-    """Yield the entries of a node. Their IDs are relative to `base`, and they may share the first entry's fields."""
-
-    def take(count: int) -> list[bytes]:
-        if len(taken := list(islice(cells, count))) != count:
-            raise ValueError("a stream node is incomplete")
-        return taken
-
-    base_ms, base_sequence = struct.unpack(">QQ", base)
-    live, deleted, field_count = map(int, take(3))
-    fields = take(field_count + 1)[:-1]
-    for _ in range(live + deleted):
-        flags, ms, sequence = map(int, take(3))
-        if flags & SAME_FIELDS:
-            pairs = [cell for pair in zip(fields, take(field_count), strict=True) for cell in pair]
-        else:
-            pairs = take(2 * int(take(1)[0]))
-        take(1)
-        if not flags & DELETED:
-            yield b"entry", b"%d-%d" % ((base_ms + ms) % (1 << 64), (base_sequence + sequence) % (1 << 64)), *pairs
-
-
-def _stream_group(version: int, cursor: Cursor) -> Iterator[Row]:
-    group, last_id = cursor.string(), _id(cursor)
-    read = cursor.length() if version >= 2 else UNKNOWN_COUNT
-    yield b"group", group, last_id, b"%d" % (-1 if read == UNKNOWN_COUNT else read)
-    pending = {_raw_id(cursor): (cursor.number(8), cursor.length()) for _ in range(cursor.length())}
-    for _ in range(cursor.length()):
-        consumer = cursor.string()
-        cursor.read(16 if version >= 3 else 8)      # when it was last seen and active
-        yield b"consumer", group, consumer
-        for _ in range(cursor.length()):
-            if (entry_id := _raw_id(cursor)) not in pending:
-                raise ValueError("a consumer has an entry that is not pending")
-            yield b"pending", group, consumer, entry_id, *(b"%d" % number for number in pending.pop(entry_id))
-    if version >= 5:
-        cursor.read(16 * cursor.length())
-    if pending:
-        yield (UNOWNED,)
-
-
-def _stream(version: int, cursor: Cursor) -> Iterator[Row]:
-    for _ in range(cursor.length()):
-        yield from _stream_node(cursor.string(), _listpack(cursor.string()))
-    added, last_id, highest_deleted = cursor.length(), _id(cursor), b"0-0"
-    if version >= 2:
-        _, highest_deleted, added = _id(cursor), _id(cursor), cursor.length()
-    yield b"state", last_id, b"%d" % added, highest_deleted
-    for _ in range(cursor.length()):
-        yield from _stream_group(version, cursor)
-    if version >= 4:
-        _id(cursor)     # two settings
-        for _ in range(cursor.length()):
-            cursor.string()
-            for _ in range(cursor.length()):
-                cursor.string()
-                _id(cursor)
-            yield (PRODUCERS,)
-        _id(cursor)     # two counters
-
-
-DECODERS: dict[int, tuple[str, Callable[[Cursor], Iterator[Row]]]] = {
-    1: ("list", partial(_plain, 1)),
-    10: ("list", partial(_packed, _ziplist, 1)),
-    14: ("list", partial(_quicklist, 1)),
-    18: ("list", partial(_quicklist, 2)),
-    2: ("set", partial(_plain, 1)),
-    11: ("set", partial(_packed, _intset, 1)),
-    20: ("set", partial(_packed, _listpack, 1)),
-    3: ("zset", partial(_sorted_set, 1)),
-    5: ("zset", partial(_sorted_set, 2)),
-    12: ("zset", partial(_packed_sorted_set, _ziplist)),
-    17: ("zset", partial(_packed_sorted_set, _listpack)),
-    4: ("hash", partial(_plain, 2)),
-    9: ("hash", partial(_packed, _zipmap, 2)),
-    13: ("hash", partial(_packed, _ziplist, 2)),
-    16: ("hash", partial(_packed, _listpack, 2)),
-    **{kind: ("stream", partial(_stream, version)) for version, kind in enumerate((15, 19, 21, 26, 27), 1)},
+DECODERS: dict[int, tuple[str, Decoder]] = {
+    kind: (name, partial(_stream, decode) if name == "stream" else decode)
+    for kind, (name, decode) in values.DECODERS.items()
 }
 """The type and the decoder for each kind of record."""

@@ -173,6 +173,6 @@ def test_the_file_of_a_cluster_shard_is_refused_unless_allowed(mark: bytes) -> N
 @pytest.mark.parametrize("length", [b"\x00\xff\xff", b"\x7f\xff"], ids=["Redis 7", "later"])
 def test_a_listpack_entry_at_a_length_boundary(length: bytes) -> None:
     element = b"x" * 16_378
-    data = bytes(6) + b"\xf0" + len(element).to_bytes(4, "little") + element + length + b"\x81a\x02\x81b\x02\xff"
-    entry = read(file_with(b"\x14" + string(data)))[0][b"k"]
+    cells = b"\xf0" + len(element).to_bytes(4, "little") + element + length + b"\x81a\x02\x81b\x02\xff"
+    entry = read(file_with(b"\x14" + string(struct.pack("<IH", 6 + len(cells), 3) + cells)))[0][b"k"]
     assert list(entry.elements or ()) == [(element,), (b"a",), (b"b",)]
