@@ -77,7 +77,7 @@ cdef int delete_emptied(Collection collection, Key head) except -1:
         c.notify(collection.key, EVENT_DEL)
     elif c.delete(collection.key):
         c.notify(collection.key, EVENT_DEL)
-    return load(collection, nothing())
+    return load(collection, nothing(), c.workspace)
 
 
 # -- heads -------------------------------------------------------------------------------------------------------------
@@ -146,9 +146,8 @@ cdef int add_tree(Collection collection, Key root) except -1:
     return 0
 
 
-cdef int load(Collection collection, Key head) except -1:
+cdef int load(Collection collection, Key head, Pages pages) except -1:
     """Set the contents of a collection from a head, or empty it if that has no address."""
-    cdef Pages pages = collection.context.workspace
     cdef Head parts
     cdef int number
     collection.is_stored, collection.tree_count = head.at != NULL, 0
@@ -187,7 +186,7 @@ cdef Key encode_head(Collection collection, uint8_t* head) except *:
 cdef Collection new_collection(Context c, Key key, uint8_t key_type, Key head, uint64_t lease):
     cdef Collection collection = Collection.__new__(Collection)
     collection.context, collection.key, collection.key_type, collection.lease = c, key, key_type, lease
-    load(collection, head)
+    load(collection, head, c.workspace)
     return collection
 
 
@@ -345,6 +344,13 @@ def read_tree(bytes head not None, Pages pages not None, uint8_t number=0, Py_ss
     cdef Tree tree = tree_in(head, pages, number)
     cdef list flat = tree.items(start, tree.count if stop is None else min(stop, tree.count))
     return list(zip(flat[::2], flat[1::2]))
+
+
+def open_head(bytes head not None, Pages pages not None):
+    """Open a collection for reading only. It has no key and no context."""
+    cdef Collection collection = Collection.__new__(Collection)
+    load(collection, borrow(head), pages)
+    return collection
 
 
 def tree_count(bytes head not None, uint8_t number=0):

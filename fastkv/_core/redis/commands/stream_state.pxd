@@ -152,3 +152,9 @@ cdef class Group:
 # Return the stream at a key. If it is missing, return None, or with `create` an empty stream that is not saved yet.
 cdef Stream open_stream(Context c, Key key, bint create=*)
 cdef Pending new_pending(bytes entry_id)
+# Return the stream in an open collection. `c` may be None if it is only read.
+cdef Stream as_stream(Context c, Collection collection)
+# Add a consumer without an event. Return None if the group already has one of that name.
+cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms)
+# Return the flat fields and values of a stored entry.
+cdef list unpack_fields(bytes packed)

@@ -23,7 +23,7 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u8
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.collection cimport open_collection, open_or_create
+from fastkv._core.redis.collection cimport Collection, open_collection, open_or_create
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport borrow
@@ -245,14 +245,15 @@ cdef int delete_span(Tree tree, Span span) except -1:
 # -- streams -----------------------------------------------------------------------------------------------------------
 
 cdef Stream open_stream(Context c, Key key, bint create=False):
-    cdef Stream stream = Stream.__new__(Stream)
     if create:
-        stream.collection = open_or_create(c, key, KeyType.TYPE_STREAM)
-    else:
-        stream.collection = open_collection(c, key, KeyType.TYPE_STREAM)
-    if stream.collection is None:
-        return None
-    stream.c, stream.entries = c, stream.collection.items
+        return as_stream(c, open_or_create(c, key, KeyType.TYPE_STREAM))
+    cdef Collection collection = open_collection(c, key, KeyType.TYPE_STREAM)
+    return None if collection is None else as_stream(c, collection)
+
+
+cdef Stream as_stream(Context c, Collection collection):
+    cdef Stream stream = Stream.__new__(Stream)
+    stream.c, stream.collection, stream.entries = c, collection, collection.items
     if stream.collection.meta_len:
         decode_meta(stream, Key(&stream.collection.meta[0], stream.collection.meta_len))
     return stream
@@ -388,6 +389,12 @@ cdef Consumer decode_consumer(bytes name, bytes value):
     consumer.name, consumer.number = name, value[:NUMBER_BYTES]
     consumer.seen_ms = <int64_t>number_at(value, NUMBER_BYTES)
     return consumer
+
+
+cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms):
+    cdef bytes value = group.stream.new_number() + pack_number(seen_ms)
+    group.stream.c.check_length(len(name))
+    return decode_consumer(name, value) if group.names.put(b"c" + group.number + name, value) is None else None
 
 
 cdef Pending new_pending(bytes entry_id):

@@ -1,0 +1,361 @@
+"""Encodes keys in Redis' RDB format, for DUMP and for RDB files.
+
+It writes version 10, that of Redis 7.0, which all later releases of Redis and Valkey read. Lists, hashes, sets and
+sorted sets have the plain encodings, a count followed by the elements, so a collection of any size can be streamed.
+A stream exists only as a sequence of *nodes*. Each is a listpack of a few entries, whose IDs are relative to the first.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.string cimport memcpy
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport KeyType
+from fastkv._core.cursor cimport store_u16, store_u32, store_u64
+from fastkv._core.internal_key cimport Key, key_bytes
+from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, Collection, decode_score
+from fastkv._core.redis.commands.stream_state cimport (
+    ID_BYTES, NODE_ENTRIES, Consumer, Group, Id, Pending, Span, Stream, as_stream, decode_id, unpack_fields,
+)
+from fastkv._core.redis.slices cimport borrow, skip
+from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.tree_node cimport Node
+from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.state.pages cimport store_big_endian
+
+from fastkv._core.redis.collection import open_head
+
+cdef enum:
+    CHUNK_BYTES = 64 << 10
+    NODE_BYTES = 4096               # Redis' default `stream-node-max-bytes`
+    LISTPACK_HEADER_BYTES = 6
+    UNKNOWN_CELL_COUNT = 0xFFFF
+    SAME_FIELDS = 2                 # a flag of a stream entry
+    VERSION = 10
+    AUX = 250
+    DEADLINE_MS = 252
+    DATABASE = 254
+    END = 255
+
+cdef bytes RECORD_KINDS = bytes([0, 1, 4, 2, 5, 19])        # by KeyType
+cdef uint64_t JONES = 0x95AC9329AC4BC9B5                    # the CRC-64 polynomial, in reflected form
+cdef uint64_t[256] crc_table
+
+
+cdef void fill_crc_table() noexcept:
+    cdef uint64_t crc
+    cdef int byte, _
+    for byte in range(256):
+        crc = byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (JONES if crc & 1 else 0)
+        crc_table[byte] = crc
+
+
+fill_crc_table()
+
+
+def crc64(const uint8_t[::1] data not None, uint64_t crc=0):
+    """Continue Redis' checksum over `data`, without holding the GIL."""
+    cdef Py_ssize_t i
+    with nogil:
+        for i in range(data.shape[0]):
+            crc = crc_table[<uint8_t>crc ^ data[i]] ^ crc >> 8
+    return crc
+
+
+@cython.final
+cdef class RdbWriter:
+    """Writes one file or one payload, which `write` receives in chunks.
+
+    It holds one element at a time, or one node of a stream. The methods raise CorruptCollection, or what `write` or
+    `pages` raises.
+    """
+
+    cdef object write
+    cdef Pages pages
+    cdef WriteBuffer out
+    cdef uint64_t crc
+    cdef int db
+
+    def __init__(self, write, Pages pages not None):
+        self.write, self.pages, self.out, self.db = write, pages, WriteBuffer(), -1
+
+    def write_payload(self, uint8_t key_type, bytes data not None):
+        """Write the reply of DUMP for a string or the head of a collection."""
+        self.out.put_u8(RECORD_KINDS[key_type])
+        write_value(self, key_type, data)
+        self.out.put_u16(VERSION)
+        write_checksum(self)
+
+    def begin_file(self):
+        """Write the header of a file."""
+        self.out.write(b"REDIS%04d" % <int>VERSION)
+
+    def write_field(self, bytes name not None, bytes value not None):
+        """Write a field that describes the file. Redis ignores those that it does not know."""
+        self.out.put_u8(AUX)
+        put_string(self.out, borrow(name))
+        put_string(self.out, borrow(value))
+
+    def write_key(self, int db, bytes key not None, uint8_t key_type, bytes data not None, uint64_t deadline_ms):
+        """Write a key of a file. A deadline of 0 means none."""
+        if db != self.db:
+            self.db = db
+            self.out.put_u8(DATABASE)
+            put_length(self.out, db)
+        if deadline_ms:
+            self.out.put_u8(DEADLINE_MS)
+            self.out.put_u64(deadline_ms)
+        self.out.put_u8(RECORD_KINDS[key_type])
+        put_string(self.out, borrow(key))
+        write_value(self, key_type, data)
+
+    def end_file(self):
+        """Write the end of a file."""
+        self.out.put_u8(END)
+        write_checksum(self)
+
+
+cdef int flush(RdbWriter writer) except -1:
+    cdef bytes chunk, data = writer.out.take()
+    cdef Py_ssize_t at = 0
+    while at < len(data):
+        chunk = data[at:at + 2 * CHUNK_BYTES]
+        writer.crc = crc64(chunk, writer.crc)
+        writer.write(chunk)
+        writer.pages.spend(len(chunk) // 32)
+        at += len(chunk)
+    return 0
+
+
+cdef inline int end_element(RdbWriter writer) except -1:
+    """Pass on a full chunk. This invalidates borrowed bytes."""
+    writer.pages.spend(1)
+    return flush(writer) if writer.out.length >= CHUNK_BYTES else 0
+
+
+cdef int write_checksum(RdbWriter writer) except -1:
+    flush(writer)
+    writer.write(int(writer.crc).to_bytes(8, "little"))
+    return 0
+
+
+cdef int put_length(WriteBuffer out, uint64_t number) except -1:
+    cdef uint8_t[8] big_endian
+    if number < 1 << 6:
+        return out.put_u8(<uint8_t>number)
+    store_big_endian(big_endian, number)
+    if number < 1 << 14:
+        big_endian[6] |= 0x40
+        return out.put(big_endian + 6, 2)
+    out.put_u8(0x81 if number >> 32 else 0x80)
+    return out.put(big_endian, 8) if number >> 32 else out.put(big_endian + 4, 4)
+
+
+cdef int put_string(WriteBuffer out, Key text) except -1:
+    put_length(out, text.nbytes)
+    return out.put(text.at, text.nbytes)
+
+
+cdef int write_value(RdbWriter writer, uint8_t key_type, bytes data) except -1:
+    if key_type == KeyType.TYPE_STREAM:
+        write_stream(writer, as_stream(None, open_head(data, writer.pages)))
+    elif key_type:
+        write_elements(writer, key_type, (<Collection>open_head(data, writer.pages)).items)
+    else:
+        put_string(writer.out, borrow(data))
+    return end_element(writer)
+
+
+cdef inline Node advance(Tree tree, Node path, Py_ssize_t position):
+    """Return the path to `position`, given None or the path to the previous position. Each leaf is read once."""
+    if path is None or path.index + 1 == path.size:
+        return tree.seek_at(position)
+    path.index += 1
+    return path
+
+
+cdef int write_elements(RdbWriter writer, uint8_t key_type, Tree tree) except -1:
+    cdef Py_ssize_t position
+    cdef Node path = None
+    cdef Key entry
+    cdef double score
+    put_length(writer.out, tree.count)
+    for position in range(tree.count):
+        path = advance(tree, path, position)
+        if key_type == KeyType.TYPE_SORTED_SET:
+            entry = tree.key(path)
+            score = decode_score(entry.at)
+            put_string(writer.out, skip(entry, SCORE_BYTES))
+            memcpy(writer.out.extend(SCORE_BYTES), &score, SCORE_BYTES)
+        elif key_type != KeyType.TYPE_LIST:
+            put_string(writer.out, skip(tree.key(path), HASH_BYTES))
+        if key_type in (KeyType.TYPE_LIST, KeyType.TYPE_HASH):
+            put_string(writer.out, tree.value(path))
+        end_element(writer)
+    return 0
+
+
+# -- streams -----------------------------------------------------------------------------------------------------------
+
+@cython.final
+@cython.internal
+cdef class Listpack:
+    """A listpack that is being built. Each cell is followed by its size, so that it can be read backwards."""
+
+    cdef WriteBuffer out
+    cdef Py_ssize_t count
+
+    def __cinit__(self):
+        self.out = WriteBuffer()
+        self.out.extend(LISTPACK_HEADER_BYTES)
+
+    cdef int add_integer(self, int64_t number) except -1:
+        cdef Py_ssize_t start = self.out.length
+        if 0 <= number < 1 << 7:
+            self.out.put_u8(<uint8_t>number)
+        else:
+            self.out.put_u8(0xF1 if -(1 << 15) <= number < 1 << 15 else 0xF4)
+            store_u64(self.out.extend(8), <uint64_t>number)
+            if self.out.data[start] == 0xF1:
+                self.out.length -= 6
+        return self.end_cell(self.out.length - start)
+
+    cdef int add_string(self, bytes text) except -1:
+        cdef Py_ssize_t start = self.out.length, nbytes = len(text)
+        if nbytes < 1 << 6:
+            self.out.put_u8(<uint8_t>(0x80 | nbytes))
+        elif nbytes < 1 << 12:
+            self.out.put_u8(<uint8_t>(0xE0 | nbytes >> 8))
+            self.out.put_u8(<uint8_t>nbytes)
+        else:
+            self.out.put_u8(0xF0)
+            store_u32(self.out.extend(4), <unsigned int>nbytes)
+        self.out.put(text, nbytes)
+        return self.end_cell(self.out.length - start)
+
+    cdef int end_cell(self, Py_ssize_t nbytes) except -1:
+        # These are the boundaries of Redis 7.0, which takes one byte more than necessary for the last three.
+        cdef int shift = 7 * ((nbytes > 127) + (nbytes >= 16_383) + (nbytes >= 2_097_151) + (nbytes >= 268_435_455))
+        self.out.put_u8(<uint8_t>(nbytes >> shift))
+        while shift:
+            shift -= 7
+            self.out.put_u8(<uint8_t>(nbytes >> shift | 0x80))
+        self.count += 1
+        return 0
+
+    cdef Key finish(self) except *:
+        self.out.put_u8(END)
+        store_u32(self.out.data, <unsigned int>self.out.length)
+        store_u16(self.out.data + 4, <unsigned short>min(self.count, <Py_ssize_t>UNKNOWN_CELL_COUNT))
+        return Key(self.out.data, self.out.length)
+
+
+cdef list read_node(RdbWriter writer, Tree entries, Py_ssize_t start):
+    """Return the (ID, stored fields) of the entries in the node that starts at a position."""
+    cdef Py_ssize_t nbytes = 0, position = start
+    cdef Node path = None
+    cdef bytes fields
+    cdef list node = []
+    while position < min(entries.count, start + NODE_ENTRIES) and nbytes < NODE_BYTES:
+        path = advance(entries, path, position)
+        fields = key_bytes(entries.value(path))
+        node.append((key_bytes(entries.key(path)), fields))
+        nbytes, position = nbytes + len(fields), position + 1
+    writer.pages.spend(len(node) + nbytes // 128)
+    return node
+
+
+cdef int write_node(RdbWriter writer, list node) except -1:
+    cdef Listpack pack = Listpack()
+    cdef bytes cell, encoded_id, stored, first_id = node[0][0]
+    cdef Id entry_id, base = decode_id(first_id)
+    cdef list cells, names = unpack_fields(node[0][1])[::2]
+    cdef bint has_same_names
+    for number in (len(node), 0, len(names)):       # live and deleted entries, fields
+        pack.add_integer(number)
+    for cell in names:
+        pack.add_string(cell)
+    pack.add_integer(0)
+    for encoded_id, stored in node:
+        entry_id, cells = decode_id(encoded_id), unpack_fields(stored)
+        has_same_names = cells[::2] == names
+        pack.add_integer(SAME_FIELDS if has_same_names else 0)
+        pack.add_integer(<int64_t>(entry_id.ms - base.ms))
+        pack.add_integer(<int64_t>(entry_id.sequence - base.sequence))
+        if not has_same_names:
+            pack.add_integer(len(cells) // 2)
+        for cell in cells[1::2] if has_same_names else cells:
+            pack.add_string(cell)
+        pack.add_integer(3 + (len(names) if has_same_names else 1 + len(cells)))    # the entry's cells before this one
+        writer.pages.spend(len(cells))
+    put_string(writer.out, borrow(first_id))
+    put_string(writer.out, pack.finish())
+    return end_element(writer)
+
+
+cdef int put_id(WriteBuffer out, Id entry_id) except -1:
+    put_length(out, entry_id.ms)
+    return put_length(out, entry_id.sequence)
+
+
+cdef int write_stream(RdbWriter writer, Stream stream) except -1:
+    cdef Py_ssize_t position = 0, node_count = 0
+    cdef list node
+    cdef Span groups
+    while position < stream.entries.count:      # the number of nodes comes first, and depends on the entries' sizes
+        position, node_count = position + len(read_node(writer, stream.entries, position)), node_count + 1
+    put_length(writer.out, node_count)
+    position = 0
+    while position < stream.entries.count:
+        node = read_node(writer, stream.entries, position)
+        write_node(writer, node)
+        position += len(node)
+    put_length(writer.out, stream.entries.count)
+    put_id(writer.out, stream.last)
+    put_id(writer.out, decode_id(stream.first_id()))
+    put_id(writer.out, stream.max_deleted)
+    put_length(writer.out, stream.entries_added)
+    groups = stream.group_span()
+    put_length(writer.out, groups.stop - groups.start)
+    for position in range(groups.start, groups.stop):
+        write_group(writer, stream.group_at(position))
+    return 0
+
+
+cdef int write_group(RdbWriter writer, Group group) except -1:
+    cdef Span span = group.pending_span(None)
+    cdef Py_ssize_t position
+    cdef Pending pending
+    put_string(writer.out, borrow(group.name))
+    put_id(writer.out, decode_id(group.last_id))
+    put_length(writer.out, <uint64_t>group.entries_read)
+    put_length(writer.out, span.stop - span.start)
+    for position in range(span.start, span.stop):
+        pending = group.pending_at(None, position)
+        writer.out.put(pending.entry_id, ID_BYTES)
+        writer.out.put_u64(<uint64_t>pending.delivered_ms)
+        put_length(writer.out, <uint64_t>pending.deliveries)
+        end_element(writer)
+    span = group.consumer_span()
+    put_length(writer.out, span.stop - span.start)
+    for position in range(span.start, span.stop):
+        write_consumer(writer, group, group.consumer_at(position))
+    return end_element(writer)
+
+
+cdef int write_consumer(RdbWriter writer, Group group, Consumer consumer) except -1:
+    cdef Span span = group.pending_span(consumer)
+    cdef Py_ssize_t position
+    cdef Node path = None
+    cdef Key owned
+    put_string(writer.out, borrow(consumer.name))
+    writer.out.put_u64(<uint64_t>consumer.seen_ms)
+    put_length(writer.out, span.stop - span.start)
+    for position in range(span.start, span.stop):
+        path = advance(group.owned, path, position)
+        owned = group.owned.key(path)
+        writer.out.put(owned.at + owned.nbytes - ID_BYTES, ID_BYTES)
+        end_element(writer)
+    return end_element(writer)
