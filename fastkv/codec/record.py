@@ -21,6 +21,16 @@ class Record:
     lease: int
     value: bytes
 
+    @property
+    def key_type(self) -> int:
+        """The KeyType, which is the top byte of `version`; 0 for a string."""
+        return self.version >> 56
+
+    @property
+    def deadline_ms(self) -> int:
+        """The key's own deadline, or 0."""
+        return self.lease - TTL_FLAG if self.lease & TTL_FLAG else 0
+
 
 def encode_record(record: Record) -> bytes:
     """Encode a record."""

@@ -35,8 +35,6 @@ from fastkv.storage.lmdb.format import EXTENDED_TREE, NAMED_DATABASES
 from fastkv.storage.lmdb.key_trees import read_keys
 
 _EMPTY_BUCKETS = (b"alarm", b"auth", b"authRoles", b"authUsers", b"cluster", b"members", b"members_removed")
-_TYPE_SHIFT = 56
-"""The position of a key's type in the version of its record; see `_core/record.pxd`."""
 _PROGRESS_KEYS = 1000
 
 ReadRange = Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
@@ -123,7 +121,7 @@ class _Export:
             if not done % _PROGRESS_KEYS:
                 progress(done, self._backup.keys)
             (db, key), record = split_key(internal), decode_record(encoded)
-            if db or record.version >> _TYPE_SHIFT:
+            if db or record.key_type:
                 self.omitted["keys in other databases than 0" if db else "Redis collections"] += 1
             elif (lease := self._lease_of(record)) is None:
                 self._expired += 1

@@ -197,10 +197,11 @@ class Runtime:
             defragment=self._reclaimer.defragment,
         )
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
-        self.redis = RedisServer(
-            config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
-        )
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
+        self.redis = RedisServer(
+            config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption,
+            backups=backups,
+        )  # fmt: skip
         self.binary = BinaryServer(
             config,
             self.node,

@@ -46,7 +46,6 @@ def test_redis_cli(cluster: Cluster, nodes: list[redis.Redis]) -> None:
     nodes[1].mset({f"user:{number}": "x" * number for number in range(100)})
     assert len(cli(cluster, "--scan", "--pattern", "user:*").splitlines()) == 100
     assert 'Biggest string found \'"user:99"\' has 99 bytes' in cli(cluster, "--bigkeys")
-    assert "unknown command 'SYNC'" in cli(cluster, "--rdb", os.devnull)
     with subprocess.Popen(
         ["stdbuf", "-oL", "redis-cli", "-p", str(next(iter(cluster)).raft_port), "--stat"], stdout=subprocess.PIPE
     ) as stat:

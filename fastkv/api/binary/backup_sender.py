@@ -22,7 +22,7 @@ from fastkv.api.binary.tls_relay import TlsRelay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull
 from fastkv.node import Node
-from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamAborted, StreamInfo
+from fastkv.storage.lmdb.backup_stream import Encoder, LmdbStream, StreamAborted, StreamInfo
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_request, encode_backup_offer
 
@@ -85,8 +85,14 @@ class BackupServer:
         else:
             self._send(client, pending.stream, deliver)
 
-    def open_relay(self, client: object, on_ready: Callable[[LmdbStream, socket.socket], None], fail: Deliver) -> None:
-        """Start a backup for a protocol that frames the data itself.
+    def open_relay(
+        self,
+        client: object,
+        on_ready: Callable[[LmdbStream, socket.socket], None],
+        fail: Deliver,
+        encoder: Encoder | None = None,
+    ) -> None:
+        """Start a backup for a protocol that frames the data itself. An `encoder` gives it another format.
 
         `on_ready` receives a socket, from which it must read at most `bytes_per_s_each`, and which it must close.
         """
@@ -100,7 +106,7 @@ class BackupServer:
             reader, self._sending[stream] = socket.socketpair()
             reader.setblocking(False)
             self._share_bandwidth()
-            stream.send(self._sending[stream])
+            stream.send(self._sending[stream], encoder)
             on_ready(stream, reader)
 
         self._prepare(client, BackupRequest(0, 0), prepared)

@@ -22,6 +22,7 @@ from fastkv.api.redis.commands import (
     scripts,
     sentinel,
     server_commands,
+    sync,
 )
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging import pubsub
@@ -36,7 +37,7 @@ TOPICS = {
     "pubsub": (pubsub,),
     "scripting": (scripts,),
     "sentinel": (sentinel,),
-    "server": (server_commands, databases, info, config_command),
+    "server": (server_commands, databases, info, config_command, sync),
     "transactions": (multi,),
 }
 COMMANDS = ENGINE_COMMANDS | {

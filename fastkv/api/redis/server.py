@@ -12,6 +12,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
+from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.idle_connections import IdleConnections
 from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
@@ -66,12 +67,14 @@ class RedisServer:
         *,
         others: Callable[[], int],
         encryption: NodeTls | None = None,
+        backups: BackupServer | None = None,
     ) -> None:
         self._config = config
         self._node = node
         self._delayed_s = 0.0
         self._service = service
         self._clients = ClientRegistry(service)
+        self._clients.backups = backups
         self._clients.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
         self._clients.fetch_scripts = ScriptSharing(self._clients).fetch

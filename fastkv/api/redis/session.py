@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Protocol
 from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.dispatcher import MessageRoute
+from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
@@ -148,6 +149,7 @@ class ClientRegistry:
         """The handlers of channels that only nodes use."""
         self.fetch_scripts: Callable[[Sequence[bytes]], Awaitable[None]] | None = None
         """Fetches the scripts with these SHA-1s from other nodes; see `script_sharing`."""
+        self.backups: BackupServer | None = None
         service.on_published = self._on_published
         self.total_connections = 0
         self.stats_at_reset: dict[str, int] = {}
@@ -214,6 +216,8 @@ class Session:
         self._deadline: float | None = None
         self.library = self.library_version = b""
         """Set by CLIENT SETINFO."""
+        self.wants_only_rdb = self.accepts_end_mark = False
+        """Set by REPLCONF."""
         self.channels: dict[bytes, Cleanup] = {}
         self.patterns: dict[bytes, Cleanup] = {}
         """The subscriptions, each with its cleanup function; see `pubsub_registry` and `keyspace_notifications`."""

@@ -1,4 +1,4 @@
-"""`fastkv export`: writes keys and values from one consistent view as JSON Lines or CSV."""
+"""`fastkv export`: writes keys and values from one consistent view as JSON Lines, CSV or an RDB file."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from fastkv.cli.import_export import collection_json, csv_format, expiry
 from fastkv.cli.import_export.collection_export import CollectionExport, Found
 from fastkv.cli.import_export.database_scan import DatabaseScan
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES
+from fastkv.cli.import_export.rdb_download import download_rdb
 from fastkv.cli.import_export.records import from_base64
 from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.json_codec import dumps, loads
@@ -30,16 +31,21 @@ from fastkv.errors import NotDone, RequestError
 REPORT_EVERY = 1000
 MAX_REPORTED_KEYS = 10
 NOT_IN_CSV = "CSV cannot hold collections; use --format json"
-FILE_SUFFIXES = (".csv", ".jsonl")
+RDB_HAS_ALL_KEYS = (
+    "an RDB file has the current keys of all databases; remove PREFIX, --db, FASTKV_DB and --consistency stale, "
+    "or use --format json"
+)
+FILE_SUFFIXES = (".csv", ".jsonl", ".rdb")
 """A single argument with one of these may be FILE. `.json` is missing because many keys end in it."""
 
 
 @click.command()
 @click.argument("prefix", default="")
 @click.argument("file", type=NonEmptyPath(dir_okay=False, allow_dash=True), required=False)
-@click.option("--format", "kind", type=click.Choice(["json", "csv"]),
+@click.option("--format", "kind", type=click.Choice(["json", "csv", "rdb"]),
               help="json: one object per line. csv: a header, then one row per key. "
-                   "Default: csv if FILE ends in .csv, otherwise json.")  # fmt: skip
+                   "rdb: a file that Redis and Valkey load. "
+                   "Default: csv or rdb if FILE ends in .csv or .rdb, otherwise json.")  # fmt: skip
 @click.option("--raw", is_flag=True,
               help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
 @consistency_option
@@ -66,8 +72,11 @@ def export(
     Redis collections are read after the other keys. One that has changed by then is exported in a later state, with a
     warning. CSV cannot hold collections: they are reported, the other keys are written, and the exit status is 1.
 
-    A single argument that ends in .csv or .jsonl is a new FILE for all keys, unless a key starts with it. To replace
-    an existing file, pass both PREFIX and FILE.
+    An RDB file has all keys of all databases at one revision, including the collections. It requires the `backup`
+    permission. With --format rdb, a single argument is FILE.
+
+    A single argument that ends in .csv, .jsonl or .rdb is a new FILE for all keys, unless a key starts with it. To
+    replace an existing file, pass both PREFIX and FILE.
 
     An expiring key has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
     would evaluate or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
@@ -76,8 +85,11 @@ def export(
     Example:
       fastkv export > all.jsonl
       fastkv export all.csv
+      fastkv export --format rdb dump.rdb
       fastkv export settings/ settings.csv
     """
+    if file is None and prefix and kind == "rdb":       # this format has no PREFIX
+        prefix, file = "", Path(prefix)
     if file is None:
         with exit_on_error(as_json=as_json):
             prefix, file = _resolve_single_argument(prefix, consistency, endpoints, timeout_s)
@@ -86,6 +98,11 @@ def export(
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
+    if kind == "rdb":
+        if prefix or selected_db() is not None or consistency == "stale":
+            raise click.UsageError(RDB_HAS_ALL_KEYS)
+        _export_rdb(file, endpoints, timeout_s, as_json=as_json)
+        return
     count = left_out = changed = 0
     with (
         exit_on_error(as_json=as_json),
@@ -145,6 +162,24 @@ def export(
         sys.exit(Exit.FAILED)
 
 
+def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, as_json: bool) -> None:
+    with (
+        exit_on_error(as_json=as_json),
+        RespClient(endpoints, timeout_s) as resp,
+        _open_output(file) as out,
+        progress_bar("export", quiet=as_json) as report,
+    ):
+        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None))
+    leases = f"Redis has no leases, so the keys with a lease ({summary.leased:,}) expire when it would have"
+    if summary.leased:
+        click.echo(f"warning: {leases}", err=True)
+    if as_json:
+        gaps = {"left_out": 0, "warnings": [leases]} if summary.leased else {}
+        print_json({"keys": summary.keys, "file": str(file), **gaps})
+    elif str(file) != "-":
+        click.echo(f"{summary.keys:,} keys")
+
+
 def _by_database(records: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
     """Group interleaved records by database. Those of the first are streamed, and the others spooled."""
     first: int | None = None
@@ -183,7 +218,7 @@ def _format_for(file: Path) -> str:
     suffix = file.suffix.lower()
     if suffix in UNSUPPORTED_SUFFIXES:
         click.echo(f"warning: export does not write {UNSUPPORTED_SUFFIXES[suffix]}; {file} gets JSON Lines", err=True)
-    return "csv" if suffix == ".csv" else "json"
+    return suffix[1:] if suffix in (".csv", ".rdb") else "json"
 
 
 class _Expiries:

@@ -7,7 +7,7 @@ import socket
 import threading
 import time
 from base64 import b64decode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Self, TypeVar
 
@@ -23,6 +23,8 @@ Command = Sequence[Argument]
 
 THREADS = 16
 MAX_ATTEMPTS = 8
+CHUNK_BYTES = 256 << 10
+TRANSFER_TIMEOUT_S = 60
 TEMPORARY = re.compile(r"(EXECABORT [^:]*: )?(LOADING|NOTDONE|UNCERTAIN) ")
 RATE_LIMITED = re.compile(r"(EXECABORT [^:]*: )?NOTDONE .*rate limit")
 RATE_LIMIT_WAIT_S = 1
@@ -71,6 +73,28 @@ class Connection:
             return None
         _raise_errors(replies or [])
         return replies
+
+    def sync(self) -> Iterator[bytes]:
+        """Yield an RDB file of all keys. The node then closes the connection. Raises ReplyError or Interrupted."""
+        self.call("REPLCONF", "capa", "eof", "rdb-only", 1)
+        try:
+            self._socket.sendall(b"*1\r\n$4\r\nSYNC\r\n")
+            while (line := self._input.readline()) == b"\n":       # the node is preparing the file
+                continue
+            if line.startswith(b"-"):
+                _raise_errors([ReplyError(line[1:-2].decode(errors="replace"))])
+            if not line.startswith(b"$EOF:"):
+                raise ConnectionError("the node closed the connection")
+            self._socket.settimeout(TRANSFER_TIMEOUT_S)     # it reads a long stream once before it sends any of it
+            mark, held = line[5:-2], b""
+            while held != mark:
+                if not (received := self._input.read1(CHUNK_BYTES)):
+                    raise ConnectionError("the node closed the connection")
+                held += received
+                yield held[: -len(mark)]
+                held = held[-len(mark) :]
+        except OSError as error:
+            raise Interrupted(str(error)) from None
 
     def _pipeline(self, commands: Sequence[Command]) -> list[Any]:
         parts = []
@@ -157,7 +181,9 @@ class RespClient:
                 )  # fmt: skip
             return self._clients[db]
 
-    def run(self, db: int, task: Callable[[Connection], T], *, writes: bool = False) -> T:
+    def run(
+        self, db: int, task: Callable[[Connection], T], *, writes: bool = False, subject: str = "a collection"
+    ) -> T:
         """Run a task on this thread's connection. If it is interrupted, run it again from its start on a new one."""
         for attempt in range(MAX_ATTEMPTS):
             self.check_open()
@@ -174,7 +200,7 @@ class RespClient:
             except ReplyError:
                 self._disconnect()      # it may still watch a key
                 raise
-        failure = f"a collection could not be {'written' if writes else 'read'} in {MAX_ATTEMPTS} attempts: {cause}"
+        failure = f"{subject} could not be {'written' if writes else 'read'} in {MAX_ATTEMPTS} attempts: {cause}"
         raise OutcomeUnknown(failure) if writes else Unavailable(failure)
 
     def _disconnect(self) -> None:

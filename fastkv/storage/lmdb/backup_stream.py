@@ -8,6 +8,8 @@ A temporary file would be easier on the store, because an open transaction pins 
 growing. But a backup must have little effect on a running node's writes, and writing, syncing, reading and verifying a
 second copy on the same disk costs more than everything else. So the client has to keep up: `StreamRegistry.abort_all`
 aborts all streams if the store needs the space.
+
+With an `Encoder`, the thread sends the same transaction in another format instead.
 """
 
 from __future__ import annotations
@@ -16,15 +18,19 @@ import contextlib
 import queue
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import lmdb
 
+from fastkv.codec.record import Record, decode_record
 from fastkv.errors import StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import StreamInfo as StreamInfo
-from fastkv.storage.lmdb.format import DATA_FILE, KIND
+from fastkv.storage.lmdb.format import DATA_FILE, EXTENDED_TREE, KIND
+from fastkv.storage.lmdb.key_trees import read_keys
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 
 IDLE_TIMEOUT_S = 60.0
@@ -40,12 +46,44 @@ class StreamAborted(StorageError):
     """A stream ended early, because the store needs the space or the client did not start the download."""
 
 
+class Trees(NamedTuple):
+    """The store's trees. A transaction can use only those that were open when it began."""
+
+    data: lmdb._Database
+    extended: lmdb._Database | None
+    system: lmdb._Database
+
+
+class PinnedCheckpoint:
+    """The state that a stream has pinned. `check` raises an exception once the stream is aborted."""
+
+    def __init__(self, transaction: lmdb.Transaction[bytes], trees: Trees, check: Callable[[], None]) -> None:
+        if trees.extended is None and transaction.get(EXTENDED_TREE) is not None:
+            raise StreamAborted("the store's format changed while the transfer began; retry")
+        self._transaction, self._trees, self._check = transaction, trees, check
+
+    def records(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, Record]]:
+        """Yield the internal keys in [start, end) with their records."""
+        for key, record in read_keys(self._transaction, self._trees.data, self._trees.extended, start, end, False):
+            self._check()
+            yield key, decode_record(record)
+
+    def system_record(self, key: bytes) -> bytes | None:
+        """Return a system record, or None."""
+        return self._transaction.get(key, db=self._trees.system)
+
+
+Encoder = Callable[[PinnedCheckpoint, Callable[[bytes], object]], None]
+"""Passes a checkpoint to a function, in chunks. Runs on the stream's thread."""
+
+
 class LmdbStream:
     """One backup stream. Use it on the event loop; its worker thread reports back through `post_to_loop`."""
 
     def __init__(
         self,
         environment: lmdb.Environment,
+        trees: Trees,
         post_to_loop: Callable[..., object],
         ready: Callable[[LmdbStream, BaseException | None], None],
     ) -> None:
@@ -56,6 +94,8 @@ class LmdbStream:
         self.on_end: Callable[[BaseException | None], None] = lambda error: None
         """Called once when a ready stream ends: with None on success, or StreamAborted, lmdb.Error or OSError."""
         self._environment = environment
+        self._trees = trees
+        self._encoder: Encoder | None = None
         self._post_to_loop = post_to_loop
         self._ready = ready
         self._receivers: queue.SimpleQueue[socket.socket | None] = queue.SimpleQueue()
@@ -69,10 +109,10 @@ class LmdbStream:
 
     # -- event loop ----------------------------------------------------------------------------------------------------
 
-    def send(self, receiver: socket.socket) -> None:
+    def send(self, receiver: socket.socket, encoder: Encoder | None = None) -> None:
         """Send the copy to a blocking socket, and then close the socket. Call once, after the stream is ready."""
         assert self._receiver is None, "a stream is sent once"
-        self._receiver = receiver
+        self._receiver, self._encoder = receiver, encoder
         self._receivers.put(receiver)
 
     def close(self, reason: str) -> None:
@@ -131,7 +171,25 @@ class LmdbStream:
             raise StreamAborted(f"timed out after {IDLE_TIMEOUT_S:g} s waiting for the download to start") from None
         if receiver is None:
             raise StreamAborted(self._abort_reason)
-        self._environment.copyfd(receiver.fileno(), compact=True, txn=transaction)
+        if self._encoder is None:
+            self._environment.copyfd(receiver.fileno(), compact=True, txn=transaction)
+        else:
+            self._encode(self._encoder, transaction, receiver)
+
+    def _encode(self, encoder: Encoder, transaction: lmdb.Transaction, receiver: socket.socket) -> None:
+        sent_bytes = 0
+
+        def write(chunk: bytes) -> None:
+            nonlocal sent_bytes
+            receiver.sendall(chunk)
+            sent_bytes += len(chunk)
+
+        encoder(PinnedCheckpoint(transaction, self._trees, self._check_not_aborted), write)
+        self.info = replace(self.info, nbytes=sent_bytes)
+
+    def _check_not_aborted(self) -> None:
+        if self._abort_reason:
+            raise StreamAborted(self._abort_reason)
 
 
 class StreamRegistry:
@@ -141,14 +199,14 @@ class StreamRegistry:
         self._post_to_loop = post_to_loop
         self._streams: list[LmdbStream] = []
 
-    def begin(self, environment: lmdb.Environment, done: StreamDone) -> None:
+    def begin(self, environment: lmdb.Environment, trees: Trees, done: StreamDone) -> None:
         """Start a stream of the newest checkpoint. `done` is called on the event loop with the stream or an error."""
         self._streams = [stream for stream in self._streams if stream.is_reading]
 
         def ready(stream: LmdbStream, error: BaseException | None) -> None:
             done(stream if error is None else None, error)
 
-        stream = LmdbStream(environment, self._post_to_loop, ready)
+        stream = LmdbStream(environment, trees, self._post_to_loop, ready)
         self._streams.append(stream)
         stream.start()
 

@@ -43,7 +43,7 @@ from fastkv.kv.store import (
 )
 from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation, startup_check
-from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
+from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry, Trees
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.compact_copy import CompactCopy, directory_for
 from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space, open_error
@@ -586,7 +586,7 @@ class LmdbStore:
         `done(stream, error)` is called on the event loop. The caller must send or close the stream. The store may abort
         it earlier if it needs the space.
         """
-        self._streams.begin(self._environment, done)
+        self._streams.begin(self._environment, Trees(self.data, self._extended, self._sessions_db), done)
 
     def receive(self, info: SnapshotInfo) -> LmdbIncomingSnapshot:
         """Start or resume receiving another node's snapshot; see `kv.store.Store`."""

@@ -24,9 +24,7 @@ class RealRedis:
             stdout=subprocess.PIPE,
             text=True,
         )
-        assert self._process.stdout is not None
-        ready = any("ready to accept connections" in line.lower() for line in self._process.stdout)
-        assert ready, "redis-server ended"
+        self.wait_for_log("ready to accept connections")
         self._path = str(path)
         self._connections: dict[int, socket.socket] = {}
 
@@ -44,6 +42,11 @@ class RealRedis:
             assert more, f"Redis has closed the connection behind {answer!r}"
             answer += more
         return answer
+
+    def wait_for_log(self, text: str) -> None:
+        """Read the log up to a line that contains `text`, in any case."""
+        assert self._process.stdout is not None
+        assert any(text.lower() in line.lower() for line in self._process.stdout), "redis-server ended"
 
     def messages(self, connection: int) -> bytes:
         """Return the messages that a RESP2 subscriber has received since the last call."""

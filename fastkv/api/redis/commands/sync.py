@@ -1,0 +1,130 @@
+"""The part of Redis' replication protocol that `redis-cli --rdb` uses: REPLCONF and SYNC.
+
+The file is a backup in another format, with the same consistency, permission and limits. Its length is not known in
+advance, so it is sent as `$EOF:MARK`, the file, and the random mark again. If it fails, the connection closes before
+the second mark.
+
+A replica would expect the later changes too, and would silently serve a frozen copy. SYNC therefore requires the
+client to declare that it wants only the file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+import time
+from collections.abc import Callable, Sequence
+
+from fastkv.api.binary.backup_sender import STALLED_S, BackupServer
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.rdb_file import write_rdb
+from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
+from fastkv.api.redis.session import Session
+from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
+
+log = logging.getLogger(__name__)
+
+CHUNK_BYTES = 128 << 10
+MARK_BYTES = 40
+KEEPALIVE_S = 1.0
+POLL_S = 0.002
+NO_REPLICAS = (
+    "ERR fastkv does not support Redis replicas; for a copy of the data, use `fastkv export --format rdb`, or "
+    "`redis-cli --rdb` of Redis 6.2 or later"
+)
+
+
+async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """REPLCONF option value …: prepare SYNC, which requires `capa eof` and `rdb-only 1`."""
+    if len(arguments) % 2:
+        raise CommandError("ERR syntax error")
+    for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
+        if option == b"rdb-only":
+            session.wants_only_rdb = value == b"1"
+        elif option == b"capa":
+            session.accepts_end_mark |= value.lower() == b"eof"
+        elif option in (b"listening-port", b"ip-address"):
+            raise CommandError(NO_REPLICAS)
+        else:
+            raise CommandError(f"ERR Unrecognized REPLCONF option: {printable(option)}")
+    return OK
+
+
+async def psync(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """PSYNC id offset: return an error, because Redis replicas are not supported."""
+    raise CommandError(NO_REPLICAS)
+
+
+async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """SYNC: send a consistent RDB file of all databases, and close the connection."""
+    if not (session.wants_only_rdb and session.accepts_end_mark):
+        raise CommandError(NO_REPLICAS)
+    if session.subscription_count:
+        raise CommandError("ERR SYNC is not allowed on a connection with subscriptions; unsubscribe first")
+    backups = session.clients.backups
+    assert backups is not None, "every server has backups"
+    with await _open_transfer(session, backups) as source:
+        session.close_after_reply = True
+        await _relay(session, backups, source)
+    return NO_REPLY
+
+
+def _encoder(session: Session) -> Encoder:
+    time_ms, wall_ms = session.service.time_ms, time.time_ns() // 1_000_000
+    mark = secrets.token_hex(MARK_BYTES // 2).encode()
+
+    def encode(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object]) -> None:
+        write(b"$EOF:%b\r\n" % mark)
+        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms)
+        write(mark)
+
+    return encode
+
+
+async def _open_transfer(session: Session, backups: BackupServer) -> socket.socket:
+    """Return the socket on which the transfer arrives. As in Redis, the client receives empty lines meanwhile."""
+    opened: asyncio.Future[socket.socket | CommandError] = asyncio.get_running_loop().create_future()
+    backups.open_relay(
+        session,
+        lambda _, source: opened.set_result(source),
+        lambda status, text: opened.set_result(error_for_status(status, text)),
+        _encoder(session),
+    )
+    try:
+        await asyncio.wait([opened], timeout=KEEPALIVE_S)
+        while not opened.done():
+            if not session.may_block:
+                raise CommandError("NOTDONE the connection is closing; try another node")
+            session.connection.push(b"\n")
+            await asyncio.wait([opened], timeout=KEEPALIVE_S)
+    finally:
+        backups.on_disconnect(session)      # discards a transfer that has not begun
+    result = opened.result()
+    if isinstance(result, CommandError):
+        raise result
+    return result
+
+
+async def _relay(session: Session, backups: BackupServer, source: socket.socket) -> None:
+    """Send what arrives on `source`, as fast as the client reads and the bandwidth limit allows."""
+    loop, connection = asyncio.get_running_loop(), session.connection
+    while session.may_block and (chunk := await loop.sock_recv(source, CHUNK_BYTES)):
+        sent_at = loop.time()
+        connection.push(chunk)
+        await asyncio.sleep(len(chunk) / backups.bytes_per_s_each)
+        while session.may_block and connection.unread > CHUNK_BYTES:    # there is no callback for an empty buffer
+            if loop.time() - sent_at > STALLED_S:
+                log.warning("aborting an RDB transfer: the client has read nothing for %d s", STALLED_S)
+                connection.abort()
+                return
+            await asyncio.sleep(POLL_S)
+
+
+COMMANDS = (
+    Command("psync", -3, on_session=psync, no_multi=True),
+    Command("replconf", -1, on_session=replconf),
+    Command("sync", 1, on_session=sync, no_multi=True, permission="backup"),
+)
