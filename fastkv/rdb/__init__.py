@@ -8,4 +8,9 @@ is `_core/redis/rdb_writer.pyx`.
 """
 
 SUMMARY_FIELD = b"fastkv-summary"
-"""The last field of a file that a node writes: its numbers of `keys` and of `leased` keys, as a JSON object."""
+"""The last field of a node's file: a JSON object that counts the `keys`, `leased` keys and `unportable` values."""
+UNPORTABLE = (
+    "streams have values ({count:,}) of a length that Redis 7.0 and Valkey 9.1 encode differently, and only one of "
+    "them can read the file; use `fastkv export --format rdb` with --new-listpacks for Valkey 9.1, and without it for "
+    "Redis 7.0"
+)

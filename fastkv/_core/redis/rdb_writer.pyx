@@ -3,6 +3,9 @@
 It writes version 10, that of Redis 7.0, which all later releases of Redis and Valkey read. Lists, hashes, sets and
 sorted sets have the plain encodings, a count followed by the elements, so a collection of any size can be streamed.
 A stream exists only as a sequence of *nodes*. Each is a listpack of a few entries, whose IDs are relative to the first.
+
+Listpacks have two forms under that version. They differ for a cell of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes,
+whose size takes one byte more in Redis 7.0 than in Valkey 9.1. Each treats the other form as corrupt.
 """
 
 cimport cython
@@ -77,9 +80,12 @@ cdef class RdbWriter:
     cdef WriteBuffer out
     cdef uint64_t crc
     cdef int db
+    cdef bint new_listpacks             # the form of Valkey 9.1
+    cdef readonly Py_ssize_t unportable     # the cells so far that differ between the two forms
 
-    def __init__(self, write, Pages pages not None):
+    def __init__(self, write, Pages pages not None, *, bint new_listpacks=False):
         self.write, self.pages, self.out, self.db = write, pages, WriteBuffer(), -1
+        self.new_listpacks = new_listpacks
 
     def write_payload(self, uint8_t key_type, bytes data not None):
         """Write the reply of DUMP for a string or the head of a collection."""
@@ -204,11 +210,12 @@ cdef int write_elements(RdbWriter writer, uint8_t key_type, Tree tree) except -1
 cdef class Listpack:
     """A listpack that is being built. Each cell is followed by its size, so that it can be read backwards."""
 
+    cdef RdbWriter writer
     cdef WriteBuffer out
     cdef Py_ssize_t count
 
-    def __cinit__(self):
-        self.out = WriteBuffer()
+    def __cinit__(self, RdbWriter writer):
+        self.writer, self.out = writer, WriteBuffer()
         self.out.extend(LISTPACK_HEADER_BYTES)
 
     cdef int add_integer(self, int64_t number) except -1:
@@ -236,8 +243,10 @@ cdef class Listpack:
         return self.end_cell(self.out.length - start)
 
     cdef int end_cell(self, Py_ssize_t nbytes) except -1:
-        # These are the boundaries of Redis 7.0, which takes one byte more than necessary for the last three.
-        cdef int shift = 7 * ((nbytes > 127) + (nbytes >= 16_383) + (nbytes >= 2_097_151) + (nbytes >= 268_435_455))
+        cdef int shift = 7 * ((nbytes >= 1 << 7) + (nbytes >= 1 << 14) + (nbytes >= 1 << 21) + (nbytes >= 1 << 28))
+        if nbytes + 1 in (1 << 14, 1 << 21, 1 << 28):
+            self.writer.unportable += 1
+            shift += 0 if self.writer.new_listpacks else 7
         self.out.put_u8(<uint8_t>(nbytes >> shift))
         while shift:
             shift -= 7
@@ -268,7 +277,7 @@ cdef list read_node(RdbWriter writer, Tree entries, Py_ssize_t start):
 
 
 cdef int write_node(RdbWriter writer, list node) except -1:
-    cdef Listpack pack = Listpack()
+    cdef Listpack pack = Listpack(writer)
     cdef bytes cell, encoded_id, stored, first_id = node[0][0]
     cdef Id entry_id, base = decode_id(first_id)
     cdef list cells, names = unpack_fields(node[0][1])[::2]

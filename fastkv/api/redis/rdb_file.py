@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Callable
 
 from fastkv._core.codes import PRIVATE_DB
@@ -10,8 +11,10 @@ from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.redis.rdb_writer import RdbWriter
 from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.leases import Leases
-from fastkv.rdb import SUMMARY_FIELD
+from fastkv.rdb import SUMMARY_FIELD, UNPORTABLE
 from fastkv.storage.lmdb.backup_stream import PinnedCheckpoint
+
+log = logging.getLogger(__name__)
 
 
 class _CheckpointPages(Pages):
@@ -24,11 +27,13 @@ class _CheckpointPages(Pages):
         return None
 
 
-def write_rdb(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object], *, time_ms: int, wall_ms: int) -> None:
+def write_rdb(
+    checkpoint: PinnedCheckpoint, write: Callable[[bytes], object], *, time_ms: int, wall_ms: int, new_listpacks: bool
+) -> None:
     """Write all keys. `time_ms` and `wall_ms` are the cluster time and the wall clock at the same moment."""
     # Deadlines count in cluster time. Correcting only whole seconds keeps them exact while the two clocks agree.
     lag_ms = int((wall_ms - time_ms) / 1000) * 1000
-    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint)), 0, 0
+    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint), new_listpacks=new_listpacks), 0, 0
     writer.begin_file()
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
     for internal, record in checkpoint.records(b"", internal_key(PRIVATE_DB, b"")):
@@ -37,8 +42,11 @@ def write_rdb(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object], *,
             deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms), leased + 1
         writer.write_key(*split_key(internal), record.key_type, record.value, deadline_ms and deadline_ms + lag_ms)
         keys += 1
-    writer.write_field(SUMMARY_FIELD, json.dumps({"keys": keys, "leased": leased}).encode())
+    summary = {"keys": keys, "leased": leased, "unportable": writer.unportable}
+    writer.write_field(SUMMARY_FIELD, json.dumps(summary).encode())
     writer.end_file()
+    if writer.unportable:       # redis-cli cannot show a warning
+        log.warning("wrote an RDB file: %s", UNPORTABLE.format(count=writer.unportable))
 
 
 def _lease_deadline_ms(checkpoint: PinnedCheckpoint, lease_id: int, time_ms: int) -> int:

@@ -216,8 +216,8 @@ class Session:
         self._deadline: float | None = None
         self.library = self.library_version = b""
         """Set by CLIENT SETINFO."""
-        self.wants_only_rdb = self.accepts_end_mark = False
-        """Set by REPLCONF."""
+        self.sync_options: set[bytes] = set()
+        """What the client has declared with REPLCONF."""
         self.channels: dict[bytes, Cleanup] = {}
         self.patterns: dict[bytes, Cleanup] = {}
         """The subscriptions, each with its cleanup function; see `pubsub_registry` and `keyspace_notifications`."""

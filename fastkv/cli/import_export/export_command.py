@@ -48,6 +48,9 @@ FILE_SUFFIXES = (".csv", ".jsonl", ".rdb")
                    "Default: csv or rdb if FILE ends in .csv or .rdb, otherwise json.")  # fmt: skip
 @click.option("--raw", is_flag=True,
               help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
+@click.option("--new-listpacks", is_flag=True,
+              help="With --format rdb: encode streams as Valkey 9.1 does, instead of as Redis 7.0. "
+                   "A warning appears if that makes a difference.")  # fmt: skip
 @consistency_option
 @db_option("Export only this database. [default: all]")
 @cluster_options
@@ -56,6 +59,7 @@ def export(
     file: Path | None,
     kind: str | None,
     raw: bool,
+    new_listpacks: bool,
     consistency: ConsistencyName,
     endpoints: str,
     timeout_s: float,
@@ -98,10 +102,12 @@ def export(
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
+    if new_listpacks and kind != "rdb":
+        raise click.UsageError("--new-listpacks requires --format rdb")
     if kind == "rdb":
         if prefix or selected_db() is not None or consistency == "stale":
             raise click.UsageError(RDB_HAS_ALL_KEYS)
-        _export_rdb(file, endpoints, timeout_s, as_json=as_json)
+        _export_rdb(file, endpoints, timeout_s, new_listpacks=new_listpacks, as_json=as_json)
         return
     count = left_out = changed = 0
     with (
@@ -162,19 +168,18 @@ def export(
         sys.exit(Exit.FAILED)
 
 
-def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, as_json: bool) -> None:
+def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, new_listpacks: bool, as_json: bool) -> None:
     with (
         exit_on_error(as_json=as_json),
         RespClient(endpoints, timeout_s) as resp,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
-        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None))
-    leases = f"Redis has no leases, so the keys with a lease ({summary.leased:,}) expire when it would have"
-    if summary.leased:
-        click.echo(f"warning: {leases}", err=True)
+        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None), new_listpacks=new_listpacks)
+    for warning in summary.warnings:
+        click.echo(f"warning: {warning}", err=True)
     if as_json:
-        gaps = {"left_out": 0, "warnings": [leases]} if summary.leased else {}
+        gaps = {"left_out": 0, "warnings": summary.warnings} if summary.warnings else {}
         print_json({"keys": summary.keys, "file": str(file), **gaps})
     elif str(file) != "-":
         click.echo(f"{summary.keys:,} keys")

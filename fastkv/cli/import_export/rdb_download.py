@@ -4,30 +4,38 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from io import BytesIO
 from typing import BinaryIO, NamedTuple
 
 from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.errors import FastKVError, PermissionDenied, Unauthenticated, Unavailable, Unsupported
-from fastkv.rdb import SUMMARY_FIELD
+from fastkv.rdb import SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb.cursor import Cursor
 
 TAIL_BYTES = 256
 """The end of the file, which contains the summary."""
 ERRORS: dict[str, type[FastKVError]] = {"NOPERM": PermissionDenied, "NOAUTH": Unauthenticated}
+WARNINGS = {
+    "leased": "Redis has no leases, so the keys with a lease ({count:,}) expire when it would have",
+    "unportable": UNPORTABLE,
+}
 
 
 class Summary(NamedTuple):
-    """The number of keys in a file, and how many of them had a lease."""
+    """The number of keys in a file, and what its user should know."""
 
     keys: int
-    leased: int
+    warnings: list[str]
 
 
-def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object]) -> Summary:
+def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object], *, new_listpacks: bool) -> Summary:
     """Write the file to `out`, and report the bytes so far. Another node is tried only if nothing was written."""
 
     def download(connection: Connection) -> bytes:
         nbytes, tail = 0, b""
+        if new_listpacks:
+            connection.call("REPLCONF", "capa", "fastkv-new-listpacks")
         try:
             for chunk in connection.sync():
                 out.write(chunk)
@@ -48,6 +56,10 @@ def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], obje
         if text.startswith("unknown command"):
             raise Unsupported("the node's release cannot write an RDB file; upgrade it") from None
         raise ERRORS.get(code, Unavailable)(f"the node refused the RDB transfer: {text}") from None
-    summary = tail.rpartition(SUMMARY_FIELD)[2]
-    fields = json.loads(summary[1 : 1 + summary[0]])        # a string with a one-byte length
-    return Summary(fields["keys"], fields["leased"])
+    return _read_summary(tail)
+
+
+def _read_summary(tail: bytes) -> Summary:
+    cursor = Cursor(BytesIO(tail.rpartition(SUMMARY_FIELD)[2]))
+    counts = json.loads(cursor.string())
+    return Summary(counts["keys"], [text.format(count=counts[name]) for name, text in WARNINGS.items() if counts[name]])

@@ -164,7 +164,7 @@ class LmdbStream:
         nbytes = found.compacted_pages * found.page_bytes
         return StreamInfo(meta.applied_index, meta.applied_term, nbytes, meta.state_hash, KIND)
 
-    def _copy(self, transaction: lmdb.Transaction) -> None:
+    def _copy(self, transaction: lmdb.Transaction[bytes]) -> None:
         try:
             receiver = self._receivers.get(timeout=IDLE_TIMEOUT_S)
         except queue.Empty:
@@ -176,7 +176,7 @@ class LmdbStream:
         else:
             self._encode(self._encoder, transaction, receiver)
 
-    def _encode(self, encoder: Encoder, transaction: lmdb.Transaction, receiver: socket.socket) -> None:
+    def _encode(self, encoder: Encoder, transaction: lmdb.Transaction[bytes], receiver: socket.socket) -> None:
         sent_bytes = 0
 
         def write(chunk: bytes) -> None:

@@ -42,14 +42,14 @@ cdef enum:
     FIRST_DISPUTED_KIND = 22        # from this kind on, Redis and Valkey number their encodings independently
     SLICE_BYTES = 256 << 10         # of a checksum or a decompression, between two chances to pause
     OBJECT_BYTES = 48               # counted for each decoded string or number
-    OBJECT_WORK = 8
+    OBJECT_WORK = 20                # decoding one in Python takes about 2 µs
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
 cdef dict KEY_TYPES = {
     "list": KeyType.TYPE_LIST, "hash": KeyType.TYPE_HASH, "set": KeyType.TYPE_SET, "zset": KeyType.TYPE_SORTED_SET,
     "stream": KeyType.TYPE_STREAM,
 }
-cdef dict UNSUPPORTED = {
+cdef dict UNSUPPORTED = {           # by the kind of the payload, or by the tag of a stream's row
     **dict.fromkeys((6, 7), b"the value of a Redis module, which fastkv does not support"),
     **dict.fromkeys(
         (22, 23, 24, 25), b"a hash with TTLs on fields, which fastkv does not support; remove them with HPERSIST"),
@@ -57,7 +57,6 @@ cdef dict UNSUPPORTED = {
     b"unowned": b"pending entries without a consumer, which fastkv does not support; claim them first",
     b"producers": b"a stream with idempotent producers, which fastkv does not support",
 }
-"""By the kind of the payload, or by the tag of a stream's row."""
 
 
 # -- DUMP --------------------------------------------------------------------------------------------------------------

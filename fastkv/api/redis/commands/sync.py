@@ -31,6 +31,9 @@ CHUNK_BYTES = 128 << 10
 MARK_BYTES = 40
 KEEPALIVE_S = 1.0
 POLL_S = 0.002
+NEW_LISTPACKS = b"fastkv-new-listpacks"
+CAPABILITIES = {b"eof", NEW_LISTPACKS}
+"""As in Redis, any other is ignored."""
 NO_REPLICAS = (
     "ERR fastkv does not support Redis replicas; for a copy of the data, use `fastkv export --format rdb`, or "
     "`redis-cli --rdb` of Redis 6.2 or later"
@@ -43,9 +46,9 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR syntax error")
     for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
         if option == b"rdb-only":
-            session.wants_only_rdb = value == b"1"
+            (session.sync_options.add if value == b"1" else session.sync_options.discard)(option)
         elif option == b"capa":
-            session.accepts_end_mark |= value.lower() == b"eof"
+            session.sync_options |= CAPABILITIES & {value.lower()}
         elif option in (b"listening-port", b"ip-address"):
             raise CommandError(NO_REPLICAS)
         else:
@@ -60,7 +63,7 @@ async def psync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SYNC: send a consistent RDB file of all databases, and close the connection."""
-    if not (session.wants_only_rdb and session.accepts_end_mark):
+    if not session.sync_options >= {b"rdb-only", b"eof"}:
         raise CommandError(NO_REPLICAS)
     if session.subscription_count:
         raise CommandError("ERR SYNC is not allowed on a connection with subscriptions; unsubscribe first")
@@ -74,11 +77,11 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _encoder(session: Session) -> Encoder:
     time_ms, wall_ms = session.service.time_ms, time.time_ns() // 1_000_000
-    mark = secrets.token_hex(MARK_BYTES // 2).encode()
+    mark, new_listpacks = secrets.token_hex(MARK_BYTES // 2).encode(), NEW_LISTPACKS in session.sync_options
 
     def encode(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object]) -> None:
         write(b"$EOF:%b\r\n" % mark)
-        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms)
+        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, new_listpacks=new_listpacks)
         write(mark)
 
     return encode
