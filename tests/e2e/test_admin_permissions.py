@@ -28,11 +28,11 @@ REDIS_ADMIN = {"script|flush", "config|resetstat"}
 REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
-    "select unsubscribe unwatch wait",
+    "replconf select unsubscribe unwatch wait",
     "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
     "subscribe watch",
     "covers only the user's connections": "client|kill client|list client|unblock",
-    "changes nothing": "cluster debug function|flush script|kill swapdb",
+    "changes nothing": "cluster debug function|flush psync script|kill swapdb",
     "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
     "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
@@ -88,8 +88,13 @@ def as_redis(node: Node, user: str) -> redis.Redis:
 
 def test_every_redis_session_command_is_classified() -> None:
     on_session = {command.name: command for command in COMMANDS.values() if command.on_session}
-    assert set(on_session) == REDIS_ADMIN | set(" ".join(REDIS_OPEN.values()).split())
-    assert {name for name, command in on_session.items() if command.permission} == REDIS_ADMIN
+    assert set(on_session) == REDIS_ADMIN | {"sync"} | set(" ".join(REDIS_OPEN.values()).split())
+    assert {name for name, command in on_session.items() if command.permission} == REDIS_ADMIN | {"sync"}
+
+
+def test_access_to_all_keys_does_not_allow_an_rdb_file(node: Node) -> None:
+    with as_redis(node, "app") as app, pytest.raises(redis.exceptions.NoPermissionError, match="backup"):
+        app.execute_command("SYNC")
 
 
 @pytest.mark.parametrize("name", sorted(REDIS_ADMIN))

@@ -106,6 +106,7 @@ def test_redis_loads_equal_contents(call: Any, follower: Node, tmp_path: Path, t
         assert all_contents(real) == all_contents(call)
 
 
+@pytest.mark.long
 def test_the_format_follows_from_the_name_and_can_be_imported(call: Any, follower: Node, tmp_path: Path) -> None:
     count, file = fill_databases(call), tmp_path / "all.rdb"
     assert json.loads(export(follower, "", file, "--json").stdout) == {"keys": count, "file": str(file)}
@@ -187,6 +188,7 @@ def test_a_stalled_reader_keeps_its_state_and_blocks_nobody(call: Any, follower:
         assert (real("DBSIZE"), real("LLEN", "last")) == (25, 5000)
 
 
+@pytest.mark.long
 def test_abandoned_transfers_count_as_backups_until_they_close(call: Any, follower: Node, tmp_path: Path) -> None:
     for number in range(24):
         call("SET", f"key/{number}", bytes(1 << 20))
