@@ -64,6 +64,10 @@ def cluster() -> None:
 @click.option("--base-raft-port", type=int, help="The binary protocol port of node-1. Others use the following ports.")
 @click.option("--base-etcd-port", type=int, help="Serve etcd clients: node-1 on this port, others on the following.")
 @click.option(
+    "--base-redis-cluster-port", type=int,
+    help="Serve Redis Cluster clients: node-1 on this port, others on the following.",
+)
+@click.option(
     "--postgres", metavar="DSN",
     help="Mirror each node's store to its own schema in this PostgreSQL database: postgresql://USER@HOST/DB. "
     "Pass the password in KV_DB_PASSWORD, because other users can see arguments.",
@@ -87,6 +91,7 @@ def up(
     data_dir: Path | None,
     base_http_port: int | None,
     base_etcd_port: int | None,
+    base_redis_cluster_port: int | None,
     base_raft_port: int | None,
     postgres: str | None,
     secure: bool,
@@ -123,6 +128,7 @@ def up(
             data_dir=data_dir,
             base_http_port=base_http_port,
             etcd_ports=() if base_etcd_port is None else count(base_etcd_port),
+            redis_cluster_ports=() if base_redis_cluster_port is None else count(base_redis_cluster_port),
             base_raft_port=base_raft_port,
             postgres=postgres,
             secure=secure,
@@ -164,6 +170,8 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
         for name, node in nodes.items():
             if etcd_port := plan.nodes[name].server.etcd_port:
                 addresses[name]["etcd"] = str(node.http._replace(port=etcd_port))
+            if cluster_port := plan.nodes[name].server.redis_cluster_port:
+                addresses[name]["redis_cluster"] = str(node.raft._replace(port=cluster_port))
         access = {"environment": plan.secure.environment(_endpoints(plan))} if plan.secure else {}
         print_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir), **access})
         return
@@ -315,7 +323,9 @@ def _print_addresses(plan: ClusterPlan, leader: str) -> None:
     for name, address in addresses.items():
         etcd_port = plan.nodes[name].server.etcd_port
         etcd = f"   etcd {scheme}://{address.http._replace(port=etcd_port)}" if etcd_port else ""
-        _announce(f"  {name}   {scheme}://{address.http}   binary protocol {address.raft}{etcd}")
+        cluster_port = plan.nodes[name].server.redis_cluster_port
+        redis = f"   Redis Cluster {address.raft._replace(port=cluster_port)}" if cluster_port else ""
+        _announce(f"  {name}   {scheme}://{address.http}   binary protocol {address.raft}{etcd}{redis}")
     one, other = addresses[first.node_id].http, list(addresses.values())[-1].http
     if plan.secure is not None:
         _announce("to connect as the administrator:")

@@ -202,6 +202,10 @@ _NODE_OPTIONS = (
     data_dir_option,
     click.option("--http-port", type=int, help="The HTTP port. Also KV_HTTP_PORT. [default: --raft-port minus 920]"),
     click.option("--etcd-port", type=int, help="The port for etcd clients. Also KV_ETCD_PORT. [default: none]"),
+    click.option(
+        "--redis-cluster-port", type=int,
+        help="The port for Redis Cluster clients. Also KV_REDIS_CLUSTER_PORT. [default: none]",
+    ),
     click.option("--raft-port", type=int, help="The binary protocol port, for clients and peers. Also KV_RAFT_PORT."),
     click.option("--host", help="The address to listen on. Also KV_HOST. [default: the node's own, or 127.0.0.1]"),
     click.option(

@@ -25,7 +25,6 @@ from fastkv.config.loader import (
     load_config,
     load_file,
     load_with_origins,
-    parse_host_port,
 )
 from fastkv.config.settings import (
     BackupSettings,
@@ -41,6 +40,7 @@ from fastkv.config.settings import (
     ServerSettings,
     StorageSettings,
     TlsSettings,
+    parse_host_port,
 )
 from fastkv.config.validation import Origins, bind_addresses, is_loopback
 

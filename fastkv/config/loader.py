@@ -18,6 +18,7 @@ from fastkv.config.parsers import Rule, clean_text, read_path
 from fastkv.config.postgres import CONNECTION_STRING_ERROR, may_contain_password
 from fastkv.config.settings import (
     HTTP_PORT_OFFSET,
+    PORT,
     SECTIONS,
     ClusterSettings,
     HostPort,
@@ -26,11 +27,12 @@ from fastkv.config.settings import (
     NodeConfig,
     ServerSettings,
     StorageSettings,
+    parse_host_port,
 )
 from fastkv.config.validation import Origins, fit_default_limits, fit_defaults_to_memory, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
-from fastkv.lookalikes import describe, explain, find_lookalike, is_invisible
+from fastkv.lookalikes import describe, explain, is_invisible
 from fastkv.redaction import quote
 
 ENVIRONMENT = {
@@ -40,6 +42,7 @@ ENVIRONMENT = {
     "http_port": "KV_HTTP_PORT",
     "raft_port": "KV_RAFT_PORT",
     "etcd_port": "KV_ETCD_PORT",
+    "redis_cluster_port": "KV_REDIS_CLUSTER_PORT",
     "host": "KV_HOST",
     "join": "KV_JOIN",
     "protocol_version": "KV_PROTOCOL_VERSION",
@@ -66,7 +69,12 @@ LIBPQ_VARIABLES = {
 }
 """libpq variables that replace a default. libpq reads its other variables itself."""
 PASSWORD = "KV_DB_PASSWORD"
-POP_RECOVERY = "KV_REDIS_POP_RECOVERY"
+SERVER_VARIABLES = {
+    "KV_REDIS_POP_RECOVERY": "redis_pop_recovery",
+    "KV_REDIS_ADVERTISE_ADDRESS": "redis_advertise_address",
+    "KV_REDIS_CLUSTER_ADVERTISE_ADDRESS": "redis_cluster_advertise_address",
+}
+"""Environment variables that override a key of the `server` section and have no flag."""
 
 SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://")
 """Matches variables that Kubernetes (for a Service named kv-http) or Docker (for a link) injects, such as
@@ -80,6 +88,7 @@ FLAG_SETTINGS = {
     "http_port": "server.http_port",
     "raft_port": "server.raft_port",
     "etcd_port": "server.etcd_port",
+    "redis_cluster_port": "server.redis_cluster_port",
     "host": "server.host",
     "join": "cluster.join",
     "protocol_version": "cluster.protocol_version",
@@ -88,7 +97,6 @@ FLAG_SETTINGS = {
 }
 """The setting that each flag overrides."""
 
-PORT = Rule(int, "", minimum=1, maximum=65535)
 TEXT = Rule(str, "")
 PATH = Rule(str, "", read=read_path)
 CLUSTER_NAME_LIMIT_BYTES = 128
@@ -142,7 +150,7 @@ def load_with_origins(
         base,
         node_id=node_id,
         cluster=dataclasses.replace(cluster, nodes=nodes, data_dir=data_dir, **own),
-        server=_own_server(_with_pop_recovery(base.server, environ, origins), address, overrides, origins),
+        server=_own_server(_with_variables(base.server, environ, origins), address, overrides, origins),
         logging=_own_logging(base.logging, overrides),
         storage=_own_storage(base.storage, environ, origins),
     )
@@ -296,27 +304,12 @@ def _host_port(element: Element) -> HostPort:
     return address
 
 
-def parse_host_port(text: str) -> HostPort | None:
-    """Parse `host:port` or `[address]:port`. Return None for anything else."""
-    host, colon, port = text.rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        return None
-    if not host or not colon or host.isdigit() or re.search(r"[\s@]", host) or find_lookalike(host):
-        return None
-    try:
-        return HostPort(host, PORT.parse(port))
-    except ValueError:
-        return None
-
-
 # -- overrides for this node -------------------------------------------------------------------------------------------
 
 
 def _check_variable_names(environ: Mapping[str, str]) -> None:
     """Raise ConfigError for a variable that would be ignored only because its name has an invisible character."""
-    known = {*ENVIRONMENT.values(), *VARIABLES, PASSWORD, POP_RECOVERY}
+    known = {*ENVIRONMENT.values(), *VARIABLES, *SERVER_VARIABLES, PASSWORD}
     for name in environ:
         hidden = "".join(filter(is_invisible, name))
         if hidden and (meant := "".join(each for each in name if each not in hidden)) in known:
@@ -385,17 +378,18 @@ def _own_server(
     for key in ports:
         if f"server.{key}" in origins and key not in overrides:
             ports[key] = getattr(base, key)
-    if "etcd_port" in overrides:
-        base = dataclasses.replace(base, etcd_port=overrides["etcd_port"].checked(rules(type(base))["etcd_port"]))
+    for key in overrides.keys() & {"etcd_port", "redis_cluster_port"}:
+        origins.locations[f"server.{key}"] = overrides[key].origin
+        base = dataclasses.replace(base, **{key: overrides[key].checked(rules(ServerSettings)[key])})
     return dataclasses.replace(base, host=host, raft_port=ports["raft_port"], http_port=ports["http_port"])
 
 
-def _with_pop_recovery(base: ServerSettings, environ: Mapping[str, str], origins: Origins) -> ServerSettings:
-    if not (text := environ.get(POP_RECOVERY)):
-        return base
-    origins.locations["server.redis_pop_recovery"] = POP_RECOVERY
-    enabled = Override(text, POP_RECOVERY).checked(rules(ServerSettings)["redis_pop_recovery"])
-    return dataclasses.replace(base, redis_pop_recovery=enabled)
+def _with_variables(base: ServerSettings, environ: Mapping[str, str], origins: Origins) -> ServerSettings:
+    for variable, key in SERVER_VARIABLES.items():
+        if text := environ.get(variable):
+            origins.locations[f"server.{key}"] = variable
+            base = dataclasses.replace(base, **{key: Override(text, variable).checked(rules(ServerSettings)[key])})
+    return base
 
 
 def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Origins) -> StorageSettings:

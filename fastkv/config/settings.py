@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from fastkv.config.fields import OFF, integer, optional_path, setting
-from fastkv.config.parsers import Rule, read_host, read_verbatim
+from fastkv.config.parsers import Rule, clean_text, read_host, read_verbatim
+from fastkv.lookalikes import find_lookalike
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 KIB = 1024
@@ -30,6 +31,8 @@ APPENDS_PER_ITERATION = 16
 AUTO = "auto"
 """The value of a setting that is derived from others."""
 
+PORT = Rule(int, "", minimum=1, maximum=65535)
+
 
 class HostPort(NamedTuple):
     """A host name or address, and a port."""
@@ -39,6 +42,21 @@ class HostPort(NamedTuple):
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def parse_host_port(text: str) -> HostPort | None:
+    """Parse `host:port` or `[address]:port`. Return None for anything else."""
+    host, colon, port = text.rpartition(":")
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    elif ":" in host:
+        return None
+    if not host or not colon or host.isdigit() or re.search(r"[\s@]", host) or find_lookalike(host):
+        return None
+    try:
+        return HostPort(host, PORT.parse(port))
+    except ValueError:
+        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +111,16 @@ def _read_advertised_url(text: str) -> str:
     return text
 
 
+def _read_advertised_address(text: str) -> str:
+    text = clean_text(text)
+    address = parse_host_port(text)
+    if text != AUTO and (address is None or not re.fullmatch(r"[\w.:-]+", address.host)):
+        raise ValueError("is not a valid address; use HOST:PORT or auto")
+    if address is not None and address.host in ("0.0.0.0", "::"):
+        raise ValueError("is not an address that clients can connect to; use this node's host name or address")
+    return text
+
+
 @dataclass(frozen=True, slots=True)
 class ServerSettings:
     """The address and ports that this node listens on. After loading, these are the effective values."""
@@ -121,7 +149,30 @@ class ServerSettings:
     sentinel_port: int = integer(
         0, "port", 0, 65_535,
         "An additional port on which the node identifies itself as a Redis Sentinel, such as 26379. "
-        "StackExchange.Redis [needs it](redis.md#failover). 0: none.",
+        "StackExchange.Redis [needs it](redis-failover.md#sentinel). 0: none.",
+    )
+    redis_advertise_address: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "The `HOST:PORT` that Sentinel [announces](redis-failover.md#advertised-addresses) for this node. Set it "
+            "if the port is mapped. `auto`: the node's binary protocol address.",
+            read=_read_advertised_address,
+        ),
+    )
+    redis_cluster_port: int = integer(
+        0, "port", 0, 65_535,
+        "An additional port for [Redis Cluster clients](redis-failover.md#redis-cluster-clients), such as 7000. They "
+        "see one shard with all nodes. 0: none.",
+    )
+    redis_cluster_advertise_address: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "The `HOST:PORT` that the Redis Cluster protocol announces for this node. Set it if the port is mapped. "
+            "`auto`: the host of the node's binary protocol address, and `redis_cluster_port`.",
+            read=_read_advertised_address,
+        ),
     )
     etcd_port: int = integer(
         0, "port", 0, 65_535, "The port for [etcd clients](etcd.md), such as 2379: gRPC and the JSON gateway. 0: none."

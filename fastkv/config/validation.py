@@ -9,7 +9,7 @@ from typing import Any
 
 from fastkv.config.fields import OFF
 from fastkv.config.memory_budget import REQUEST_SHARES, SETTING_SHARES, MemoryBudget
-from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, MIB, NodeConfig
+from fastkv.config.settings import APPENDS_PER_ITERATION, AUTO, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
@@ -144,11 +144,14 @@ def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
     if server.raft_port == server.http_port:
         raise ConfigError(f"the binary and HTTP ports of {config.node_id} are both {server.raft_port}")
     used = {server.raft_port, server.http_port}
-    for name in ("redis_port", "sentinel_port", "etcd_port"):
+    for name in ("redis_port", "sentinel_port", "redis_cluster_port", "etcd_port"):
         if (port := getattr(server, name)) and port in used:
             location = origins.location(f"server.{name}")
             raise ConfigError(f"{location}: server.{name}: {config.node_id} already uses port {port}")
         used.add(port)
+    if server.redis_cluster_advertise_address != AUTO and not server.redis_cluster_port:
+        setting = "server.redis_cluster_advertise_address"
+        raise ConfigError(f"{origins.location(setting)}: {setting} requires server.redis_cluster_port")
     if not is_loopback(host) and not config.security.insecure and not (
         config.tls.enforced and (config.tls.verify_clients or config.auth.enabled)
     ):

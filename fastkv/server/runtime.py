@@ -16,7 +16,7 @@ import os
 import socket
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import uvloop
 
@@ -24,6 +24,7 @@ from fastkv._core.frontend.binary_connection import Role
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.http import HttpServer
+from fastkv.api.redis import discovery
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.config.memory_budget import MemoryBudget
@@ -175,7 +176,7 @@ class Runtime:
             count_time=self._scheduler.ticker.count,
             on_members=self._members_changed,
             on_removed=self._removed,
-            report=lambda: self.overview.report() | (self.etcd.report() if self.etcd is not None else {}),
+            report=self._report,
         )
         self.links.set_peers(self.node.addresses)
         self._disk.on_measured = partial(self._post, self.node.disk_measured)
@@ -241,10 +242,13 @@ class Runtime:
         self._history_transfer.start()
         await self._listen("the binary protocol", self.binary.start, config.server.host, config.server.raft_port)
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
-        if config.server.redis_port:
-            await self._listen("Redis clients", self.redis.start, config.server.host, config.server.redis_port)
-        if config.server.sentinel_port:
-            await self._listen("Sentinel clients", self.redis.start, config.server.host, config.server.sentinel_port)
+        server = config.server
+        ports = {
+            "Redis": server.redis_port, "Sentinel": server.sentinel_port, "Redis Cluster": server.redis_cluster_port,
+        }  # fmt: skip
+        for what, port in ports.items():
+            if port:
+                await self._listen(f"{what} clients", self.redis.start, server.host, port)
         if self.etcd is not None:
             await self._listen("etcd clients", self.etcd.start, config.server.host, config.server.etcd_port)
         self.links.start()
@@ -303,6 +307,11 @@ class Runtime:
         if self._tracing is not None:
             self._tracing.close()
         log.info("stopped")
+
+    def _report(self) -> dict[str, Any]:
+        """Return what this node's status reports carry besides its Raft state."""
+        etcd = self.etcd.report() if self.etcd is not None else {}
+        return self.overview.report() | discovery.report(self.config) | etcd
 
     def _bootstrap_if_linked(self) -> None:
         """Campaign once a majority is linked, so that a new cluster need not wait for an election timeout."""

@@ -95,13 +95,13 @@ def test_every_variable_has_its_effect() -> None:
     environ = {
         "RAFT_NODE_ID": "solo", "KV_DATA_DIR": "/tmp/x", "KV_HTTP_PORT": "8000", "KV_RAFT_PORT": "9000",
         "KV_HOST": "127.0.0.2", "KV_LOG_LEVEL": "debug", "KV_LOG_FORMAT": "json", "KV_JOIN": "true",
-        "KV_PROTOCOL_VERSION": "1", "KV_ETCD_PORT": "2379",
+        "KV_PROTOCOL_VERSION": "1", "KV_ETCD_PORT": "2379", "KV_REDIS_CLUSTER_PORT": "7000",
     }
     assert {*environ, "KV_CONFIG"} == set(ENVIRONMENT.values())
     config = load_config(None, environ, {})
     assert config.data_dir == Path("/tmp/x/solo")
     assert (config.server.host, config.server.raft_port, config.server.http_port) == ("127.0.0.2", 9000, 8000)
-    assert config.server.etcd_port == 2379
+    assert (config.server.etcd_port, config.server.redis_cluster_port) == (2379, 7000)
     assert (config.logging.level, config.logging.format) == ("debug", "json")
     assert config.cluster.bootstrap_id == "solo"
     assert config.cluster.join
@@ -112,6 +112,21 @@ def test_a_variable_overrides_pop_recovery(write: Write) -> None:
     path = write("server: {redis_pop_recovery: true}\n")
     assert load_config(path, {}, {}).server.redis_pop_recovery
     assert not load_config(path, {"KV_REDIS_POP_RECOVERY": "off"}, {}).server.redis_pop_recovery
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "problem"),
+    [
+        ("KV_REDIS_ADVERTISE_ADDRESS", "kv1.example.com", "use HOST:PORT or auto"),
+        ("KV_REDIS_ADVERTISE_ADDRESS", "redis://kv1:6379", "use HOST:PORT or auto"),
+        ("KV_REDIS_ADVERTISE_ADDRESS", "0.0.0.0:6379", "not an address that clients can connect to"),
+        ("KV_REDIS_CLUSTER_ADVERTISE_ADDRESS", "kv1:7000", "requires server.redis_cluster_port"),
+        ("KV_REDIS_CLUSTER_PORT", "9001", "already uses port 9001"),
+    ],
+)
+def test_invalid_addresses_for_redis_clients_are_rejected(variable: str, value: str, problem: str) -> None:
+    with pytest.raises(ConfigError, match=f"{variable}: .*{problem}"):
+        load_config(None, {variable: value}, {})
 
 
 def test_a_node_may_listen_on_another_port_than_the_one_it_is_reached_by(write: Write) -> None:

@@ -32,12 +32,13 @@ REDIS_OPEN = {
     "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
     "subscribe watch",
     "covers only the user's connections": "client|kill client|list client|unblock",
-    "changes nothing": "cluster debug function|flush psync script|kill swapdb",
+    "changes nothing": "asking debug function|flush psync script|kill swapdb",
     "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
     "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
     "command|list config|get info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
-    "sentinel|replicas sentinel|sentinels sentinel|slaves",
+    "sentinel|replicas sentinel|sentinels sentinel|slaves cluster|help cluster|info cluster|keyslot cluster|myid "
+    "cluster|nodes cluster|replicas cluster|shards cluster|slaves cluster|slots",
 }
 HTTP_KEYS = {b"/kv", b"/lease", b"/watch", b"/txn"}
 HTTP_OPEN = {"root", "cluster_status", "cluster_leader", "cluster_nodes", "members", "health", "livez", "readyz"}

@@ -37,7 +37,7 @@ def timer_of_accepted(connection: socket.socket) -> str:
 
 
 def test_every_port_probes_its_connections_by_default(tmp_path: Path) -> None:
-    ports = dict(zip(("redis_port", "sentinel_port", "etcd_port"), free_ports(3), strict=True))
+    ports = dict(zip(("redis_port", "sentinel_port", "redis_cluster_port", "etcd_port"), free_ports(4), strict=True))
     with serving(tmp_path, **ports) as node:
         for name, port in {**ports, "raft_port": node.raft_port, "http_port": node.http_port}.items():
             with socket.create_connection(("127.0.0.1", port)) as connection:

@@ -15,7 +15,7 @@ from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
-from fastkv.api.redis.replies import CommandError, Reply, printable
+from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
 
 
@@ -49,6 +49,14 @@ class Command(NamedTuple):
     def in_engine(self) -> bool:
         """Whether the command needs the engine and its state."""
         return self.engine is not None and not self.has(CommandTrait.LOCAL) and self.name != "publish"
+
+    @property
+    def documentation(self) -> tuple[str, str]:
+        """Its usage, and its summary if it has one."""
+        declared = self.engine.usage if self.engine else ""
+        text = " ".join(((self.on_session and self.on_session.__doc__) or declared).split())
+        usage, _, summary = text.rstrip(".").partition(": ")
+        return usage, summary
 
     @property
     def keys(self) -> KeyRange:
@@ -101,6 +109,21 @@ ENGINE_COMMANDS = {
 def with_session(name: str, on_session: SessionHandler) -> Command:
     """Return a command that the engine declares, with a handler for what it does to a session."""
     return ENGINE_COMMANDS[name.encode()]._replace(on_session=on_session)
+
+
+def help_command(group: str, subcommands: Sequence[Command], note: str) -> Command:
+    """Return the HELP subcommand of a group. Its reply has the documentation of `subcommands`, and then `note`."""
+
+    async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
+        """HELP: list the subcommands."""
+        lines = [f"{group.upper()} <subcommand> [<arg> ...]. Subcommands are:"]
+        for usage, summary in dict.fromkeys(each.documentation for each in subcommands):
+            lines.append(usage.removeprefix(f"{group.upper()} ").replace("…", "..."))
+            if summary:
+                lines.append(f"    {summary[0].upper()}{summary[1:]}.")
+        return [SimpleString(line) for line in (*lines, note)]
+
+    return Command(f"{group}|help", 2, on_session=describe)
 
 
 def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:

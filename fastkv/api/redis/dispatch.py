@@ -13,6 +13,7 @@ from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
 from fastkv.api.redis.commands import (
     blocking,
     client_commands,
+    cluster,
     command_info,
     config_command,
     connection_commands,
@@ -33,6 +34,7 @@ from fastkv.service.command_request import CommandRequest
 from fastkv.service.principal import ANONYMOUS
 
 TOPICS = {
+    "cluster": (cluster,),
     "connection": (connection_commands, client_commands),
     "pubsub": (pubsub,),
     "scripting": (scripts,),

@@ -11,7 +11,8 @@ import logging
 import time
 from collections.abc import Callable, Collection
 
-from fastkv.api.redis.commands.sentinel import SWITCH_MASTER, address_of, choose_master, serving_nodes
+from fastkv.api.redis.commands.sentinel import SWITCH_MASTER, address_of
+from fastkv.api.redis.discovery import choose_master, serving_nodes
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import Push, encode
 from fastkv.api.redis.session import Session

@@ -199,7 +199,8 @@ class Session:
         """The rate limiter for the client's address."""
         self.started_at = time.monotonic()
         local = connection.get_extra_info("sockname")
-        self.on_sentinel_port = isinstance(local, tuple) and local[1] == self.service.config.server.sentinel_port
+        port, server = local[1] if isinstance(local, tuple) else None, self.service.config.server
+        self.on_sentinel_port, self.on_cluster_port = port == server.sentinel_port, port == server.redis_cluster_port
         self.used_sentinel = False
         """Whether the client has queried the master's address on this connection."""
         self._dropped = False
@@ -248,6 +249,11 @@ class Session:
         """Set by CLIENT REPLY SKIP."""
         self.reset_transaction()
         self.set_caller(ANONYMOUS if self.service.auth_required else UNRESTRICTED)
+
+    @property
+    def server_mode(self) -> str:
+        """The mode that INFO and HELLO report on this connection's port."""
+        return "sentinel" if self.on_sentinel_port else "cluster" if self.on_cluster_port else "standalone"
 
     def set_caller(self, caller: Caller) -> None:
         """Execute later commands as `caller`. ANONYMOUS means not authenticated."""

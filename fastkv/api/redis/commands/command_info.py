@@ -83,6 +83,7 @@ def _info_entry(table: Table, command: Command) -> Reply:
     traits = {
         "write": command.writes,
         "readonly": not command.writes and (movable or keys.first),
+        "pubsub": command.topic == "pubsub" and not command.group,      # redis-py routes these by their channel
         "blocking": command.engine and command.engine.timeout_at,
         "movablekeys": movable,
     }
@@ -93,9 +94,8 @@ def _info_entry(table: Table, command: Command) -> Reply:
 
 def _docs_entry(table: Table, command: Command) -> Reply:
     """Return the COMMAND DOCS entry of a command, taken from its handler's docstring (`USAGE: summary.`)."""
-    declared, group = (command.engine.usage, command.engine.group) if command.engine else ("", command.topic)
-    text = " ".join(((command.on_session and command.on_session.__doc__) or declared).split())
-    usage, _, summary = text.rstrip(".").partition(": ")
+    usage, summary = command.documentation
+    group = command.engine.group if command.engine else command.topic
     entry: dict[bytes, Reply] = {b"summary": (summary or usage).encode(), b"group": group.encode()}
     parts = {part.name.encode(): _docs_entry(table, part) for part in _subcommands(table, command)}
     if parts:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
+from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
@@ -90,8 +91,8 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
         b"version": REDIS_VERSION.encode(),
         b"proto": protocol,
         b"id": session.id,
-        b"mode": b"sentinel" if session.on_sentinel_port else b"standalone",
-        b"role": b"master",
+        b"mode": session.server_mode.encode(),
+        b"role": b"replica" if other_primary(session) else b"master",
         b"modules": (),
     }
 
@@ -149,7 +150,8 @@ async def reset(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def readonly(session: Session, arguments: Sequence[bytes]) -> Reply:
     """READONLY: serve reads from this node's local state, which may miss writes of other connections."""
-    session.stale = True
+    if not session.on_cluster_port:     # cluster clients also send it to the primary, and expect no effect there
+        session.stale = True
     return OK
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.commands.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
@@ -26,7 +27,7 @@ def _server(session: Session) -> Fields:
     system = os.uname()
     return {
         "redis_version": REDIS_VERSION,
-        "redis_mode": "sentinel" if session.on_sentinel_port else "standalone",
+        "redis_mode": session.server_mode,
         "fastkv_version": __version__,
         "fastkv_node": session.service.config.node_id,
         "os": f"{system.sysname} {system.release} {system.machine}",
@@ -115,7 +116,10 @@ def _stats(session: Session) -> Fields:
 
 
 def _replication(session: Session) -> Fields:
-    """Report the role as master, because every node accepts writes."""
+    """Report the role as master, because every node accepts writes. On the cluster port, only one node does so."""
+    if (primary := other_primary(session)) is not None:
+        host, port = primary.address
+        return {"role": "slave", "master_host": host, "master_port": port, "master_link_status": "up"}
     return {"role": "master", "connected_slaves": 0}
 
 
@@ -125,8 +129,7 @@ def _cpu(session: Session) -> Fields:
 
 
 def _cluster(session: Session) -> Fields:
-    """Report cluster mode as off, because in Redis it means sharding."""
-    return {"cluster_enabled": 0}
+    return {"cluster_enabled": int(session.on_cluster_port)}
 
 
 def _space(session: Session) -> Fields:

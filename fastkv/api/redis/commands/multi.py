@@ -21,6 +21,7 @@ from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import Command, with_session
+from fastkv.api.redis.commands.cluster import redirect_to_primary
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
@@ -135,6 +136,8 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     if session.queue is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     try:
+        # A cluster client that has lost its primary picks a node for each command, so EXEC could miss this WATCH.
+        redirect_to_primary(session, arguments[0])
         db = session.require_db()
         names = [(db, key) for key in arguments]
         if _exceeds_watch_limits({*session.watched, *names}):

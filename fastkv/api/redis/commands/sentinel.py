@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.discovery import choose_master, redis_address
 from fastkv.api.redis.replies import NULL_ARRAY, CommandError, Reply
 from fastkv.api.redis.session import Session
 from fastkv.config import NodeConfig
@@ -26,26 +26,10 @@ ELECTION_WAIT_S = 0.5
 POLL_S = 0.05
 
 
-def serving_nodes(status: NodeStatus) -> list[str]:
-    """Return the members that have a leader and free disk space, as far as this node knows. This node comes first."""
-    own = [status.node_id] if status.leader and not status.disk_exhausted and not status.alarm else []
-    peers = ((member.node_id, status.peers.get(member.node_id)) for member in status.membership.members)
-    # A node with a full disk still serves the workers that drain a queue, until its reserve is used up.
-    return own + [name for name, peer in peers if peer and peer.leader and peer.disk_state < DiskState.DISK_EXHAUSTED]
-
-
-def choose_master(status: NodeStatus) -> str | None:
-    """Return the node that clients should use, or None if they should query another sentinel."""
-    if not status.leader:
-        return None         # the peers' last statuses may predate the failure
-    return next(iter(serving_nodes(status)), None if status.alarm else status.node_id)
-
-
 def address_of(config: NodeConfig, status: NodeStatus, node_id: str) -> tuple[bytes, bytes]:
-    """Return the host and port of a member or of this node, preferably as recorded in the membership."""
-    recorded = next((member.raft for member in status.membership.members if member.node_id == node_id), None)
-    host, _, port = (str(config.cluster.nodes[node_id].raft) if recorded is None else recorded).rpartition(":")
-    return host.strip("[]").encode(), port.encode()
+    """Return the advertised host and port of a member or of this node."""
+    host, port = redis_address(config, status, node_id)
+    return host.encode(), b"%d" % port
 
 
 async def _find_master(session: Session) -> tuple[NodeStatus, str | None]:

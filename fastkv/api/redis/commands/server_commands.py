@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import is_flush_mode, parse_int64
+from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.session import Session
 
@@ -26,15 +27,12 @@ async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def role(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """ROLE: report master, because every node accepts writes."""
+    """ROLE: report master, because every node accepts writes. On the cluster port, only one node does so."""
     if session.on_sentinel_port:
         return [b"sentinel", [session.service.config.cluster.name.encode()]]
+    if (primary := other_primary(session)) is not None:
+        return [b"slave", primary.address.host.encode(), primary.address.port, b"connected", 0]
     return [b"master", 0, []]
-
-
-async def no_cluster(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLUSTER: return an error, because fastkv does not shard keys."""
-    raise CommandError("ERR This instance has cluster support disabled")
 
 
 async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -47,7 +45,6 @@ async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("cluster", -1, on_session=no_cluster),
     Command("debug", -2, on_session=debug),
     Command("function", -2, group=True),
     Command("function|flush", -2, on_session=flush_functions),

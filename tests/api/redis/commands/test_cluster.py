@@ -1,0 +1,121 @@
+"""The cluster port describes a single shard in Redis' formats, and the other ports stay standalone."""
+
+from __future__ import annotations
+
+import random
+import re
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from fastkv._core.redis.growth import DiskState
+from fastkv.api.redis.commands import cluster
+from fastkv.api.redis.replies import encode
+from fastkv.chaos.ports import free_ports
+from fastkv.raft import Member, Membership
+from tests.api.redis.conftest import Client
+from tests.api.redis.real_redis import RealRedis, installed
+
+NAMES = ("node-1", "node-2", "node-3")
+
+
+@pytest.fixture
+def client(conn: Client) -> Client:
+    """Connect to the cluster port."""
+    config = conn.service.config
+    conn.service.config = replace(config, server=replace(config.server, redis_cluster_port=9001, raft_port=9000))
+    return conn.another()
+
+
+@pytest.fixture
+def view(client: Client, monkeypatch: pytest.MonkeyPatch):
+    """Return a function that sets what node-1 knows of three nodes. Node i has the cluster port 9000 + i."""
+    status = client.service.status()
+    membership = Membership.of(Member(name, f"host-{name[-1]}:7", "") for name in NAMES)
+
+    def set_view(leader: str, *, down=(), exhausted=(), without_port=()) -> None:
+        states = {name: DiskState.DISK_EXHAUSTED * (name in exhausted) for name in NAMES[1:]}
+        peers = {name: SimpleNamespace(disk_state=state, applied_index=5) for name, state in states.items()}
+        reports = {name: {"redis_cluster_port": 9000 + int(name[-1])} for name in NAMES if name not in without_port}
+        changed = replace(status, node_id="node-1", leader=leader, membership=membership, peers=peers, reports=reports)
+        monkeypatch.setattr(client.service, "status", lambda: changed)
+        monkeypatch.setattr(client.service.peers, "is_responsive", lambda name: name not in down)
+
+    return set_view
+
+
+@pytest.mark.parametrize(
+    ("leader", "state", "expected"),
+    [
+        ("node-2", {}, [2, 1, 3]),
+        ("node-2", {"down": ["node-2"]}, [1, 3]),
+        ("", {"down": ["node-3"]}, [1, 2]),
+        ("node-2", {"exhausted": ["node-2"]}, [1, 3]),
+        ("node-3", {"without_port": ["node-3"]}, [1, 2]),
+    ],
+)
+def test_the_primary_is_the_leader_if_clients_can_use_it(client: Client, view, leader, state, expected) -> None:
+    view(leader, **state)
+    ((first, last, *nodes),) = client("cluster slots")
+    assert (first, last) == (0, 16383)
+    assert [node[:2] for node in nodes] == [[b"host-%d" % number, 9000 + number] for number in expected]
+    assert client("hello")[b"role"] == (b"master" if expected[0] == 1 else b"replica")
+    assert b"cluster_state:ok" in client("cluster info")
+
+
+def test_a_node_that_is_cut_off_sends_clients_to_another(client: Client, view) -> None:
+    view("", down=NAMES[1:])
+    assert {str(client("cluster", name)) for name in ("slots", "shards", "nodes")} == {cluster.NO_PRIMARY}
+    assert b"cluster_state:fail" in client("cluster info")
+
+
+def test_a_node_that_is_down_is_listed_as_failed(client: Client, view) -> None:
+    view("node-2", down=["node-3"])
+    lines = [line.split() for line in client("cluster nodes").decode().splitlines()]
+    assert [(line[1], line[2], line[7:]) for line in lines] == [
+        ("host-2:9002@7", "master", ["connected", "0-16383"]),
+        ("host-1:9001@7", "myself,slave", ["connected"]),
+        ("host-3:9003@7", "slave,fail", ["disconnected"]),
+    ]
+    assert [line[3] for line in lines] == ["-", lines[0][0], lines[0][0]]
+    assert client("cluster myid").decode() == lines[1][0]
+    assert [line.decode().split() for line in client("cluster", "replicas", lines[0][0])] == lines[1:]
+    assert [node[b"health"] for node in client("cluster shards")[0][b"nodes"]] == [b"online", b"online", b"fail"]
+
+
+def test_only_the_cluster_port_reports_cluster_mode(conn: Client, client: Client) -> None:
+    for connection, mode, enabled in (conn, b"standalone", 0), (client, b"cluster", 1):
+        assert connection("hello")[b"mode"] == mode
+        assert {b"redis_mode:%b" % mode, b"cluster_enabled:%d" % enabled} <= set(connection("info").split())
+    assert {str(conn(command)) for command in ("cluster slots", "cluster keyslot a", "asking")} == {cluster.DISABLED}
+    assert {"SLOTS", "KEYSLOT key"} <= set(conn("cluster help"))
+
+
+def test_readonly_leaves_reads_linearizable(client: Client) -> None:
+    assert client("readonly") == "OK"
+    assert not client.session.stale
+
+
+@installed
+def test_replies_match_a_redis_that_has_all_slots(client: Client, tmp_path: Path) -> None:
+    def masked(reply: bytes) -> bytes:
+        """Hide what differs between any two servers: IDs, addresses, offsets and epochs."""
+        reply = re.sub(rb"[0-9a-f]{40}", b"ID", reply)
+        reply = re.sub(rb"\$\d+\r\nID \S+ (myself,master) - \d+ \d+ \d+", rb"\1", reply)
+        return re.sub(rb"\$\d+\r\n(127.0.0.1|localhost)?\r\n(:\d+\r\n)?", b"ADDRESS", reply)
+
+    (bus_port,) = free_ports(1)
+    options = ["--cluster-enabled", "yes", "--cluster-port", str(bus_port), "--bind", "127.0.0.1"]
+    redis, rng = RealRedis(tmp_path, options=options), random.Random(1)
+    try:
+        redis(b"cluster", b"addslotsrange", b"0", b"16383")
+        keys = [bytes(rng.choices(b"{}ab\xff", k=rng.randrange(8))) for _ in range(300)]
+        commands = [[b"cluster", b"keyslot", key] for key in keys]
+        commands += map(bytes.split, b"cluster slots|cluster nodes|cluster myid|cluster replicas x|asking".split(b"|"))
+        commands += map(bytes.split, b"cluster|cluster odd|cluster keyslot|cluster slots 1".split(b"|"))
+        for command in commands:
+            assert masked(encode(client(*command), 2)) == masked(redis(*command)), command
+    finally:
+        redis.close()

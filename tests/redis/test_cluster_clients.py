@@ -1,0 +1,157 @@
+"""Redis Cluster clients discover all nodes from one address, and fail over by themselves."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+import redis
+
+from fastkv.chaos.ports import free_ports
+from tests.e2e.cluster import Cluster, eventually
+from tests.redis.queues.packages import provide
+
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
+
+HOST = "127.0.0.1"
+PATIENCE_S = 60
+Ports = dict[str, int]
+
+
+@contextmanager
+def serving(directory: Path, variables: Mapping[str, Mapping[str, str]] = {}) -> Iterator[tuple[Cluster, Ports]]:
+    """Start three nodes with Redis Cluster ports, and wait until each knows all. `variables` are by node ID."""
+    with closing(Cluster(directory)) as cluster:
+        ports = dict(zip(cluster.nodes, free_ports(3), strict=True))
+        for name, node in cluster.nodes.items():
+            node.start(environment={"KV_REDIS_CLUSTER_PORT": str(ports[name]), **variables.get(name, {})})
+        cluster.leader()
+        for port in ports.values():
+            eventually(lambda port=port: len(announced(port)) == 3, within_s=PATIENCE_S, what="three nodes")
+        yield cluster, ports
+
+
+def announced(port: int) -> list[tuple[str, int]]:
+    """Return the addresses in CLUSTER SLOTS. The first is the primary's."""
+    with redis.Redis(HOST, port, decode_responses=True) as client:
+        ((_, _, *nodes),) = client.execute_command("CLUSTER", "SLOTS")
+    return [(host, port) for host, port, *_ in nodes]
+
+
+@pytest.fixture(scope="module")
+def shard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Ports]]:
+    with serving(tmp_path_factory.mktemp("shard")) as started:
+        yield started
+
+
+def test_all_nodes_name_the_leader_as_the_primary(shard: tuple[Cluster, Ports]) -> None:
+    cluster, ports = shard
+    leader = ports[cluster.leader().node_id]
+    first, *others = (announced(port) for port in ports.values())
+    assert others == [first, first]
+    assert first[0] == (HOST, leader)
+    for port in ports.values():
+        with redis.Redis(HOST, port) as client:
+            role = "master" if port == leader else "slave"
+            assert (client.info()["role"], client.role()[0].decode()) == (role, role)
+            assert client.mset({"a": port, "b": port}), "a replica executes commands too, also across slots"
+
+
+def test_redis_py_routes_all_kinds_of_commands(shard: tuple[Cluster, Ports]) -> None:
+    _, ports = shard
+    with redis.RedisCluster(HOST, ports["node-2"]) as client:
+        assert {node.port for node in client.get_nodes()} == set(ports.values())
+        client.flushall()
+        assert client.pipeline().set("a", 1).incr("a").rpush("l", "x").execute() == [True, 2, 1]
+        assert client.pipeline(transaction=True).incr("{t}a").incr("{t}a").execute() == [1, 2]
+        assert client.evalsha(client.script_load("return redis.call('get', KEYS[1])"), 1, "a") == b"2"
+        assert client.lmpop(1, "l", direction="LEFT") == [b"l", [b"x"]]
+        assert (client.dbsize(), sorted(client.scan_iter())) == (2, [b"a", b"{t}a"])
+        with client.pubsub() as subscriber:
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+            assert client.publish("news", "hello") == 1
+            assert subscriber.get_message(timeout=PATIENCE_S)["data"] == b"hello"
+        assert sorted(node["flags"].removeprefix("myself,") for node in client.cluster_nodes().values()) == [
+            "master", "slave", "slave",
+        ]  # fmt: skip
+
+
+def test_a_replica_redirects_watch_and_fails_its_transaction(shard: tuple[Cluster, Ports]) -> None:
+    cluster, ports = shard
+    primary, replica = ports[cluster.leader().node_id], ports[cluster.followers()[0].node_id]
+    replies = redis_cli("-p", replica, stdin="watch w\nmulti\nset w 1\nexec\nexists w\n").split("\n")
+    assert replies[0] == f"MOVED 3696 {HOST}:{primary}"
+    assert [line.split()[0] for line in replies[1:] if line] == ["OK", "QUEUED", "EXECABORT", "0"]
+    followed = redis_cli("-c", "-p", replica, stdin="watch w\nmulti\nincr w\nexec\n")
+    assert followed.split()[-5:] == [f"{HOST}:{primary}", "OK", "OK", "QUEUED", "1"]
+
+
+def test_redis_cli_finds_the_cluster_consistent(shard: tuple[Cluster, Ports]) -> None:
+    output = redis_cli("--cluster", "check", f"{HOST}:{shard[1]['node-3']}")
+    for line in "16384 slots | 2 slaves", "All nodes agree", "All 16384 slots covered":
+        assert line in output
+
+
+def redis_cli(*arguments: object, stdin: str = "") -> str:
+    command = ["redis-cli", *map(str, arguments)]
+    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True, timeout=PATIENCE_S).stdout
+
+
+def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> None:
+    mapped = {
+        "KV_REDIS_ADVERTISE_ADDRESS": "kv3.example:16379",
+        "KV_REDIS_CLUSTER_ADVERTISE_ADDRESS": "[fd00::3]:17000",
+    }
+    with serving(tmp_path, {"node-3": mapped}) as (cluster, ports):
+        expected = {(HOST, ports["node-1"]), (HOST, ports["node-2"]), ("fd00::3", 17000)}
+        assert [set(announced(port)) for port in ports.values()] == [expected] * 3
+        first, second, third = cluster
+        name = f"test-{tmp_path.name}"
+        with redis.Redis(HOST, first.raft_port) as default, redis.Redis(HOST, third.raft_port) as advertising:
+            others = default.execute_command("SENTINEL", "SENTINELS", name)
+            assert [(each[b"ip"], int(each[b"port"])) for each in others] == [
+                (HOST.encode(), second.raft_port), (b"kv3.example", 16379),
+            ]  # fmt: skip
+            address = advertising.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
+            assert address == [b"kv3.example", b"16379"]
+
+
+def test_clients_that_know_only_the_leader_survive_its_death(tmp_path: Path, modules: Path) -> None:
+    python, node = [sys.executable, Path(__file__).with_name("cluster_writer.py")], ["node", "cluster_writer.mjs"]
+    writers = {"redis-py": python, "glide": python, "ioredis": node, "node-redis": node}
+    environments = {"glide": {**os.environ, **provide("glide")}}
+    with serving(tmp_path) as (cluster, ports), ExitStack() as stack:
+        leader = cluster.leader()
+        for library, command in writers.items():
+            output = stack.enter_context((tmp_path / library).open("w"))
+            arguments = [*command, library, str(ports[leader.node_id])]
+            process = subprocess.Popen(arguments, stdout=output, cwd=modules, env=environments.get(library))
+            stack.enter_context(process)
+            stack.callback(process.kill)
+
+        def acknowledged(library: str) -> list[str]:
+            return (tmp_path / library).read_text().split()
+
+        def has_more(library: str, count: int) -> bool:
+            return len(acknowledged(library)) > count
+
+        def wait_for_further_writes() -> None:
+            for library, count in {library: len(acknowledged(library)) for library in writers}.items():
+                eventually(partial(has_more, library, count + 10), within_s=PATIENCE_S, what=library)
+
+        wait_for_further_writes()
+        leader.kill()
+        wait_for_further_writes()
+        survivor = ports[cluster.leader().node_id]
+        assert announced(survivor)[0] == (HOST, survivor)
+        assert (HOST, ports[leader.node_id]) not in announced(survivor)
+        with redis.Redis(HOST, survivor) as client:
+            keys = [f"{library}:{number}" for library in writers for number in acknowledged(library)]
+            assert client.exists(*keys) == len(keys)
