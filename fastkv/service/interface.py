@@ -101,8 +101,8 @@ class Service(Protocol):
     def time_ms(self) -> int:
         """The cluster time, which governs key and lease expiry, in milliseconds since the Unix epoch."""
 
-    on_published: Callable[[bytes, bytes], object]
-    """Called with the channel and the message when a client publishes on another node."""
+    on_published: Callable[[bytes, bytes, bool], object]
+    """Called with the channel, the message and whether it is sharded, when a client publishes on another node."""
 
     @property
     def request_limits(self) -> RequestLimits:
@@ -123,10 +123,11 @@ class Service(Protocol):
     def peers(self) -> PeerRequests:
         """The direct requests to other nodes."""
 
-    def publish(self, channel: bytes, message: bytes, after_index: int = 0) -> None:
+    def publish(self, channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> None:
         """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested.
 
-        A node delivers it once it has applied the entry at `after_index`.
+        A node delivers it once it has applied the entry at `after_index`. Before protocol version 9, a node would treat
+        a `sharded` message as an ordinary one, so the caller must check the cluster's version.
         """
 
     def should_delay_publish(self) -> bool:

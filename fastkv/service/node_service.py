@@ -101,7 +101,7 @@ class NodeService:
         self._offer = offer
         self._is_draining = is_draining
         self._encryption = encryption
-        self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
+        self.on_published: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
         self.held_messages = HeldMessages(
             lambda deliver: (self.confirm_permissions if self.auth_enabled else self.confirm)(deliver),
             checks_permissions=lambda: self.auth_enabled,
@@ -208,19 +208,19 @@ class NodeService:
             flags=flags,
         )  # fmt: skip
 
-    def publish(self, channel: bytes, message: bytes, after_index: int = 0) -> None:
+    def publish(self, channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> None:
         """Send a pub/sub message to all other nodes; see `Service.publish`."""
         if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
-            self._offer(encode_publish(channel, message, after_index))
+            self._offer(encode_publish(channel, message, after_index, sharded=sharded))
             self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
 
     def should_delay_publish(self) -> bool:
         """Return whether a link is working off a burst of messages; see `Service.should_delay_publish`."""
         return self._is_draining()
 
-    def receive_published(self, channel: bytes, message: bytes, after_index: int) -> None:
+    def receive_published(self, channel: bytes, message: bytes, after_index: int, *, sharded: bool = False) -> None:
         """Pass a peer's message to `on_published`, once this node has the current permissions and that entry."""
-        deliver = partial(self.on_published, channel, message)
+        deliver = partial(self.on_published, channel, message, sharded)
         self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
 
     def watch(

@@ -39,12 +39,13 @@ class RedisCommands:
 
     def connect_pubsub(
         self,
-        on_message: Callable[[bytes, bytes], object],
-        count_subscribers: Callable[[bytes], int],
+        on_message: Callable[[bytes, bytes, bool], object],
+        count_subscribers: Callable[[bytes, bool], int],
         has_subscribers: Callable[[], bool],
     ) -> None:
         """Pass the messages that scripts publish to `on_message`. PUBLISH in a script returns `count_subscribers`.
 
+        The last argument of both is whether the channel is a shard channel.
         A follower that polls the commit index for its watches also does so while `has_subscribers`.
         """
         self._node.commands.has_subscribers = has_subscribers

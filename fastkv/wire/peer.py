@@ -199,9 +199,10 @@ def decode_snapshot_chunk(body: bytes) -> SnapshotChunk:
     return SnapshotChunk(index, term, total, checksum, body[begin - kind_bytes : begin].decode(), offset, data)
 
 
-def encode_publish(channel: bytes, message: bytes, after_index: int = 0) -> bytes:
+def encode_publish(channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> bytes:
     """Encode a PUBLISH frame: a message for another node's subscribers, which follows the entry at `after_index`."""
-    return encode_frame(Opcode.PUBLISH, 0, 0, after_index, b"".join((_CHANNEL.pack(len(channel)), channel, message)))
+    body = b"".join((_CHANNEL.pack(len(channel)), channel, message))
+    return encode_frame(Opcode.PUBLISH, 0, int(sharded), after_index, body)
 
 
 def decode_publish(body: bytes) -> tuple[bytes, bytes]:

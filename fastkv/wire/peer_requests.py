@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
+from enum import IntEnum
 from typing import NamedTuple
 
 from fastkv._core.codes import Opcode, Status
@@ -13,7 +14,15 @@ _UPDATE, _SYNC, _DELIVER, _COMMAND, _HISTORY = 1, 2, 3, 4, 5
 _HISTORY_REQUEST = struct.Struct("<QQ")
 _HISTORY_PART = struct.Struct("<QQQ")
 _ITEM = struct.Struct("<IIB")
-"""The length of the name that follows, a count and a flag."""
+"""The length of the name that follows, a count and a `SubscriptionKind`."""
+
+
+class SubscriptionKind(IntEnum):
+    """What a Redis client subscribes to. Shard channels have their own names, which no pattern matches."""
+
+    CHANNEL = 0
+    PATTERN = 1
+    SHARD_CHANNEL = 2
 
 
 class SubscriberCount(NamedTuple):
@@ -21,7 +30,7 @@ class SubscriberCount(NamedTuple):
 
     name: bytes
     subscribers: int
-    by_pattern: bool
+    kind: SubscriptionKind
 
 
 class UpdateCounts(NamedTuple):
@@ -69,16 +78,16 @@ def encode_request(request_id: int, request: PeerRequest) -> bytes:
     """Encode a PEER_REQUEST frame."""
     if isinstance(request, ReadHistory):
         return encode_frame(Opcode.PEER_REQUEST, 0, _HISTORY, request_id, _HISTORY_REQUEST.pack(*request))
-    items: Iterable[tuple[bytes, int, bool]] = ()
+    items: Iterable[tuple[bytes, int, int]] = ()
     if isinstance(request, UpdateCounts):
         kind, flag, items = _UPDATE, request.replace, request.counts
     elif isinstance(request, SyncCounts):
         kind, flag = _SYNC, request.resend
     elif isinstance(request, ClientCommand):
-        kind, flag, items = _COMMAND, False, ((word, 0, False) for word in (request.user, *request.arguments))
+        kind, flag, items = _COMMAND, False, ((word, 0, 0) for word in (request.user, *request.arguments))
     else:
         kind, flag = _DELIVER, False
-    parts = (_ITEM.pack(len(name), count, by_pattern) + name for name, count, by_pattern in items)
+    parts = (_ITEM.pack(len(name), *numbers) + name for name, *numbers in items)
     return encode_frame(Opcode.PEER_REQUEST, 0, kind, request_id, b"".join([bytes([flag]), *parts]))
 
 
@@ -105,11 +114,11 @@ def _decode_items(body: bytes) -> Iterator[SubscriberCount]:
     while at < len(body):
         if at + _ITEM.size > len(body):
             raise ValueError(f"invalid PEER_REQUEST body of {len(body)} bytes: truncated item")
-        nbytes, count, by_pattern = _ITEM.unpack_from(body, at)
+        nbytes, count, kind = _ITEM.unpack_from(body, at)
         at += _ITEM.size + nbytes
         if at > len(body):
             raise ValueError(f"invalid PEER_REQUEST body of {len(body)} bytes: truncated name")
-        yield SubscriberCount(body[at - nbytes : at], count, bool(by_pattern))
+        yield SubscriberCount(body[at - nbytes : at], count, SubscriptionKind(kind))
 
 
 def encode_reply(request_id: int, reply: PeerReply) -> bytes:

@@ -28,9 +28,9 @@ REDIS_ADMIN = {"script|flush", "config|resetstat"}
 REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
-    "replconf select unsubscribe unwatch wait",
+    "replconf select sunsubscribe unsubscribe unwatch wait",
     "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
-    "subscribe watch",
+    "pubsub|shardchannels pubsub|shardnumsub spublish ssubscribe subscribe watch",
     "covers only the user's connections": "client|kill client|list client|unblock",
     "changes nothing": "asking debug function|flush psync script|kill swapdb",
     "needs the permission only to change a quota": "config|set",

@@ -8,7 +8,7 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.wire import peer_requests as wire
 
-UPDATE = wire.UpdateCounts(True, [wire.SubscriberCount(b"news", 3, False), wire.SubscriberCount(b"", 0, True)])
+UPDATE = wire.UpdateCounts(True, [wire.SubscriberCount(b"news" * kind, kind, kind) for kind in wire.SubscriptionKind][::-1])
 REQUESTS = [UPDATE, wire.SyncCounts(True), wire.DeliverMessages(), wire.ClientCommand(b"", [b"kill", b"id", b"7"])]
 
 

@@ -11,7 +11,7 @@ from fastkv._core.state.keyspace import Keyspace
 class Engine:
     kept_pops: KeptPops
     limiter: GrowthLimiter
-    count_subscribers: Callable[[bytes], int] | None
+    count_subscribers: Callable[[bytes, bool], int] | None
     def __init__(
         self, table: Keyspace, *, value_limit_bytes: int, client_limit_bytes: int, databases: int, seed: int
     ) -> None: ...

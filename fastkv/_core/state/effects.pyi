@@ -10,6 +10,6 @@ class EffectKind(IntEnum):
 class EffectsReader:
     collecting: bool
     outcomes: list[bytes]
-    messages: list[tuple[bytes, bytes]]
+    messages: list[tuple[bytes, bytes, bool]]
 
 def decode_effects(body: bytes) -> list[tuple[EffectKind, bytes, int]]: ...

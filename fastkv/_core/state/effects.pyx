@@ -4,6 +4,8 @@
     effect:  u8 EffectKind | u8 flags | u8 KeyType | u8 event | u32 key length | u32 data length |
              u64 lease field if HAS_LEASE | key | data
 
+In an EFFECT_PUBLISH, the type is 1 for a shard channel (protocol version 9), and otherwise 0.
+
 The leader appends the entry directly after those on which the commands ran, so every node applies it to that state.
 `revision` only verifies this. If entries were in flight, its top bit is set and it is a lower bound (protocol version
 9). Applying an entry needs no knowledge of commands or pages.
@@ -198,7 +200,8 @@ cdef class EffectsReader:
         cdef Change change
         cdef bint private = is_private(effect.key.at, effect.key.nbytes)
         if effect.kind == EFFECT_PUBLISH and self.collecting:
-            self.messages.append((key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len]))
+            self.messages.append(
+                (key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len], effect.key_type != 0))
         if effect.kind >= EFFECT_EVENT:
             return Status.OK
         if slot == &MISSING and keys.active.find_slot(effect.key.at, effect.key.nbytes) == NULL:

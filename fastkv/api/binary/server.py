@@ -407,7 +407,7 @@ class BinaryServer:
             if self._tracing is not None:
                 self._tracing.on_peer_frame(node_id, opcode, request_id, body)
             if opcode == _PUBLISH:
-                self._service.receive_published(*decode_publish(body), after_index=request_id)
+                self._service.receive_published(*decode_publish(body), after_index=request_id, sharded=code == 1)
             elif opcode == _PEER_REQUEST:
                 self._service.peers.receive_request(node_id, code, request_id, body)
             elif opcode == _PEER_REPLY:

@@ -48,7 +48,12 @@ class Command(NamedTuple):
     @property
     def in_engine(self) -> bool:
         """Whether the command needs the engine and its state."""
-        return self.engine is not None and not self.has(CommandTrait.LOCAL) and self.name != "publish"
+        return self.engine is not None and not self.has(CommandTrait.LOCAL) and not self.publishes
+
+    @property
+    def publishes(self) -> bool:
+        """Whether it is PUBLISH or SPUBLISH, which the engine executes only for a script or its transaction."""
+        return self.name in ("publish", "spublish")
 
     @property
     def documentation(self) -> tuple[str, str]:

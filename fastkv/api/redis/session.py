@@ -17,7 +17,7 @@ from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.pop_delivery import PopDeliveries
@@ -31,7 +31,7 @@ from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 from fastkv.service.slices import run_in_slices
-from fastkv.wire.peer_requests import DeliverMessages, PeerReply
+from fastkv.wire.peer_requests import DeliverMessages, PeerReply, SubscriptionKind
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ SessionHandler = Callable[["Session", Sequence[bytes]], Awaitable[Reply]]
 
 SHARING_MIN_VERSION = 6
 """Older nodes would pass the internal channels for SCAN cursors and script requests on to their subscribers."""
-SUBSCRIPTION_COMMANDS = frozenset({b"subscribe", b"psubscribe", b"unsubscribe", b"punsubscribe"})
+SUBSCRIPTION_COMMANDS = frozenset(b"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe".split())
 MAX_UNCONFIRMED_BYTES = 256 << 10
 CLIENT_ID_BITS = 52
 """A process counts its client IDs from a random number of this size, so that no other process has the same IDs.
@@ -104,7 +104,7 @@ class QueuedCommand(NamedTuple):
     is_script: bool = False
     """Whether it is a script that may publish."""
     publish: list[bytes] | None = None
-    """The name and the arguments of a PUBLISH."""
+    """The name and the arguments of a PUBLISH or an SPUBLISH."""
 
 
 @dataclass(eq=False, slots=True)
@@ -156,13 +156,13 @@ class ClientRegistry:
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.script_messages = ScriptMessages(service, self.channels, self.counts)
 
-    def _on_published(self, channel: bytes, message: bytes) -> None:
+    def _on_published(self, channel: bytes, message: bytes, sharded: bool = False) -> None:
         """Handle a message published on another node."""
-        handler = self.internal_channels.get(channel)
+        handler = None if sharded else self.internal_channels.get(channel)
         if handler is not None:
             handler(message)
         else:
-            self.channels.deliver_local(channel, message)
+            self.channels.deliver_local(channel, message, sharded)
 
     async def _on_deliver_messages(self, peer: str, request: DeliverMessages) -> PeerReply:
         await self.service.held_messages.wait_until_delivered()
@@ -219,11 +219,11 @@ class Session:
         """Set by CLIENT SETINFO."""
         self.sync_options: set[bytes] = set()
         """What the client has declared with REPLCONF."""
-        self.channels: dict[bytes, Cleanup] = {}
-        self.patterns: dict[bytes, Cleanup] = {}
+        self.subscriptions: dict[SubscriptionKind, dict[bytes, Cleanup]] = {CHANNEL: {}, PATTERN: {}, SHARD_CHANNEL: {}}
         """The subscriptions, each with its cleanup function; see `pubsub_registry` and `keyspace_notifications`."""
+        self.channels, self.patterns, self.shard_channels = self.subscriptions.values()
         self._subscribed_bytes = {False: 0, True: 0}
-        """The bytes that channels (False) and patterns (True) count towards their limits."""
+        """The bytes that all channels (False) and patterns (True) count towards their limits."""
         self.subscriptions_changed = False
         """Whether the peers may not know of a change yet; see `share_subscriptions`."""
         self._unconfirmed: bytearray | None = None
@@ -318,6 +318,14 @@ class Session:
         async with self.timeout(Status.TIMEOUT):
             await call_service(self.service.kv.confirm)
 
+    async def require_version(self, version: int, what: str) -> None:
+        """Raise CommandError if the cluster has not reached the protocol version that the command `what` needs."""
+        if self.service.protocol_version < version:
+            await self.confirm_state()      # this node may only be lagging
+        if self.service.protocol_version < version:
+            problem = f"{what} is not supported until all nodes of the cluster are upgraded; nothing was done"
+            raise error_for_status(Status.UNSUPPORTED, problem.encode())
+
     async def confirm_permissions(self) -> None:
         """Wait until this node has the current permissions, for commands that bypass the log."""
         if self.caller.grants is not None and not self.in_exec:     # EXEC confirms once for all its commands
@@ -411,7 +419,7 @@ class Session:
     @property
     def subscription_count(self) -> int:
         """The number of subscribed channels and patterns."""
-        return len(self.channels) + len(self.patterns)
+        return len(self.channels) + len(self.patterns) + len(self.shard_channels)
 
     @property
     def subscriber_mode(self) -> bool:
@@ -427,19 +435,19 @@ class Session:
                 f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first"
             )
 
-    def subscribe(self, name: bytes, *, by_pattern: bool, end: Cleanup = None) -> None:
+    def subscribe(self, name: bytes, kind: SubscriptionKind, end: Cleanup = None) -> None:
         """Subscribe to a channel or a pattern. `end` is called on unsubscribe."""
-        (self.patterns if by_pattern else self.channels)[name] = end
-        self._subscribed_bytes[by_pattern] += len(name) + SUBSCRIPTION_BYTES
-        self.clients.channels.subscribe(self, name, by_pattern=by_pattern)
+        self.subscriptions[kind][name] = end
+        self._subscribed_bytes[kind == PATTERN] += len(name) + SUBSCRIPTION_BYTES
+        self.clients.channels.subscribe(self, name, kind)
         self.subscriptions_changed = True
 
-    def unsubscribe(self, name: bytes, *, by_pattern: bool) -> None:
+    def unsubscribe(self, name: bytes, kind: SubscriptionKind) -> None:
         """Unsubscribe from a channel or a pattern. Do nothing if not subscribed."""
-        subscribed = self.patterns if by_pattern else self.channels
+        subscribed = self.subscriptions[kind]
         if name in subscribed:
-            self._subscribed_bytes[by_pattern] -= len(name) + SUBSCRIPTION_BYTES
-            self.clients.channels.unsubscribe(self, name, by_pattern=by_pattern)
+            self._subscribed_bytes[kind == PATTERN] -= len(name) + SUBSCRIPTION_BYTES
+            self.clients.channels.unsubscribe(self, name, kind)
             self.subscriptions_changed = True
             if (end := subscribed.pop(name)) is not None:
                 end()
@@ -480,9 +488,9 @@ class Session:
 
     def unsubscribe_incrementally(self) -> Generator[None, None, None]:
         """Unsubscribe from all channels and patterns, yielding after each."""
-        for by_pattern, names in ((False, self.channels), (True, self.patterns)):
+        for kind, names in self.subscriptions.items():
             for name in list(names):
-                self.unsubscribe(name, by_pattern=by_pattern)
+                self.unsubscribe(name, kind)
                 yield
 
     def push_message(self, message: bytes) -> None:

@@ -78,8 +78,8 @@ class CommandPath:
         self._parameters, self._raft, self._machine, self._transport = parameters, raft, machine, transport
         self._leader, self._guard, self._writes, self._clock = leader, guard, writes, clock
         self.ingress, self.engine = ingress, ingress.engine
-        self.on_message: Callable[[bytes, bytes], object] = lambda channel, message: None
-        """Receives the channel and the message of each PUBLISH by a script."""
+        self.on_message: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
+        """Receives the channel and the message of each PUBLISH by a script, and whether it was SPUBLISH."""
         self.has_subscribers: Callable[[], bool] = lambda: False
         self._effects = machine.table.effects
         self._effects.collecting = True
@@ -308,8 +308,8 @@ class CommandPath:
             self._leader.applied(applied)
             if self._active or self._blocked:
                 self._deliver(applied)
-        for channel, message in messages:
-            self.on_message(channel, message)
+        for channel, message, sharded in messages:
+            self.on_message(channel, message, sharded)
         if self._machine.applied_term != self._applied_term:
             self._applied_term = self._machine.applied_term
             for pending in self._attempts():

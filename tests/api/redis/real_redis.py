@@ -28,13 +28,17 @@ class RealRedis:
         self._path = str(path)
         self._connections: dict[int, socket.socket] = {}
 
-    def __call__(self, *arguments: bytes, connection: int = 0) -> bytes:
-        """Send a command on the given connection, and return the reply."""
+    def _connect(self, connection: int) -> socket.socket:
         talk = self._connections.get(connection)
         if talk is None:
             talk = self._connections[connection] = socket.socket(socket.AF_UNIX)
             talk.settimeout(30)
             talk.connect(self._path)
+        return talk
+
+    def __call__(self, *arguments: bytes, connection: int = 0) -> bytes:
+        """Send a command on the given connection, and return the reply."""
+        talk = self._connect(connection)
         talk.sendall(request(arguments))
         answer = b""
         while not complete(answer):
@@ -50,14 +54,18 @@ class RealRedis:
 
     def messages(self, connection: int) -> bytes:
         """Return the messages that a RESP2 subscriber has received since the last call."""
-        talk, pong = self._connections[connection], request((b"pong", b""))
-        talk.sendall(request((b"ping",)))
-        received = b""
-        while not received.endswith(pong):
+        pong = request((b"pong", b""))
+        return self.until(pong, [b"ping"], connection=connection).removesuffix(pong)
+
+    def until(self, end: bytes, *commands: Sequence[bytes], connection: int) -> bytes:
+        """Send commands, and return all output up to and including `end`."""
+        talk, received = self._connect(connection), b""
+        talk.sendall(b"".join(request(tuple(command)) for command in commands))
+        while not received.endswith(end):
             more = talk.recv(1 << 20)
             assert more, f"Redis has closed the connection after {received!r}"
             received += more
-        return received.removesuffix(pong)
+        return received
 
     def close(self) -> None:
         """Close the connections and kill the process."""

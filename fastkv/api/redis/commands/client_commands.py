@@ -42,6 +42,7 @@ def _format_client(session: Session) -> str:
         "db": session.db,
         "sub": len(session.channels),
         "psub": len(session.patterns),
+        "ssub": len(session.shard_channels),
         "omem": connection.unread,
         "user": user_name(session).decode(),
         "resp": session.protocol,

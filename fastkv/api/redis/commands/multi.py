@@ -24,6 +24,7 @@ from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.cluster import redirect_to_primary
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
+from fastkv.api.redis.messaging.pubsub import SHARD_CHANNEL_MIN_VERSION
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, EncodedReply, Reply, SimpleString
 from fastkv.api.redis.service_call import engine_error, to_reply
 from fastkv.api.redis.session import DbKey, QueuedCommand, Session
@@ -60,7 +61,7 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     if not session.transaction_failed:
         on_session = None if command.in_engine else partial(command.run, session, arguments)
         for_engine = arguments if command.in_engine or selects else None
-        publish = arguments if command.name == "publish" else None
+        publish = arguments if command.publishes else None
         session.queue.append(QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish))
     if selects:
         with suppress(CommandError):        # EXEC reports the error
@@ -203,9 +204,11 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _publish_in_engine(session: Session, queued: QueuedCommand) -> QueuedCommand:
-    """Move a PUBLISH to the engine, unless the session must refuse its channel."""
+    """Move a PUBLISH to the engine, unless the session must refuse it."""
     if queued.publish is None or queued.publish[1] in session.clients.internal_channels:
         return queued
+    if queued.publish[0].lower() == b"spublish" and session.service.protocol_version < SHARD_CHANNEL_MIN_VERSION:
+        return queued       # an older leader does not know the command
     return QueuedCommand(queued.publish, None, writes=True)
 
 

@@ -2,6 +2,7 @@
 
 A channel has the permissions of the key with the same name: publishing requires write permission, and subscribing
 requires read permission, both in database 0. Channels themselves belong to no database.
+Shard channels differ only in having their own names and commands, because all nodes form one shard.
 See `keyspace_notifications` for the channels that report changes to keys.
 """
 
@@ -24,13 +25,19 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
 from fastkv.api.redis.session import Session
 from fastkv.service.slices import SMALL_STEPS, pause
+from fastkv.wire.peer_requests import SubscriptionKind
 
 REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
 """Redis's own text, which clients may match."""
 BACKPRESSURE_POLL_S = 0.005
+SHARD_CHANNEL_MIN_VERSION = 9
+"""Older nodes would pass the message of an SPUBLISH to the subscribers of the ordinary channel with that name."""
+PREFIXES = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
+"""What precedes `subscribe` and `unsubscribe` in a confirmation."""
 
 
 def _check_permission(session: Session, access: int, start: bytes, end: bytes) -> None:
@@ -40,11 +47,14 @@ def _check_permission(session: Session, access: int, start: bytes, end: bytes) -
         raise error_for_status(Status.PERMISSION_DENIED, b"%b (%b)" % (REDIS_CHANNEL_DENIED, details))
 
 
-def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
+def _may_subscribe(session: Session, name: bytes, kind: SubscriptionKind) -> bool:
     """Return whether the user may subscribe to a channel or a pattern. PUBSUB reports only those."""
     grants = session.caller.grants
     if grants is None:
         return True
+    if kind == SHARD_CHANNEL:
+        return grants.covers(KeyAccess.READS, name, name + b"\0")
+    by_pattern = kind == PATTERN
     start = literal_prefix(name) if by_pattern else name
     end = prefix_end(start) if by_pattern else name + b"\0"
     databases = session.service.config.limits.databases
@@ -66,6 +76,16 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     channel, message = arguments
     if channel in session.clients.internal_channels:
         raise CommandError(f"ERR the channel {channel!r} is reserved for the nodes of the cluster; use another name")
+    return await _publish(session, channel, message, sharded=False)
+
+
+async def spublish(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """SPUBLISH channel message: send a message to a shard channel on all nodes. Return the number of receivers."""
+    await session.require_version(SHARD_CHANNEL_MIN_VERSION, "SPUBLISH")
+    return await _publish(session, arguments[0], arguments[1], sharded=True)
+
+
+async def _publish(session: Session, channel: bytes, message: bytes, *, sharded: bool) -> int:
     if not session.in_exec:     # EXEC confirms once for all its commands
         with session.shared_deadline():
             await session.order_publish()
@@ -73,41 +93,55 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
             if session.service.should_delay_publish():      # last, because one read round releases many publishers
                 await _wait_for_links(session)
     session.connection.route = MessageRoute.BY_LINKS
-    return send(session, channel, message)
+    return send(session, channel, message, sharded)
 
 
-def send(session: Session, channel: bytes, message: bytes) -> int:
+def send(session: Session, channel: bytes, message: bytes, sharded: bool = False) -> int:
     """Send a message whose turn has come, and return the number of receivers. Raise CommandError if it is denied."""
     _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
-    session.service.publish(channel, message, session.publish_after)
-    clients = session.clients
-    return clients.channels.deliver_local(channel, message) + clients.counts.remote_receiver_count(channel)
+    session.service.publish(channel, message, session.publish_after, sharded=sharded)
+    local = session.clients.channels.deliver_local(channel, message, sharded)
+    return local + session.clients.counts.remote_receiver_count(channel, sharded)
 
 
 async def subscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SUBSCRIBE channel …."""
-    return await _subscribe(session, arguments, by_pattern=False)
+    return await _subscribe(session, arguments, CHANNEL)
 
 
 async def psubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PSUBSCRIBE pattern …."""
-    return await _subscribe(session, arguments, by_pattern=True)
+    return await _subscribe(session, arguments, PATTERN)
 
 
-async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool) -> dict[bytes, KeyspaceSubscription]:
+async def ssubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """SSUBSCRIBE channel …: subscribe to shard channels."""
+    return await _subscribe(session, arguments, SHARD_CHANNEL)
+
+
+def _confirmation(session: Session, word: bytes, name: bytes | None, kind: SubscriptionKind) -> Push:
+    """Return the confirmation of a change. As in Redis, shard channels are counted apart from the others."""
+    count = len(session.shard_channels) if kind == SHARD_CHANNEL else len(session.channels) + len(session.patterns)
+    return Push((PREFIXES[kind] + word, name, count))
+
+
+async def _prepare(
+    session: Session, names: Iterable[bytes], kind: SubscriptionKind
+) -> dict[bytes, KeyspaceSubscription]:
     """Check permissions and start the watches that these names need. If one fails, cancel the others."""
     prepared: dict[bytes, KeyspaceSubscription] = {}
+    by_pattern = kind == PATTERN
     with ExitStack() as undo:
         for name in names:
             await pause()
             prefix = literal_prefix(name) if by_pattern else name
-            if prefix.startswith(NOTIFICATION_PREFIX):
+            if kind != SHARD_CHANNEL and prefix.startswith(NOTIFICATION_PREFIX):
                 prepared[name] = KeyspaceSubscription(session, name, by_pattern=by_pattern)
                 undo.callback(prepared[name].end)
                 await prepared[name].watch()
             elif by_pattern:
                 _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
-            elif name not in EVENT_CHANNELS:
+            elif kind == SHARD_CHANNEL or name not in EVENT_CHANNELS:
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if session.id not in session.clients.sessions:
             raise CommandError("ERR the connection was closed while subscribing")
@@ -115,21 +149,20 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
     return prepared
 
 
-async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Reply:
-    subscribed = session.patterns if by_pattern else session.channels
+async def _subscribe(session: Session, names: Sequence[bytes], kind: SubscriptionKind) -> Reply:
+    subscribed = session.subscriptions[kind]
     new = [name for name in dict.fromkeys(names) if name not in subscribed]
-    session.check_subscription_limit(new, by_pattern=by_pattern)
+    session.check_subscription_limit(new, by_pattern=kind == PATTERN)
     if any(name not in EVENT_CHANNELS for name in new):     # Sentinel's events matter most while there is no leader
         await session.clients.script_messages.skip_old()
-    prepared = await _prepare(session, new, by_pattern=by_pattern)
-    word = b"psubscribe" if by_pattern else b"subscribe"
+    prepared = await _prepare(session, new, kind)
 
     def subscribe_each() -> Iterator[Reply]:
         for name in names:
             if name not in subscribed:
                 subscription = prepared.pop(name, None)
-                session.subscribe(name, by_pattern=by_pattern, end=subscription.activate() if subscription else None)
-            yield Push((word, name, session.subscription_count))
+                session.subscribe(name, kind, subscription.activate() if subscription else None)
+            yield _confirmation(session, b"subscribe", name, kind)
 
     try:
         return await _confirm(session, subscribe_each(), len(names))
@@ -153,54 +186,77 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
 
 async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """UNSUBSCRIBE [channel …]: unsubscribe from the given channels, or from all."""
-    count = len(arguments or session.channels)
-    return await _confirm(session, _unsubscribe(session, arguments, by_pattern=False), count)
+    return await _unsubscribe(session, arguments, CHANNEL)
 
 
 async def punsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUNSUBSCRIBE [pattern …]: unsubscribe from the given patterns, or from all."""
-    count = len(arguments or session.patterns)
-    return await _confirm(session, _unsubscribe(session, arguments, by_pattern=True), count)
+    return await _unsubscribe(session, arguments, PATTERN)
 
 
-def _unsubscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Iterator[Reply]:
-    word = b"punsubscribe" if by_pattern else b"unsubscribe"
-    names = names or list(session.patterns if by_pattern else session.channels)
-    for name in names:
-        session.unsubscribe(name, by_pattern=by_pattern)
-        yield Push((word, name, session.subscription_count))
-    if not names:
-        yield Push((word, None, session.subscription_count))
+async def sunsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """SUNSUBSCRIBE [channel …]: unsubscribe from the given shard channels, or from all."""
+    return await _unsubscribe(session, arguments, SHARD_CHANNEL)
+
+
+async def _unsubscribe(session: Session, given: Sequence[bytes], kind: SubscriptionKind) -> Reply:
+    names = given or list(session.subscriptions[kind])
+
+    def unsubscribe_each() -> Iterator[Reply]:
+        for name in names:
+            session.unsubscribe(name, kind)
+            yield _confirmation(session, b"unsubscribe", name, kind)
+        if not names:
+            yield _confirmation(session, b"unsubscribe", None, kind)
+
+    return await _confirm(session, unsubscribe_each(), len(names))
 
 
 async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB CHANNELS [pattern]: list the channels that have a subscriber."""
+    return await _list_channels(session, arguments, CHANNEL, "channels")
+
+
+async def shard_channels(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """PUBSUB SHARDCHANNELS [pattern]: list the shard channels that have a subscriber."""
+    return await _list_channels(session, arguments, SHARD_CHANNEL, "shardchannels")
+
+
+async def _list_channels(session: Session, arguments: Sequence[bytes], kind: SubscriptionKind, word: str) -> Reply:
     if len(arguments) > 1:
-        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
-    remote = [peer.channels for peer in await session.clients.counts.fetch()]
-    names = await _visible(session, [session.clients.channels.names, *remote], by_pattern=False)
+        raise CommandError(f"ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP.")
+    names = await _visible(session, kind)
     return await matching(arguments[0], names) if arguments else names
 
 
-async def _visible(session: Session, nodes: Iterable[Iterable[bytes]], *, by_pattern: bool) -> list[bytes]:
-    """Return the distinct names of these nodes that the user may subscribe to."""
+async def _visible(session: Session, kind: SubscriptionKind) -> list[bytes]:
+    """Return the distinct names on all reachable nodes that have a subscriber, and that the user may subscribe to."""
+    remote = [peer.by_kind[kind] for peer in await session.clients.counts.fetch()]
     found: dict[bytes, None] = {}
-    for name in list(chain.from_iterable(nodes)):
+    for name in list(chain(session.clients.channels.names(kind), *remote)):
         await pause()
-        if _may_subscribe(session, name, by_pattern=by_pattern):
+        if _may_subscribe(session, name, kind):
             found[name] = None
     return list(found)
 
 
 async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB NUMSUB [channel …]: count the subscribers of each channel."""
-    peers = await session.clients.counts.fetch()
+    return await _count_subscribers(session, arguments, CHANNEL)
+
+
+async def shard_numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """PUBSUB SHARDNUMSUB [channel …]: count the subscribers of each shard channel."""
+    return await _count_subscribers(session, arguments, SHARD_CHANNEL)
+
+
+async def _count_subscribers(session: Session, arguments: Sequence[bytes], kind: SubscriptionKind) -> Reply:
+    remote = [peer.by_kind[kind] for peer in await session.clients.counts.fetch()]
 
     def subscriber_count(name: bytes) -> int:
-        if not _may_subscribe(session, name, by_pattern=False):
+        if not _may_subscribe(session, name, kind):
             return 0
-        local = session.clients.channels.count(name, by_pattern=False)
-        return local + sum(peer.channels.get(name, 0) for peer in peers)
+        return session.clients.channels.count(name, kind) + sum(counts.get(name, 0) for counts in remote)
 
     budget, parts = ReplyBudget(session.service.request_limits), [b"*%d\r\n" % (2 * len(arguments))]
     for start in range(0, len(arguments), SMALL_STEPS):
@@ -213,8 +269,7 @@ async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB NUMPAT: count the patterns that have a subscriber."""
-    remote = [peer.patterns for peer in await session.clients.counts.fetch()]
-    return len(await _visible(session, [session.clients.channels.patterns, *remote], by_pattern=True))
+    return len(await _visible(session, PATTERN))
 
 
 COMMANDS = (
@@ -224,7 +279,12 @@ COMMANDS = (
     Command("pubsub|channels", -2, on_session=channels),
     Command("pubsub|numpat", 2, on_session=patterns),
     Command("pubsub|numsub", -2, on_session=numsub),
+    Command("pubsub|shardchannels", -2, on_session=shard_channels),
+    Command("pubsub|shardnumsub", -2, on_session=shard_numsub),
     Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True),
+    with_session("spublish", spublish),
+    Command("ssubscribe", -2, on_session=ssubscribe, while_subscribed=True),
     Command("subscribe", -2, on_session=subscribe, while_subscribed=True),
+    Command("sunsubscribe", -1, on_session=sunsubscribe, while_subscribed=True),
     Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True),
 )

@@ -18,6 +18,9 @@ from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.principal import Caller
 from fastkv.service.slices import SMALL_STEPS, run_in_slices
+from fastkv.wire.peer_requests import SubscriptionKind
+
+CHANNEL, PATTERN, SHARD_CHANNEL = SubscriptionKind.CHANNEL, SubscriptionKind.PATTERN, SubscriptionKind.SHARD_CHANNEL
 
 JOINED_BYTES = 64 << 10
 """A subscriber's waiting messages are sent in one write if they are no larger than this."""
@@ -51,31 +54,34 @@ class PubSubRegistry:
 
     def __init__(self, unread_limit_bytes: int = JOINED_BYTES) -> None:
         self._unread_limit_bytes = unread_limit_bytes
-        self.on_change: Callable[[bytes, bool], None] = lambda name, by_pattern: None
+        self.on_change: Callable[[bytes, SubscriptionKind], None] = lambda name, kind: None
         """Called when the number of subscribers of a channel or a pattern has changed."""
-        self._by_channel: dict[bytes, Subscribers] = {}
-        self._by_pattern: dict[bytes, Subscribers] = {}
+        self._by_kind: dict[SubscriptionKind, dict[bytes, Subscribers]] = {kind: {} for kind in SubscriptionKind}
+        self._by_channel, self._by_pattern = self._by_kind[CHANNEL], self._by_kind[PATTERN]
         self._waiting: OrderedDict[Subscriber, list[bytes]] = OrderedDict()
         """Messages to channels with so many subscribers that sending takes several event-loop iterations."""
         self._scheduled = False
 
-    def subscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
+    def subscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Add a subscription to a channel or a pattern."""
-        (self._by_pattern if by_pattern else self._by_channel).setdefault(name, {})[subscriber] = subscriber.connection
-        self.on_change(name, by_pattern)
+        self._by_kind[kind].setdefault(name, {})[subscriber] = subscriber.connection
+        self.on_change(name, kind)
 
-    def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
+    def unsubscribe(self, subscriber: Subscriber, name: bytes, kind: SubscriptionKind) -> None:
         """Remove a subscription, after sending the messages that were published before."""
         if subscriber in self._waiting:
             self._send_waiting(subscriber)
-        by_name = self._by_pattern if by_pattern else self._by_channel
+        by_name = self._by_kind[kind]
         del by_name[name][subscriber]
         if not by_name[name]:
             del by_name[name]
-        self.on_change(name, by_pattern)
+        self.on_change(name, kind)
 
-    def deliver_local(self, channel: bytes, message: bytes) -> int:
+    def deliver_local(self, channel: bytes, message: bytes, sharded: bool = False) -> int:
         """Send a message to the subscribers on this node, and return their number."""
+        if sharded:
+            subscribers = self._by_kind[SHARD_CHANNEL].get(channel, {})
+            return self._deliver(subscribers, channel, (b"smessage", channel, message))
         count = self._deliver(self._by_channel.get(channel, {}), channel, (b"message", channel, message))
         if not self._by_pattern:
             return count
@@ -129,8 +135,10 @@ class PubSubRegistry:
         for message in messages if sum(map(len, messages)) > JOINED_BYTES else [b"".join(messages)]:
             subscriber.push_message(message)
 
-    def receiver_count(self, channel: bytes) -> int:
+    def receiver_count(self, channel: bytes, sharded: bool = False) -> int:
         """Return the number of subscriptions on this node that would receive a message."""
+        if sharded:
+            return sum(_may_receive(each, channel) for each in self._by_kind[SHARD_CHANNEL].get(channel, {}))
         steps = steps_for_each(len(self._by_pattern))
         matching = (each for pattern, each in self._by_pattern.items() if match_within(pattern, channel, steps))
         groups = (self._by_channel.get(channel, {}), *matching)
@@ -138,21 +146,15 @@ class PubSubRegistry:
 
     def has_subscribers(self) -> bool:
         """Return whether this node has any subscription."""
-        return bool(self._by_channel or self._by_pattern)
+        return any(self._by_kind.values())
 
-    def count(self, name: bytes, *, by_pattern: bool) -> int:
+    def count(self, name: bytes, kind: SubscriptionKind) -> int:
         """Return the number of subscribers of exactly this channel or pattern."""
-        return len((self._by_pattern if by_pattern else self._by_channel).get(name, {}))
+        return len(self._by_kind[kind].get(name, {}))
 
-    @property
-    def names(self) -> list[bytes]:
-        """The channels that have a subscriber, excluding pattern subscriptions."""
-        return list(self._by_channel)
-
-    @property
-    def patterns(self) -> list[bytes]:
-        """The patterns that have a subscriber."""
-        return list(self._by_pattern)
+    def names(self, kind: SubscriptionKind) -> list[bytes]:
+        """Return the channels or patterns of one kind that have a subscriber."""
+        return list(self._by_kind[kind])
 
 
 def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:

@@ -49,7 +49,7 @@ class ScriptMessages:
 
         self._service.kv.confirm(done)
 
-    def _deliver(self, channel: bytes, message: bytes) -> None:
+    def _deliver(self, channel: bytes, message: bytes, sharded: bool) -> None:
         if self._caught_up.is_set():
-            deliver = partial(self._channels.deliver_local, channel, message)
+            deliver = partial(self._channels.deliver_local, channel, message, sharded)
             self._service.held_messages.add_applied(deliver, len(channel) + len(message))

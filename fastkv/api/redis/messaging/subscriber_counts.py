@@ -9,24 +9,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Iterator
-from itertools import chain
 
 from fastkv._core.codes import Status
 from fastkv._core.redis.glob import match_within
 from fastkv.api.redis.globs import steps_for_each
 from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.slices import SMALL_STEPS
-from fastkv.wire.peer_requests import PeerReply, SubscriberCount, SyncCounts, UpdateCounts
+from fastkv.wire.peer_requests import PeerReply, SubscriberCount, SubscriptionKind, SyncCounts, UpdateCounts
 
 log = logging.getLogger(__name__)
 
 UPDATE_BYTES = 64 << 10
 """An update takes no further name once it has this many bytes."""
 
-Subscription = tuple[bytes, bool]
-"""A name, and whether it is a pattern."""
+Subscription = tuple[bytes, SubscriptionKind]
 
 
 class PeerCounts:
@@ -34,14 +32,13 @@ class PeerCounts:
 
     def __init__(self, peer: str) -> None:
         self._peer = peer
-        self.channels: dict[bytes, int] = {}
-        self.patterns: dict[bytes, int] = {}
+        self.by_kind: dict[SubscriptionKind, dict[bytes, int]] = {kind: {} for kind in SubscriptionKind}
         self._free_bytes = {False: MAX_PEER_CHANNELS_BYTES, True: MAX_PEER_PATTERNS_BYTES}
         self._warned = False
 
-    def update(self, name: bytes, subscribers: int, *, by_pattern: bool) -> None:
+    def update(self, name: bytes, subscribers: int, kind: SubscriptionKind) -> None:
         """Store a count, unless it is for a new name that exceeds the limit."""
-        counts, nbytes = self.patterns if by_pattern else self.channels, len(name) + SUBSCRIPTION_BYTES
+        counts, nbytes, by_pattern = self.by_kind[kind], len(name) + SUBSCRIPTION_BYTES, kind == PATTERN
         if counts.pop(name, 0):
             self._free_bytes[by_pattern] += nbytes
         if not subscribers:
@@ -53,10 +50,13 @@ class PeerCounts:
             self._warned = True
             log.warning("not counting all subscribers of %s: it has too many channels or patterns", self._peer)
 
-    def receiver_count(self, channel: bytes) -> int:
+    def receiver_count(self, channel: bytes, sharded: bool) -> int:
         """Return the number of subscriptions that match a channel."""
-        count, steps = self.channels.get(channel, 0), steps_for_each(len(self.patterns))
-        return count + sum(each for pattern, each in self.patterns.items() if match_within(pattern, channel, steps))
+        if sharded:
+            return self.by_kind[SHARD_CHANNEL].get(channel, 0)
+        patterns = self.by_kind[PATTERN]
+        count, steps = self.by_kind[CHANNEL].get(channel, 0), steps_for_each(len(patterns))
+        return count + sum(each for pattern, each in patterns.items() if match_within(pattern, channel, steps))
 
 
 class CountSender:
@@ -76,10 +76,10 @@ class CountSender:
         """Set after the next pass, and after the current one."""
         self._task: asyncio.Task[None] | None = requests.spawn(self._run())
 
-    def add_change(self, name: bytes, *, by_pattern: bool) -> None:
+    def add_change(self, name: bytes, kind: SubscriptionKind) -> None:
         """Schedule an update of one count."""
-        if self._changed is not None and (name, by_pattern) not in self._changed:
-            self._changed.add((name, by_pattern))
+        if self._changed is not None and (name, kind) not in self._changed:
+            self._changed.add((name, kind))
             self._changed_bytes += len(name) + SUBSCRIPTION_BYTES
             if self._changed_bytes > MAX_PEER_CHANNELS_BYTES:       # the peer has long been silent
                 self._changed = None
@@ -122,11 +122,11 @@ class CountSender:
     async def _send_pass(self, changed: set[Subscription] | None) -> bool:
         """Send these counts, or all. Return False if the peer has discarded the earlier ones."""
         local, replace = self._local, changed is None
-        subscriptions: Iterable[Subscription] = changed or chain(
-            ((name, False) for name in local.names), ((name, True) for name in local.patterns)
+        subscriptions: Iterable[Subscription] = changed or (
+            (name, kind) for kind in SubscriptionKind for name in local.names(kind)
         )
         for chunk in _split(subscriptions):
-            counts = [SubscriberCount(name, local.count(name, by_pattern=kind), kind) for name, kind in chunk]
+            counts = [SubscriberCount(name, local.count(name, kind), kind) for name, kind in chunk]
             while (reply := await self._requests.ask(self._peer, UpdateCounts(replace, counts))) is None:
                 self._release_all()
                 if self._peer not in self._requests.linked:
@@ -171,15 +171,15 @@ class SubscriberCounts:
         requests.handlers[UpdateCounts] = self._on_update
         requests.handlers[SyncCounts] = self._on_sync
 
-    def receiver_count(self, channel: bytes) -> int:
+    def receiver_count(self, channel: bytes, sharded: bool = False) -> int:
         """Return the number of subscriptions in the whole cluster that match a channel."""
-        return self._local.receiver_count(channel) + self.remote_receiver_count(channel)
+        return self._local.receiver_count(channel, sharded) + self.remote_receiver_count(channel, sharded)
 
-    def remote_receiver_count(self, channel: bytes) -> int:
+    def remote_receiver_count(self, channel: bytes, sharded: bool) -> int:
         """Return the number of subscriptions on other nodes that match a channel."""
         total = 0
         for peer, counts in self._received.items():
-            if (count := counts.receiver_count(channel)) and self._requests.is_responsive(peer):
+            if (count := counts.receiver_count(channel, sharded)) and self._requests.is_responsive(peer):
                 total += count
         return total
 
@@ -199,9 +199,9 @@ class SubscriberCounts:
     async def _sync(self, peer: str) -> None:
         await self._requests.ask(peer, SyncCounts(resend=peer not in self._received))
 
-    def _on_change(self, name: bytes, by_pattern: bool) -> None:
+    def _on_change(self, name: bytes, kind: SubscriptionKind) -> None:
         for sender in self._senders.values():
-            sender.add_change(name, by_pattern=by_pattern)
+            sender.add_change(name, kind)
 
     def _on_link_changed(self, peer: str) -> None:
         linked = self._requests.linked
@@ -219,8 +219,8 @@ class SubscriberCounts:
         counts = self._received.get(peer)
         if counts is None:
             return PeerReply(Status.KEY_NOT_FOUND)
-        for name, subscribers, by_pattern in request.counts:
-            counts.update(name, subscribers, by_pattern=by_pattern)
+        for name, subscribers, kind in request.counts:
+            counts.update(name, subscribers, kind)
         return PeerReply()
 
     async def _on_sync(self, peer: str, request: SyncCounts) -> PeerReply:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL
 from fastkv.api.redis.replies import Push, encode
 from tests.api.redis.conftest import Client
 
@@ -32,15 +33,15 @@ def test_messages_to_many_subscribers_are_sent_in_chunks_and_in_order(conn: Clie
     subscribers = [conn.another() for _ in range(1500)]
     channels = conn.session.clients.channels
     for subscriber in subscribers:
-        subscriber.session.subscribe(b"all", by_pattern=False)
+        subscriber.session.subscribe(b"all", CHANNEL)
     last = subscribers[-1]
-    last.session.subscribe(b"one", by_pattern=False)
+    last.session.subscribe(b"one", CHANNEL)
     first, second = (encode(Push((b"message", channel, b"text")), 2) for channel in (b"all", b"one"))
 
     async def publish() -> None:
         assert (channels.deliver_local(b"all", b"text"), channels.deliver_local(b"one", b"text")) == (1500, 1)
         assert sum(bool(subscriber.connection.pushed) for subscriber in subscribers) <= 500
-        last.session.unsubscribe(b"all", by_pattern=False)
+        last.session.unsubscribe(b"all", CHANNEL)
         assert last.connection.pushed == first + second, "messages precede the confirmation of UNSUBSCRIBE"
 
     conn._loop.run_until_complete(publish())

@@ -9,24 +9,25 @@ import pytest
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.api.redis.limits import MAX_PEER_CHANNELS_BYTES, MAX_PEER_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.messaging.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.subscriber_counts import PeerCounts, SubscriberCounts
 from fastkv.service import peer_requests
 from fastkv.service.peer_requests import PeerRequests
 from fastkv.service.principal import UNRESTRICTED
+from fastkv.wire.peer_requests import SubscriptionKind
 
 
-@pytest.mark.parametrize(("by_pattern", "limit"), [(False, MAX_PEER_CHANNELS_BYTES), (True, MAX_PEER_PATTERNS_BYTES)])
-def test_names_beyond_the_limit_are_not_stored(by_pattern: bool, limit: int, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("kind", [CHANNEL, PATTERN, SHARD_CHANNEL])
+def test_names_beyond_the_limit_are_not_stored(kind: SubscriptionKind, caplog: pytest.LogCaptureFixture) -> None:
     counts = PeerCounts("node-2")
-    stored = counts.patterns if by_pattern else counts.channels
+    stored, limit = counts.by_kind[kind], MAX_PEER_PATTERNS_BYTES if kind == PATTERN else MAX_PEER_CHANNELS_BYTES
     names = [bytes([number]) * (limit // 4 - SUBSCRIPTION_BYTES) for number in range(6)]
     for name in names:
-        counts.update(name, 1, by_pattern=by_pattern)
+        counts.update(name, 1, kind)
     assert [name[0] for name in stored] == [0, 1, 2, 3]
     assert caplog.text.count("not counting all subscribers of node-2") == 1
     for name, subscribers in (names[0], 0), (names[1], 7), (names[5], 2):
-        counts.update(name, subscribers, by_pattern=by_pattern)
+        counts.update(name, subscribers, kind)
     assert {name[0]: subscribers for name, subscribers in stored.items()} == {1: 7, 2: 1, 3: 1, 5: 2}
 
 
@@ -65,14 +66,14 @@ def test_the_copy_is_repaired(fault: str, monkeypatch: pytest.MonkeyPatch) -> No
         for side in here, there:
             side.requests.on_link_changed("other")
         for name in b"kept", b"left":
-            here.local.subscribe(here, name, by_pattern=False)
+            here.local.subscribe(here, name, CHANNEL)
         await here.counts.share()
 
         here.loses, there.loses = fault == "lost update", fault != "lost update"
         if fault == "new link":
             there.requests.on_link_changed("other")
-        here.local.unsubscribe(here, b"left", by_pattern=False)
-        here.local.subscribe(here, b"n*", by_pattern=True)
+        here.local.unsubscribe(here, b"left", CHANNEL)
+        here.local.subscribe(here, b"n*", PATTERN)
         await here.counts.share()       # gives up
 
         here.loses = there.loses = False

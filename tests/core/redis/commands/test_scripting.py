@@ -255,7 +255,7 @@ def test_a_script_has_the_permissions_of_its_user(local):
 def test_a_script_that_must_wait_for_the_disk_takes_effect_once(local):
     failures = [WouldBlock(b"cold")]
 
-    def count_subscribers(channel):
+    def count_subscribers(channel, sharded):
         if failures:
             raise failures.pop()
         return 7

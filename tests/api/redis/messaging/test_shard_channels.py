@@ -1,0 +1,124 @@
+"""Shard channels behave as in Redis 7.0, and are separate from ordinary channels."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from fastkv.api.redis.replies import encode
+from tests.api.redis.conftest import Client, connected
+from tests.api.redis.real_redis import RealRedis, end_of, installed
+from tests.api.redis.sessions import heard
+from tests.seeds import seeds
+from tests.server.users import PASSWORD, known_users, made
+
+NAMES = ["a", "b", "a*"]
+SCRIPT = "return redis.call('spublish', ARGV[1], 'scripted')"
+END = b"-ERR unknown command 'end', with args beginning with: \r\n"
+
+
+def split(output: bytes) -> list[bytes]:
+    replies, at = [], 0
+    while at < len(output):
+        end = end_of(output, at)
+        assert end is not None
+        replies.append(output[at:end])
+        at = end
+    return replies
+
+
+def random_commands(rng: random.Random, subscriber: bool) -> list[list[str]]:
+    name, some = rng.choice(NAMES), rng.choices(NAMES, k=rng.randrange(3))
+    if subscriber:
+        prefix = rng.choice(["s", "s", "s", "", "p"])
+        choices = [[f"{prefix}subscribe", *some], [f"{prefix}unsubscribe", name, *some], ["ping"], ["spublish", name]]
+        return [rng.choice([*choices, choices[0], ["get", "k"]])]
+    return rng.choice([
+        [["spublish", name, "hello"]],
+        [["publish", name, "hello"]],
+        [["eval", SCRIPT, "0", name]],
+        [["multi"], ["spublish", name, "first"], ["publish", name, "second"], ["exec"]],
+        [["multi"], ["spublish", name, "first"], ["eval", SCRIPT, "0", name], ["spublish", name, "last"], ["exec"]],
+        [["pubsub", "shardnumsub", *some]],
+        [["pubsub", "numsub", *some]],
+        [["pubsub", "shardchannels", rng.choice(["b", "c*", "a?"]), *some[1:]]],
+    ])  # fmt: skip
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(20, quick=4))
+def test_random_commands_are_answered_as_by_redis(conn: Client, tmp_path: Path, seed: int) -> None:
+    """Client 0 publishes. Clients 1 and 2 subscribe, in RESP2 and RESP3."""
+    rng, clients = random.Random(seed), [conn, conn.another(), conn.another()]
+    with closing(RealRedis(tmp_path)) as redis:
+        clients[2]("hello 3")
+        redis(b"hello", b"3", connection=2)
+
+        def compare(number: int, command: list[str]) -> None:
+            client, words = clients[number], [word.encode() for word in command]
+            ours = heard(client) + encode(client(*words), client.session.protocol) + END
+            real = redis.until(END, words, [b"end"], connection=number)
+            # The order in which patterns match is unspecified.
+            assert [each for each in split(ours) if b"pmessage" not in each] == [
+                each for each in split(real) if b"pmessage" not in each
+            ], command
+            assert sorted(split(ours)) == sorted(split(real)), command
+
+        for _ in range(200):
+            number = rng.choice([0, 0, 1, 2])
+            for command in random_commands(rng, subscriber=number > 0):
+                compare(number, command)
+            for subscriber in 1, 2:
+                compare(subscriber, ["ping"])
+
+
+def test_sunsubscribe_and_reset_end_only_what_they_name(conn: Client) -> None:
+    conn("subscribe a")
+    conn("ssubscribe a b")
+    assert list(conn("sunsubscribe")) == [(b"sunsubscribe", b"a", 1), (b"sunsubscribe", b"b", 0)]
+    assert list(conn("sunsubscribe")) == [(b"sunsubscribe", None, 0)]
+    conn("ssubscribe c")
+    other = conn.another()
+    assert (other("pubsub channels"), other("pubsub shardchannels")) == ([b"a"], [b"c"])
+    conn("reset")
+    assert other("pubsub shardchannels") == []
+
+
+def test_special_names_mean_nothing_as_shard_channels(conn: Client) -> None:
+    subscriber, internal = conn.another(), []
+    conn.session.clients.internal_channels[b"\0nodes"] = internal.append
+    subscriber("ssubscribe", "__keyspace@0__:k", b"\0nodes")
+    conn("set k v")
+    assert heard(subscriber) == b""
+    conn.service.on_published(b"\0nodes", b"from afar", True)
+    assert (heard(subscriber).endswith(b"from afar\r\n"), internal) == (True, [])
+
+
+def test_a_shard_channel_needs_the_permissions_of_its_key(conn: Client) -> None:
+    role = {"set": "role", "name": "web", "read": ["web:*"], "write": ["web:*"], "rights": []}
+    conn.service.authenticator = made(known_users(role, {"set": "user", "name": "bob", "roles": ["web"]}))
+    alice, bob = conn.another(), conn.another()
+    alice("auth", "alice", PASSWORD)
+    bob("auth", "bob", PASSWORD)
+    alice("ssubscribe web:a secret")
+    for command in "ssubscribe secret", "ssubscribe +switch-master", "spublish secret x":
+        assert str(bob(command)).startswith("NOPERM")
+    assert bob("pubsub shardchannels") == [b"web:a"]
+    assert bob("pubsub shardnumsub web:a secret") == [b"web:a", 1, b"secret", 0]
+    assert bob("spublish web:a x") == 1
+
+
+def test_nothing_is_published_while_older_nodes_would_misdeliver_it() -> None:
+    with connected(8) as conn:
+        subscriber, sent = conn.another(), []
+        conn.service.publish = lambda *arguments, **options: sent.append(arguments)
+        subscriber("ssubscribe a")
+        errors = [conn("spublish a x"), conn("eval", SCRIPT, "0", "a")]
+        for command in ["multi"], ["eval", "return 1", "0"], ["spublish", "a", "x"]:
+            conn(*command)
+        errors.append(conn("exec")[1])
+        assert all("not supported until all nodes of the cluster are upgraded" in str(error) for error in errors)
+        assert (heard(subscriber), [each for each in sent if each[0] == b"a"]) == (b"", [])
