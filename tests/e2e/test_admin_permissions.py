@@ -24,7 +24,17 @@ from tests.e2e.credentials import PASSWORD, authorization, connected
 
 pytestmark = pytest.mark.e2e
 
-REDIS_ADMIN = {"script|flush", "config|resetstat"}
+REDIS_ADMIN = {
+    "script|flush": ("members",),
+    "config|resetstat": ("members",),
+    "client|pause": ("members", "0"),
+    "client|unpause": ("members",),
+    "acl|dryrun": ("users", "app", "ping"),
+    "acl|list": ("users",),
+    "acl|log": ("users",),
+    "acl|users": ("users",),
+}
+"""The right that each command needs, and its arguments."""
 REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
@@ -32,7 +42,9 @@ REDIS_OPEN = {
     "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
     "pubsub|shardchannels pubsub|shardnumsub spublish ssubscribe subscribe watch",
     "covers only the user's connections": "client|kill client|list client|unblock",
-    "changes nothing": "asking debug function|flush psync script|kill swapdb",
+    "changes nothing": "acl|cat acl|deluser acl|genpass acl|help acl|load acl|save acl|setuser asking debug "
+    "function|flush psync script|kill swapdb",
+    "needs the right only for another user": "acl|getuser",
     "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
     "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
@@ -89,8 +101,8 @@ def as_redis(node: Node, user: str) -> redis.Redis:
 
 def test_every_redis_session_command_is_classified() -> None:
     on_session = {command.name: command for command in COMMANDS.values() if command.on_session}
-    assert set(on_session) == REDIS_ADMIN | {"sync"} | set(" ".join(REDIS_OPEN.values()).split())
-    assert {name for name, command in on_session.items() if command.permission} == REDIS_ADMIN | {"sync"}
+    assert set(on_session) == REDIS_ADMIN.keys() | {"sync"} | set(" ".join(REDIS_OPEN.values()).split())
+    assert {name for name, command in on_session.items() if command.permission} == REDIS_ADMIN.keys() | {"sync"}
 
 
 def test_access_to_all_keys_does_not_allow_an_rdb_file(node: Node) -> None:
@@ -100,12 +112,13 @@ def test_access_to_all_keys_does_not_allow_an_rdb_file(node: Node) -> None:
 
 @pytest.mark.parametrize("name", sorted(REDIS_ADMIN))
 def test_redis_commands(node: Node, name: str) -> None:
-    words = name.split("|")
+    right, *arguments = REDIS_ADMIN[name]
+    words = [*name.split("|"), *arguments]
     with as_redis(node, "app") as app, as_redis(node, "admin") as admin:
         script = admin.script_load("return 1")
-        with pytest.raises(redis.exceptions.NoPermissionError, match="members"):
+        with pytest.raises(redis.exceptions.NoPermissionError, match=right):
             app.execute_command(*words)
-        with pytest.raises(redis.exceptions.NoPermissionError, match="members"):
+        with pytest.raises(redis.exceptions.NoPermissionError, match=right):
             app.pipeline().set("written", 1).execute_command(*words).execute()
         with pytest.raises(redis.ResponseError, match=r"(?i)unknown|not allowed"):
             app.eval("return redis.call(unpack(ARGV))", 0, *words)

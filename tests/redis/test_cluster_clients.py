@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -14,6 +15,7 @@ import pytest
 import redis
 
 from fastkv.chaos.ports import free_ports
+from tests.cli.conftest import Fastkv
 from tests.e2e.cluster import Cluster, eventually
 from tests.redis.queues.packages import provide
 
@@ -83,6 +85,26 @@ def test_redis_py_routes_all_kinds_of_commands(shard: tuple[Cluster, Ports]) -> 
         ]  # fmt: skip
 
 
+def test_shard_channels_reach_other_nodes(shard: tuple[Cluster, Ports]) -> None:
+    cluster, ports = shard
+    with redis.RedisCluster(HOST, ports["node-1"]) as client, ExitStack() as stack:
+        follower, other = (stack.enter_context(redis.Redis(HOST, node.raft_port)) for node in cluster.followers())
+        sharded, ordinary = stack.enter_context(follower.pubsub()), stack.enter_context(other.pubsub())
+        sharded.ssubscribe("room")
+        ordinary.psubscribe("room*")
+        for subscriber in sharded, ordinary:
+            assert subscriber.get_message(timeout=PATIENCE_S)["data"] == 1
+        assert (other.pubsub_shardchannels(), other.pubsub_shardnumsub("room")) == ([b"room"], [(b"room", 1)])
+        assert client.spublish("room", "routed") == 1
+        pipeline = other.pipeline(transaction=False).spublish("room", "direct")
+        pipeline.eval("return redis.call('spublish', 'room', 'scripted')", 0).spublish("room", "last")
+        assert pipeline.publish("room", "ordinary").execute() == [1, 1, 1, 1]
+        received = [sharded.get_message(timeout=PATIENCE_S)["data"] for _ in range(4)]
+        assert [each for each in received if each != b"routed"] == [b"direct", b"scripted", b"last"]
+        assert ordinary.get_message(timeout=PATIENCE_S)["data"] == b"ordinary"
+
+
+@pytest.mark.needs("redis-cli")
 def test_a_replica_redirects_watch_and_fails_its_transaction(shard: tuple[Cluster, Ports]) -> None:
     cluster, ports = shard
     primary, replica = ports[cluster.leader().node_id], ports[cluster.followers()[0].node_id]
@@ -93,6 +115,7 @@ def test_a_replica_redirects_watch_and_fails_its_transaction(shard: tuple[Cluste
     assert followed.split()[-5:] == [f"{HOST}:{primary}", "OK", "OK", "QUEUED", "1"]
 
 
+@pytest.mark.needs("redis-cli")
 def test_redis_cli_finds_the_cluster_consistent(shard: tuple[Cluster, Ports]) -> None:
     output = redis_cli("--cluster", "check", f"{HOST}:{shard[1]['node-3']}")
     for line in "16384 slots | 2 slaves", "All nodes agree", "All 16384 slots covered":
@@ -123,6 +146,7 @@ def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> Non
             assert address == [b"kv3.example", b"16379"]
 
 
+@pytest.mark.long
 def test_clients_that_know_only_the_leader_survive_its_death(tmp_path: Path, modules: Path) -> None:
     python, node = [sys.executable, Path(__file__).with_name("cluster_writer.py")], ["node", "cluster_writer.mjs"]
     writers = {"redis-py": python, "glide": python, "ioredis": node, "node-redis": node}
@@ -155,3 +179,23 @@ def test_clients_that_know_only_the_leader_survive_its_death(tmp_path: Path, mod
         with redis.Redis(HOST, survivor) as client:
             keys = [f"{library}:{number}" for library in writers for number in acknowledged(library)]
             assert client.exists(*keys) == len(keys)
+
+
+@pytest.mark.long
+def test_a_secure_local_cluster_serves_cluster_clients(tmp_path: Path) -> None:
+    fastkv, ports = Fastkv(tmp_path, ("-m", "fastkv")), free_ports(3)
+    try:
+        running = fastkv.up("--secure", "--detach", "--json", "--base-redis-cluster-port", str(ports[0]))
+        assert running.finish() == 0, running.text
+        started = json.loads(running.text)
+        assert [node["redis_cluster"] for node in started["nodes"].values()] == [f"localhost:{port}" for port in ports]
+        access = started["environment"]
+        tls = {"ssl": True, "ssl_ca_certs": access["FASTKV_CA"]}
+        with redis.Redis("localhost", ports[1], **tls) as anonymous, pytest.raises(redis.AuthenticationError):
+            anonymous.execute_command("CLUSTER", "SLOTS")
+        password = Path(access["FASTKV_PASSWORD_FILE"]).read_text().strip()
+        with redis.RedisCluster("localhost", ports[1], username="admin", password=password, **tls) as client:
+            assert client.incr("visits") == 1
+            assert {node.port for node in client.get_nodes()} == set(ports)
+    finally:
+        fastkv.close()

@@ -8,7 +8,8 @@ from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.wire import peer_requests as wire
 
-UPDATE = wire.UpdateCounts(True, [wire.SubscriberCount(b"news" * kind, kind, kind) for kind in wire.SubscriptionKind][::-1])
+COUNTS = [wire.SubscriberCount(b"news" * kind, 3 * kind, kind) for kind in reversed(wire.SubscriptionKind)]
+UPDATE = wire.UpdateCounts(True, COUNTS)
 REQUESTS = [UPDATE, wire.SyncCounts(True), wire.DeliverMessages(), wire.ClientCommand(b"", [b"kill", b"id", b"7"])]
 
 

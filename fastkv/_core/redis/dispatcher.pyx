@@ -127,6 +127,8 @@ cdef class Dispatcher(BaseConnection):
         self.pipeline.messages.pop(self.pipeline.head, None)
         if request.ticket and status == Status.OUTCOME_UNKNOWN:
             self.owner.pops.give_back(request.ticket)
+        if status == Status.PERMISSION_DENIED:
+            self.owner.denied(self.session, text)
         cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION)
         self.reply_first(borrow(error))
         return finish_oldest(self, status)

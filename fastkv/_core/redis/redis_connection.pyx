@@ -462,6 +462,15 @@ cdef class RedisConnection(Dispatcher):
         self.client.protocol, self.client.db, self.mode = protocol, db, mode
         self.reader.unauthenticated = unauthenticated
 
+    def leave_fast_path(self):
+        """Pass all further commands to the owner, until it calls `configure`."""
+        self.mode &= ~FAST_PATH
+
+    @property
+    def has_requests_in_flight(self):
+        """Whether the pipeline has requests, unless they follow one that the owner keeps blocked."""
+        return self.pipeline.stage != EMPTY and self.waits_for != OWNER
+
     def finish_command(self, bytes data not None, bint last=False):
         """Reply to the command that the owner was given. Continue with the next, or close if this was the `last`."""
         if last:

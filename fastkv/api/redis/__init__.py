@@ -11,6 +11,7 @@ The engine executes every command on keys, and the connection sends most of them
 * `commands/` has their handlers, including the transactions that the connection does not send itself, and the pops that
   have to wait. `messaging/` has pub/sub.
 * `discovery` tells clients which nodes to use, and `failover` sends them to another one.
+* `client_pause` holds commands during CLIENT PAUSE. `acl_rules` and `denial_log` have what ACL reports.
 * `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
 See docs/redis.md for the user documentation.

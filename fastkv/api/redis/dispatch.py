@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fastkv._core.codes import Status
 from fastkv._core.redis.context import CommandTrait
+from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
 from fastkv.api.redis.commands import (
+    acl,
     blocking,
     client_commands,
     cluster,
@@ -25,6 +28,7 @@ from fastkv.api.redis.commands import (
     server_commands,
     sync,
 )
+from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
@@ -49,11 +53,14 @@ COMMANDS = ENGINE_COMMANDS | {
     for command in module.COMMANDS
 }
 """All commands by name."""
-COMMANDS |= {command.name.encode(): command for command in command_info.build_commands(COMMANDS)}
+COMMANDS |= {each.name.encode(): each for module in (acl, command_info) for each in module.build_commands(COMMANDS)}
 
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
+NEVER_PAUSED = frozenset({"auth", "client", "cluster", "hello", "quit", "sentinel"})
+"""Commands that even CLIENT PAUSE ALL does not hold, so that a client can connect and end the pause."""
+CLOSED_WHILE_PAUSED = b"the connection is closing while CLIENT PAUSE holds the command; nothing was done"
 
 
 async def dispatch(session: Session, arguments: list[bytes], over_limit: CommandError | None = None) -> Reply:
@@ -66,8 +73,11 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
         result = await _execute(session, arguments, over_limit)
     except CommandError as error:
         result = error
+        session.log_if_denied(error)
         if arguments[0].lower() == b"select":
             _after_failed_select(session, arguments)
+    finally:
+        session.runs_write = False
     if skipped or session.replies_off:
         result = NO_REPLY
     return await session.share_subscriptions(result, ends_command=True) if session.subscriptions_changed else result
@@ -81,7 +91,7 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
     if session.caller is ANONYMOUS or session.replies_off or session.skip_next_reply or session.subscriber_mode:
         return None
     command = COMMANDS.get(arguments[0].lower())
-    if command is None or command.group or not command.accepts_count(len(arguments)):
+    if command is None or command.group or not command.accepts_count(len(arguments)) or session.clients.pause.mode:
         return None
     if session.queue is None:
         return multi.open_transaction(session) if command.name == "multi" else None
@@ -92,6 +102,7 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
     try:
         return multi.queue(session, command, arguments)
     except CommandError as error:
+        session.log_if_denied(error)
         return multi.flag_transaction_error(session, arguments, error)
 
 
@@ -112,6 +123,10 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
+        writes = _is_write(session, command)
+        if session.clients.pause.mode and command.name.partition("|")[0] not in NEVER_PAUSED:
+            await _hold(session, PauseMode.WRITE if writes else PauseMode.ALL)
+        session.runs_write = writes
         if command.has(CommandTrait.NAMES_SCRIPT) and session.clients.fetch_scripts is not None:
             await session.clients.fetch_scripts(arguments[1:2])
         if session.queue is not None and command.queueable:
@@ -125,6 +140,19 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
     if command.name != "exec" and not isinstance(reply, ReplySequence):
         ReplyBudget(session.service.request_limits).add(reply)
     return reply
+
+
+def _is_write(session: Session, command: Command) -> bool:
+    """Return whether a command may write or publish now. After MULTI, that is left to EXEC."""
+    if session.queue is None:
+        return command.has(CommandTrait.WRITES)
+    return command.name == "exec" and any(queued.writes or queued.publish for queued in session.queue)
+
+
+async def _hold(session: Session, mode: PauseMode) -> None:
+    """Wait for the end of a pause. A client that has given up may resend the command, so it is then not executed."""
+    if not await session.wait_while_paused(mode):
+        raise error_for_status(Status.TIMEOUT, CLOSED_WHILE_PAUSED)
 
 
 def _check_allowed(session: Session, command: Command) -> None:

@@ -36,6 +36,8 @@ CODES: dict[int, str] = {
     Status.CORRUPT_STATE: "LOADING",
 }
 
+REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
+"""Redis's own text, which clients may match."""
 REDIS_MESSAGES: dict[int, str] = {Status.NOT_A_NUMBER: NOT_AN_INTEGER}
 """The Redis error text for statuses that have an equivalent in Redis."""
 

@@ -14,6 +14,7 @@ from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.idle_connections import IdleConnections
+from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
@@ -214,7 +215,7 @@ class RedisServer:
     def block(self, connection: RedisConnection, arguments: list[bytes], db: int) -> None:
         """Let a command wait that has found nothing in its pipeline."""
         run = partial(blocking.execute, connection.session, COMMANDS[arguments[0].lower()], arguments, db)
-        self._spawn(self._run_command(connection, arguments[0], run))
+        self._spawn(self._run_command(connection, arguments[0], run, resumes_pipeline=True))
 
     def order_script(self, connection: RedisConnection) -> None:
         """Continue with a script once the client's earlier messages are delivered."""
@@ -246,7 +247,12 @@ class RedisServer:
         try:
             return b":%d\r\n" % pubsub.send(session, channel, message)
         except CommandError as error:
+            session.log_if_denied(error)
             return encode(error, 2)
+
+    def denied(self, session: Session, text: bytes) -> None:
+        """Record that the engine has denied a command."""
+        session.log_if_denied(error_for_status(Status.PERMISSION_DENIED, text))
 
     def abort_transaction(self, error: bytes) -> bytes:
         """Return the reply of an EXEC that has done nothing because of an error reply."""
@@ -278,7 +284,14 @@ class RedisServer:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _run_command(self, connection: RedisConnection, name: bytes, run: Callable[[], Awaitable[Reply]]) -> None:
+    async def _run_command(
+        self,
+        connection: RedisConnection,
+        name: bytes,
+        run: Callable[[], Awaitable[Reply]],
+        *,
+        resumes_pipeline: bool = False,
+    ) -> None:
         loop, session = asyncio.get_running_loop(), connection.session
         began, code = loop.time(), "OK"
         try:
@@ -297,6 +310,11 @@ class RedisServer:
         if session.pop_ticket:
             self.pops.send(connection, session.pop_ticket, reply)
             session.pop_ticket, reply = 0, b""
+        if resumes_pipeline and self._clients.pause.mode:     # the rest would go to the engine without `dispatch`
+            if code == "OK":
+                connection.push(reply)
+                reply = b""
+            session.close_after_reply |= not await session.wait_while_paused(PauseMode.WRITE)
         connection.finish_command(reply, session.close_after_reply)
 
     def _disconnect(self, session: Session) -> None:

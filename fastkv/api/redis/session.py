@@ -15,7 +15,9 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.binary.backup_sender import BackupServer
-from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
+from fastkv.api.redis.client_pause import ClientPause, PauseMode
+from fastkv.api.redis.denial_log import Denial, DenialLog
+from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, REDIS_CHANNEL_DENIED, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
@@ -23,6 +25,7 @@ from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.service_call import call_service, to_reply
+from fastkv.config import HostPort
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.node.redis.command_path import BlockingRequest
@@ -72,6 +75,13 @@ class Connection(Protocol):
     @property
     def next_command(self) -> bytes | None:
         """The name of the command that would start as soon as the current one finishes, or None."""
+
+    @property
+    def has_requests_in_flight(self) -> bool:
+        """Whether commands that the connection has sent to the engine itself await their replies."""
+
+    def leave_fast_path(self) -> None:
+        """Pass the next command to the session, which then decides again."""
 
     def get_extra_info(self, name: str) -> Any:
         """Return the transport's `get_extra_info(name)`, or None once the connection is closed."""
@@ -142,6 +152,8 @@ class ClientRegistry:
         self.pops = PopDeliveries(service.commands.pop_recovery)
         self.counts = SubscriberCounts(service.peers, self.channels)
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
+        self.pause = ClientPause(self.sessions.values())
+        self.denials = DenialLog()
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
@@ -214,6 +226,10 @@ class Session:
         """Identifies the kept elements in the current command's reply, if it has any; see `pop_delivery`."""
         self.in_exec = False
         """Whether EXEC is running the queued session commands."""
+        self.runs_write = False
+        """Whether `dispatch` is executing a command that CLIENT PAUSE WRITE would have held."""
+        self._held: asyncio.Event | None = None
+        """Wakes the command that CLIENT PAUSE holds."""
         self._deadline: float | None = None
         self.library = self.library_version = b""
         """Set by CLIENT SETINFO."""
@@ -307,6 +323,8 @@ class Session:
         self.gone |= gone
         if self.blocked is not None:
             self.blocked.cancel()
+        if self._held is not None:
+            self._held.set()
 
     def close(self) -> None:
         """Close the connection without waiting for its current command."""
@@ -393,7 +411,33 @@ class Session:
         It must be checked again after every reply.
         """
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
-        return self.caller is not ANONYMOUS and not unusual and not self.db_unknown
+        return self.caller is not ANONYMOUS and not unusual and not self.db_unknown and not self.clients.pause.mode
+
+    # -- CLIENT PAUSE ------------------------------------------------------------------------------------------------
+
+    async def wait_while_paused(self, mode: PauseMode) -> bool:
+        """Wait while the pause has at least this mode. Return False if the connection is closing before it ends."""
+        while self.clients.pause.mode >= mode:
+            if not self.may_block:
+                return False
+            self.connection.push(b"")       # send the replies to the earlier commands of a pipeline
+            self._held = asyncio.Event()
+            await self._held.wait()
+            self._held = None
+        return True
+
+    def on_pause_changed(self) -> None:
+        """Send the next commands through `dispatch`, and let a held one check whether it may continue."""
+        self.connection.leave_fast_path()
+        if self._held is not None:
+            self._held.set()
+
+    @property
+    def may_be_writing(self) -> bool:
+        """Whether a command that has started may still write. A blocked pop cannot, because no push can wake it."""
+        if self.is_blocked or self.in_exec or self.id not in self.clients.sessions:
+            return False
+        return self.runs_write or self.blocked is not None or self.connection.has_requests_in_flight
 
     # -- message order -----------------------------------------------------------------------------------------------
     # PUBLISH sends its message over the peer links, and a script's messages travel in the log (docs/adr/0070).
@@ -512,6 +556,19 @@ class Session:
             self.connection.abort()
 
     # -- authentication ----------------------------------------------------------------------------------------------
+
+    def log_denial(self, denial: Denial) -> None:
+        """Add an entry to ACL LOG."""
+        peer = self.connection.get_extra_info("peername")
+        address = HostPort(*peer[:2]) if isinstance(peer, tuple) else "?:0"
+        self.clients.denials.add(denial, f"id={self.id} addr={address} name={self.name.decode()} db={self.db}")
+
+    def log_if_denied(self, error: CommandError) -> None:
+        """Add an entry to ACL LOG if a command has failed for lack of a permission."""
+        if error.code == Status.PERMISSION_DENIED.name:
+            text = str(error).encode(errors="surrogateescape")
+            reason = "channel" if REDIS_CHANNEL_DENIED in text else "key" if b" permission on " in text else "command"
+            self.log_denial(Denial(reason, text, self.caller.name.encode()))
 
     @property
     def certificate(self) -> Any:

@@ -31,13 +31,16 @@ class FakeConnection:
 
     def __init__(self) -> None:
         self.pushed = b""
-        self.closed = self.wrote = self.used_db = self.is_queueing = False
+        self.closed = self.wrote = self.used_db = self.is_queueing = self.has_requests_in_flight = False
         self.route = MessageRoute.NO_MESSAGES
         self.unread = 0
         self.on_input = self.next_command = None
 
     def get_extra_info(self, name: str) -> Any:
         return {"peername": ("127.0.0.1", 50000), "sockname": ("127.0.0.1", 9001)}.get(name)
+
+    def leave_fast_path(self) -> None:
+        """Do nothing, because all commands go through `dispatch`."""
 
     def push(self, data: bytes) -> None:
         self.pushed += data

@@ -15,7 +15,8 @@ from tests.redis.queues.packages import provide
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PROGRAM = Path(__file__).parent / "apps" / "counting_app.cjs"
-EXPECTED = {"socket.io": {"sockets": 3, "answers": 3}, "bullmq": {"workers": 3}}
+SOCKETS = {"sockets": 3, "answers": 3}
+EXPECTED = {"socket.io": SOCKETS, "socket.io-sharded": SOCKETS, "bullmq": {"workers": 3}}
 
 
 @pytest.mark.parametrize("library", EXPECTED)

@@ -1,16 +1,19 @@
 """The CLIENT command.
 
-LIST, KILL and UNBLOCK run on this node first, which validates their arguments, and then on every reachable peer.
+LIST, KILL, UNBLOCK, PAUSE and UNPAUSE run on this node first, which validates their arguments, and then on every
+reachable peer.
 Seeing other users' connections requires the `status` permission, and killing or unblocking them requires `members`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import PEER_REQUEST_MIN_VERSION, Status
+from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import user_name, validate_name
@@ -93,6 +96,13 @@ async def answer_peer(clients: ClientRegistry, peer: str, request: ClientCommand
                 body = b"%d" % _kill_local(sessions, arguments, None)
             case [b"unblock", *arguments] if arguments:
                 body = b"%d" % await _unblock_local(sessions, arguments)
+            case [b"pause", *arguments] if arguments:
+                clients.pause.begin(*_parse_pause(arguments))
+                await clients.pause.wait_for_writes()
+                body = b"1"
+            case [b"unpause"]:
+                clients.pause.end()
+                body = b"1"
             case _:
                 raise CommandError(f"ERR unknown subcommand '{printable(request.arguments[0])}'")
     except CommandError as error:
@@ -282,6 +292,37 @@ async def _unblock_local(sessions: list[Session], arguments: Sequence[bytes]) ->
     return not blocked.was_executed
 
 
+async def pause(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT PAUSE milliseconds [WRITE|ALL]: hold the commands of Redis clients on all reachable nodes."""
+    mode, duration_ms = _parse_pause(arguments)
+    await session.require_version(PEER_REQUEST_MIN_VERSION, "CLIENT PAUSE")     # older nodes would keep writing
+    session.clients.pause.begin(mode, duration_ms)
+    async with session.timeout(Status.OUTCOME_UNKNOWN):
+        peers = session.service.peers.ask_all(ClientCommand(b"", [b"pause", *arguments]))
+        replies, _ = await asyncio.gather(peers, session.clients.pause.wait_for_writes())
+    _count_affected(replies, at_most_one=False)
+    return OK
+
+
+def _parse_pause(arguments: Sequence[bytes]) -> tuple[PauseMode, int]:
+    """Return the mode and the duration in milliseconds."""
+    if len(arguments) > 2:
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'pause'. Try CLIENT HELP.")
+    mode = {b"write": PauseMode.WRITE, b"all": PauseMode.ALL}.get(arguments[1].lower() if arguments[1:] else b"all")
+    if mode is None:
+        raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
+    if (duration_ms := parse_int64(arguments[0], "ERR timeout is not an integer or out of range")) < 0:
+        raise CommandError("ERR timeout is negative")
+    return mode, duration_ms
+
+
+async def unpause(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT UNPAUSE: end the pause on all reachable nodes."""
+    session.clients.pause.end()
+    _count_affected(await session.service.peers.ask_all(ClientCommand(b"", [b"unpause"])), at_most_one=False)
+    return OK
+
+
 async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT REPLY ON|OFF|SKIP: turn replies on or off, or skip the next reply."""
     match arguments[0].lower():
@@ -314,8 +355,10 @@ COMMANDS = (
     Command("client|kill", -3, on_session=kill),
     Command("client|list", -2, on_session=list_clients),
     Command("client|no-evict", 3, on_session=no_evict),
+    Command("client|pause", -3, on_session=pause, permission="members"),
     Command("client|reply", 3, on_session=reply, no_multi=True),
     Command("client|setinfo", 4, on_session=set_info),
     Command("client|setname", 3, on_session=set_name),
     Command("client|unblock", -3, on_session=unblock),
+    Command("client|unpause", 2, on_session=unpause, permission="members"),
 )

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.cluster import other_primary
+from fastkv.api.redis.denial_log import Denial
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
@@ -46,6 +47,10 @@ async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
             return
         if reason in RETRYABLE_FAILURES:
             error = error_for_status(RETRYABLE_FAILURES[reason], reason.encode())
+    if str(error) == WRONG_PASSWORD:
+        # A name that is not a user's may be a password that was typed in the wrong place.
+        is_user = name == DEFAULT_USER or name.decode(errors="replace") in session.service.access.users
+        session.log_denial(Denial("auth", b"AUTH", name if is_user else HIDDEN.encode()))
     raise error
 
 
@@ -166,11 +171,6 @@ def user_name(session: Session) -> bytes:
     return session.caller.name.encode() or DEFAULT_USER
 
 
-async def whoami(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """ACL WHOAMI."""
-    return user_name(session)
-
-
 COMMANDS = (
     Command("auth", -2, on_session=auth, requires_auth=False, queueable=False),
     Command("hello", -1, on_session=hello, requires_auth=False, queueable=False),
@@ -180,6 +180,4 @@ COMMANDS = (
     Command("reset", 1, on_session=reset, requires_auth=False, queueable=False, while_subscribed=True),
     Command("readonly", 1, on_session=readonly),
     Command("readwrite", 1, on_session=readwrite),
-    Command("acl", -2, group=True),
-    Command("acl|whoami", 2, on_session=whoami),
 )

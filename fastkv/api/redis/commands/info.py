@@ -45,6 +45,8 @@ def _clients(session: Session) -> Fields:
         "connected_clients": len(session.clients.sessions),
         "maxclients": session.service.config.limits.connections,
         "blocked_clients": sum(each.is_blocked for each in session.clients.sessions.values()),
+        "paused_actions": session.clients.pause.mode.name.lower(),
+        "paused_timeout_milliseconds": session.clients.pause.left_ms,
     }
 
 

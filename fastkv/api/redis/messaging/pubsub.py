@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from itertools import chain, islice
 
 from fastkv._core.codes import Status
+from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.denials import range_denied
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import KeyAccess
@@ -21,7 +22,7 @@ from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv._core.redis.glob import literal_prefix
 from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.sentinel import EVENT_CHANNELS
-from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
@@ -31,8 +32,6 @@ from fastkv.api.redis.session import Session
 from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.peer_requests import SubscriptionKind
 
-REDIS_CHANNEL_DENIED = b"this user has no permissions to access one of the channels used as arguments"
-"""Redis's own text, which clients may match."""
 BACKPRESSURE_POLL_S = 0.005
 SHARD_CHANNEL_MIN_VERSION = 9
 """Older nodes would pass the message of an SPUBLISH to the subscribers of the ordinary channel with that name."""
@@ -47,9 +46,8 @@ def _check_permission(session: Session, access: int, start: bytes, end: bytes) -
         raise error_for_status(Status.PERMISSION_DENIED, b"%b (%b)" % (REDIS_CHANNEL_DENIED, details))
 
 
-def _may_subscribe(session: Session, name: bytes, kind: SubscriptionKind) -> bool:
-    """Return whether the user may subscribe to a channel or a pattern. PUBSUB reports only those."""
-    grants = session.caller.grants
+def may_subscribe(grants: Grants | None, name: bytes, kind: SubscriptionKind, databases: int) -> bool:
+    """Return whether a user may subscribe to a channel or a pattern. PUBSUB reports only those."""
     if grants is None:
         return True
     if kind == SHARD_CHANNEL:
@@ -57,7 +55,6 @@ def _may_subscribe(session: Session, name: bytes, kind: SubscriptionKind) -> boo
     by_pattern = kind == PATTERN
     start = literal_prefix(name) if by_pattern else name
     end = prefix_end(start) if by_pattern else name + b"\0"
-    databases = session.service.config.limits.databases
     if start.startswith(NOTIFICATION_PREFIX) and (watches := list(watches_for(name, databases, by_pattern=by_pattern))):
         ranges = ((each.start, each.start + b"\0" if each.end is None else each.end, each.db or 0) for each in watches)
         return all(grants.covers(KeyAccess.READS, *keys) for keys in ranges)
@@ -235,7 +232,7 @@ async def _visible(session: Session, kind: SubscriptionKind) -> list[bytes]:
     found: dict[bytes, None] = {}
     for name in list(chain(session.clients.channels.names(kind), *remote)):
         await pause()
-        if _may_subscribe(session, name, kind):
+        if may_subscribe(session.caller.grants, name, kind, session.service.config.limits.databases):
             found[name] = None
     return list(found)
 
@@ -254,7 +251,7 @@ async def _count_subscribers(session: Session, arguments: Sequence[bytes], kind:
     remote = [peer.by_kind[kind] for peer in await session.clients.counts.fetch()]
 
     def subscriber_count(name: bytes) -> int:
-        if not _may_subscribe(session, name, kind):
+        if not may_subscribe(session.caller.grants, name, kind, session.service.config.limits.databases):
             return 0
         return session.clients.channels.count(name, kind) + sum(counts.get(name, 0) for counts in remote)
 

@@ -23,7 +23,8 @@ command list filterby foo x|command list filterby pattern clien?|time a|flushdb 
 flushdb SYNC|function flush|function flush foo|function foo|wait 1 -1|wait a 1|wait 1 a|wait 0 0|debug sleep 0
 cluster info|role|acl whoami|object encoding k|object refcount k|object foo k|object encoding|memory usage k
 memory usage k samples -1|memory usage k foo|memory usage k samples x|info nosuch|dbsize|set k 1|object encoding k
-set k hello|object encoding k|object refcount k|dbsize
+set k hello|object encoding k|object refcount k|dbsize|client pause|client pause x|client pause -1|client pause 0 foo
+client pause 0 write all|client pause 0|client pause 0 WRITE|client unpause|client unpause x|asking
 """.replace("\n", "|").strip("|").split("|")
 
 

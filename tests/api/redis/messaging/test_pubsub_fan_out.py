@@ -21,12 +21,12 @@ def test_many_channels_are_confirmed_in_chunks_and_in_order(conn: Client) -> Non
 
     async def disconnect() -> int:
         clients.remove_session(conn.session)
-        return len(clients.channels.names)
+        return len(clients.channels.names(CHANNEL))
 
     assert conn._loop.run_until_complete(disconnect()) >= len(names) - 1000
     for _ in range(30):
         conn.settle()
-    assert not clients.channels.names
+    assert not clients.channels.names(CHANNEL)
 
 
 def test_messages_to_many_subscribers_are_sent_in_chunks_and_in_order(conn: Client) -> None:

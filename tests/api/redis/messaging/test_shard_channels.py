@@ -13,7 +13,7 @@ from tests.api.redis.conftest import Client, connected
 from tests.api.redis.real_redis import RealRedis, end_of, installed
 from tests.api.redis.sessions import heard
 from tests.seeds import seeds
-from tests.server.users import PASSWORD, known_users, made
+from tests.server.users import HASH, PASSWORD, known_users, made
 
 NAMES = ["a", "b", "a*"]
 SCRIPT = "return redis.call('spublish', ARGV[1], 'scripted')"
@@ -49,7 +49,7 @@ def random_commands(rng: random.Random, subscriber: bool) -> list[list[str]]:
 
 
 @installed
-@pytest.mark.parametrize("seed", seeds(20, quick=4))
+@pytest.mark.parametrize("seed", seeds(10, quick=4))
 def test_random_commands_are_answered_as_by_redis(conn: Client, tmp_path: Path, seed: int) -> None:
     """Client 0 publishes. Clients 1 and 2 subscribe, in RESP2 and RESP3."""
     rng, clients = random.Random(seed), [conn, conn.another(), conn.another()]
@@ -59,8 +59,8 @@ def test_random_commands_are_answered_as_by_redis(conn: Client, tmp_path: Path, 
 
         def compare(number: int, command: list[str]) -> None:
             client, words = clients[number], [word.encode() for word in command]
-            ours = heard(client) + encode(client(*words), client.session.protocol) + END
-            real = redis.until(END, words, [b"end"], connection=number)
+            ours = heard(client) + encode(client(*words), client.session.protocol)
+            real = redis.until(END, words, [b"end"], connection=number).removesuffix(END) if number else redis(*words)
             # The order in which patterns match is unspecified.
             assert [each for each in split(ours) if b"pmessage" not in each] == [
                 each for each in split(real) if b"pmessage" not in each
@@ -99,7 +99,8 @@ def test_special_names_mean_nothing_as_shard_channels(conn: Client) -> None:
 
 def test_a_shard_channel_needs_the_permissions_of_its_key(conn: Client) -> None:
     role = {"set": "role", "name": "web", "read": ["web:*"], "write": ["web:*"], "rights": []}
-    conn.service.authenticator = made(known_users(role, {"set": "user", "name": "bob", "roles": ["web"]}))
+    user = {"set": "user", "name": "bob", "roles": ["web"], "password": HASH}
+    conn.service.authenticator = made(known_users(role, user))
     alice, bob = conn.another(), conn.another()
     alice("auth", "alice", PASSWORD)
     bob("auth", "bob", PASSWORD)

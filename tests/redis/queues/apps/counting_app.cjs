@@ -1,5 +1,5 @@
 // Connects one Socket.IO server or one BullMQ worker to each node, and prints as JSON what each node then reports.
-// Arguments: "socket.io" or "bullmq", and the nodes' ports.
+// Arguments: "socket.io", "socket.io-sharded" or "bullmq", and the nodes' ports.
 
 const { once } = require("node:events")
 const { createServer } = require("node:http")
@@ -9,11 +9,13 @@ const host = "127.0.0.1"
 const [library, ...ports] = process.argv.slice(2)
 
 async function startServer(port) {
-  const { createAdapter } = require("@socket.io/redis-adapter")
+  const { createAdapter, createShardedAdapter } = require("@socket.io/redis-adapter")
   const { Server } = require("socket.io")
   const subscriber = new Redis({ host, port })
   const http = createServer().listen(0, host)
-  const adapter = createAdapter(new Redis({ host, port }), subscriber, { requestsTimeout: 60_000 })
+  const adapter = library === "socket.io-sharded"
+    ? createShardedAdapter(new Redis({ host, port }), subscriber)
+    : createAdapter(new Redis({ host, port }), subscriber, { requestsTimeout: 60_000 })
   const server = new Server(http, { adapter })
   await Promise.all([once(http, "listening"), subscriber.ping()])     // the reply follows those of the subscriptions
   const client = require("socket.io-client").io(`http://${host}:${http.address().port}`, { transports: ["websocket"] })

@@ -1,0 +1,241 @@
+"""The ACL command: a read-only view of fastkv's users and roles. No reply contains a password hash."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+
+from fastkv._core.frontend.acl import Grants
+from fastkv._core.operations import KeyAccess
+from fastkv._core.redis.context import CommandTrait
+from fastkv.api.redis.acl_rules import Selector, selectors_of
+from fastkv.api.redis.command_table import Command, find, help_command
+from fastkv.api.redis.commands.arguments import parse_int64
+from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name
+from fastkv.api.redis.messaging.pubsub import may_subscribe
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
+from fastkv.api.redis.replies import OK, CommandError, Reply, printable
+from fastkv.api.redis.session import Session
+from fastkv.kv.auth import ADMIN, AuthDocument, Role, User
+from fastkv.service.slices import pause
+
+Table = Mapping[bytes, Command]
+
+OPEN_ACCESS = AuthDocument({DEFAULT_USER.decode(): User(roles=(ADMIN,))})
+"""What applies without authentication, whichever users are stored."""
+CATEGORY_NAMES = {"generic": "keyspace", "sorted-set": "sortedset", "transactions": "transaction"}
+"""The groups of COMMAND DOCS whose category has another name."""
+SUBSCRIPTIONS = {"subscribe": CHANNEL, "psubscribe": PATTERN, "ssubscribe": SHARD_CHANNEL}
+UNDECLARED_KEYS = frozenset({"copy", "flushall", "flushdb", "move", "sort", "sort_ro"})
+"""Besides scans and scripts, the commands that may access other keys or databases than those of their key arguments."""
+READING_OPTIONS = {"set": (b"get", 3), "zadd": (b"incr", 2)}
+"""The option with which a write-only command returns a value, and the position of its first option."""
+DEFAULT_LOG_ENTRIES = 10
+MAX_PASSWORD_BITS = 4096
+
+
+def _access(session: Session) -> AuthDocument:
+    return session.service.access if session.service.auth_enabled else OPEN_ACCESS
+
+
+def _check_count(arguments: Sequence[bytes], word: str) -> None:
+    if len(arguments) > 1:
+        raise CommandError(f"ERR unknown subcommand or wrong number of arguments for '{word}'. Try ACL HELP.")
+
+
+async def whoami(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL WHOAMI: return the connection's user."""
+    return user_name(session)
+
+
+async def users(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL USERS: list the names of all users."""
+    return [name.encode() for name in sorted(_access(session).users)]
+
+
+async def generate_password(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL GENPASS [bits]: return a random password, by default of 256 bits."""
+    _check_count(arguments, "genpass")
+    bits = parse_int64(arguments[0]) if arguments else 256
+    if not 0 < bits <= MAX_PASSWORD_BITS:
+        raise CommandError(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to "
+            f"{MAX_PASSWORD_BITS}"
+        )
+    digits = (bits + 3) // 4
+    return secrets.token_hex(digits)[:digits].encode()
+
+
+async def denials(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """ACL LOG [count|RESET]: list or clear this node's latest failed authentications and denied commands."""
+    _check_count(arguments, "log")
+    entries = session.clients.denials.entries
+    if arguments and arguments[0].lower() == b"reset":
+        entries.clear()
+        return OK
+    count = parse_int64(arguments[0]) if arguments else DEFAULT_LOG_ENTRIES
+    return [
+        {
+            b"count": seen.total,
+            b"reason": denial.reason.encode(),
+            b"object": denial.text,
+            b"username": denial.user,
+            b"age-seconds": round(time.monotonic() - seen.last_at, 3),
+            b"client-info": seen.client.encode(),
+        }
+        for denial, seen in islice(reversed(entries.items()), max(0, count))
+    ]
+
+
+def _refused(name: str, arity: int, remedy: str) -> Command:
+    async def refuse(session: Session, arguments: Sequence[bytes]) -> Reply:
+        raise CommandError(f"ERR ACL {name.upper()} is not supported; {remedy}")
+
+    refuse.__doc__ = f"ACL {name.upper()}: return an error; {remedy}."
+    return Command(f"acl|{name}", arity, on_session=refuse)
+
+
+def _categories_of(command: Command) -> set[str]:
+    group = command.engine.group if command.engine and command.topic == "server" else command.topic
+    traits = {
+        CATEGORY_NAMES.get(group, group): group not in ("server", "cluster", "sentinel"),
+        "read": command.in_engine and not command.writes and group not in ("connection", "scripting", "transactions"),
+        "write": command.writes and group != "scripting",
+        "blocking": command.engine and command.engine.timeout_at,
+        "admin": command.permission,
+    }
+    return {name for name, applies in traits.items() if applies}
+
+
+def _denied_key(grants: Grants, access: int, keys: Iterable[bytes], db: int) -> bytes | None:
+    return next((key for key in keys if not grants.covers(access, key, key + b"\0", db)), None)
+
+
+def _find_denied_key(grants: Grants, command: Command, arguments: Sequence[bytes], db: int) -> bytes | None:
+    """Return a key that the command may not access, or None. Raise CommandError if only its handler could tell."""
+    if grants.covers_everything(KeyAccess.READS) and grants.covers_everything(KeyAccess.WRITES):
+        return None
+    keys = command.keys.find(arguments) or ()
+    if not command.has(CommandTrait.SCANS | CommandTrait.RUNS_SCRIPT) and command.name not in UNDECLARED_KEYS:
+        unreadable = _denied_key(grants, KeyAccess.READS, keys, db)
+        unwritable = _denied_key(grants, KeyAccess.WRITES, keys, db)
+        if not command.writes:
+            return unreadable
+        option, first = READING_OPTIONS.get(command.name, (b"", len(arguments)))
+        options = arguments[first:-2] if command.name == "zadd" else arguments[first:]      # not its last member
+        if command.has(CommandTrait.WRITE_ONLY) and all(each.lower() != option for each in options):
+            return unwritable
+        if len(keys) == 1 or (unreadable is None and unwritable is None):
+            return unwritable if unreadable is None else unreadable
+    raise CommandError(
+        f"ERR ACL DRYRUN cannot tell which permissions '{command.name}' needs with these arguments; run it as that user"
+    )
+
+
+class _Descriptions:
+    """The subcommands that need the table of all commands."""
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+
+    def _commands_of(self, role: Role) -> str:
+        denied = (each.name for each in self._table.values() if each.permission not in ("", *role.rights))
+        return " ".join(["+@all", *(f"-{name}" for name in sorted(denied))])
+
+    async def list_users(self, session: Session, arguments: Sequence[bytes]) -> Reply:
+        """ACL LIST: describe each user in one line."""
+        access, lines = _access(session), []
+        for name in sorted(access.users):
+            role = access.effective_role(name)
+            first, *others = (
+                " ".join(filter(None, (each.keys, each.channels or "resetchannels", each.databases)))
+                + f" {self._commands_of(role)}"
+                for each in selectors_of(role)
+            )
+            flags = "on nopass" if access is OPEN_ACCESS else "on"
+            lines.append(" ".join([f"user {name} {flags}", first, *(f"({each})" for each in others)]).encode())
+            await pause()
+        return lines
+
+    async def get_user(self, session: Session, arguments: Sequence[bytes]) -> Reply:
+        """ACL GETUSER name: describe a user's roles and permissions."""
+        await session.confirm_permissions()
+        if arguments[0] != session.caller.name.encode() or session.caller.revoked:
+            session.require_permission("users")
+        access, name = _access(session), arguments[0].decode(errors="replace")
+        if name not in access.users:
+            return None
+        role = access.effective_role(name)
+
+        def describe(selector: Selector) -> dict[bytes, Reply]:
+            fields = {"commands": self._commands_of(role), **selector._asdict()}
+            return {field.encode(): rules.encode() for field, rules in fields.items()}
+
+        first, *others = map(describe, selectors_of(role))
+        return {
+            b"flags": [b"on", b"nopass"] if access is OPEN_ACCESS else [b"on"],
+            b"passwords": [],
+            **first,
+            b"selectors": others,
+            b"roles": " ".join(access.users[name].roles).encode(),
+        }
+
+    async def categories(self, session: Session, arguments: Sequence[bytes]) -> Reply:
+        """ACL CAT [category]: list the categories, or the commands in one."""
+        _check_count(arguments, "cat")
+        members: dict[bytes, list[bytes]] = {}
+        for name, command in self._table.items():
+            for category in () if command.group else _categories_of(command):
+                members.setdefault(category.encode(), []).append(name)
+        if not arguments:
+            return sorted(members)
+        if arguments[0].lower() not in members:
+            raise CommandError(f"ERR Unknown category '{printable(arguments[0])}'")
+        return members[arguments[0].lower()]
+
+    async def dry_run(self, session: Session, arguments: Sequence[bytes]) -> Reply:
+        """ACL DRYRUN user command [argument …]: report whether a user may run a command in the selected database."""
+        access, name, words = _access(session), arguments[0].decode(errors="replace"), arguments[1:]
+        if name not in access.users:
+            raise CommandError(f"ERR User '{printable(arguments[0])}' not found")
+        if words[0].lower() not in self._table:
+            raise CommandError(f"ERR Command '{printable(words[0])}' not found")
+        command, role, grants = find(self._table, words), access.effective_role(name), Grants(name)
+        grants.replace(role.reads, role.writes)
+        if command.permission not in ("", *role.rights):
+            return f"This user has no permissions to run the '{command.name}' command".encode()
+        noun, denied = b"channel", None
+        if command.publishes:
+            denied = _denied_key(grants, KeyAccess.WRITES, words[1:2], 0)
+        elif (kind := SUBSCRIPTIONS.get(command.name)) is not None:
+            databases = session.service.config.limits.databases
+            denied = next((each for each in words[1:] if not may_subscribe(grants, each, kind, databases)), None)
+        elif command.in_engine:
+            noun, denied = b"key", _find_denied_key(grants, command, words, session.require_db())
+        return OK if denied is None else b"This user has no permissions to access the '%b' %b" % (denied, noun)
+
+
+def build_commands(table: Table) -> Sequence[Command]:
+    """Return the descriptors of ACL and its subcommands."""
+    descriptions = _Descriptions(table)
+    subcommands = (
+        Command("acl|cat", -2, on_session=descriptions.categories),
+        Command("acl|dryrun", -4, on_session=descriptions.dry_run, permission="users"),
+        Command("acl|genpass", -2, on_session=generate_password),
+        Command("acl|getuser", 3, on_session=descriptions.get_user),
+        Command("acl|list", 2, on_session=descriptions.list_users, permission="users"),
+        Command("acl|log", -2, on_session=denials, permission="users"),
+        Command("acl|users", 2, on_session=users, permission="users"),
+        Command("acl|whoami", 2, on_session=whoami),
+    )
+    return (
+        Command("acl", -2, group=True),
+        *subcommands,
+        help_command("acl", subcommands, "`fastkv user`, `fastkv role` and `fastkv token` change users."),
+        _refused("deluser", -3, "use `fastkv user remove NAME`"),
+        _refused("load", 2, "there is no ACL file, so use `fastkv user set` and `fastkv role set`"),
+        _refused("save", 2, "`fastkv user set` and `fastkv role set` store each change on all nodes"),
+        _refused("setuser", -3, "use `fastkv user set NAME` and `fastkv role set NAME`"),
+    )

@@ -1,0 +1,166 @@
+"""The ACL commands describe fastkv's users and roles truthfully, and never change them."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from fastkv.api.redis import denial_log
+from fastkv.api.redis.acl_rules import selectors_of
+from fastkv.api.redis.replies import encode
+from fastkv.kv.auth import Role
+from fastkv.service import authentication
+from tests.api.redis.conftest import Client
+from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.served import replies_to, run, serving
+from tests.server.users import HASH, PASSWORD, known_users, made
+
+ROLE = {"set": "role", "name": "web", "read": ["rw:*", "r:*", {"keys": "*", "db": 1}], "write": ["rw:*", "w:*"]}
+USERS = known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"], "password": HASH})
+
+
+@pytest.fixture
+def alice(conn: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+    conn.service.authenticator = made(USERS)
+    client = conn.another()
+    client("auth", "alice", PASSWORD)
+    return client
+
+
+@pytest.fixture
+def bob(alice: Client) -> Client:
+    client = alice.another()
+    client("auth", "bob", PASSWORD)
+    return client
+
+
+SAME = """
+acl|acl odd|acl users|acl whoami|acl getuser nobody|acl getuser|acl cat odd|acl cat a b|acl genpass 0|acl genpass 4097
+acl genpass x|acl genpass 1 2|acl log|acl log 5|acl log -1|acl log x|acl log reset|acl log 1 2|acl dryrun default get k
+acl dryrun nobody get k|acl dryrun default odd|acl dryrun default get|acl dryrun default|acl dryrun default flushall
+""".replace("\n", "|").strip("|").split("|")
+
+
+def top_level(names: list[bytes]) -> set[bytes]:
+    return {name.partition(b"|")[0] for name in names}
+
+
+@installed
+def test_replies_and_categories_match_redis(conn: Client, tmp_path: Path) -> None:
+    with closing(RealRedis(tmp_path)) as redis:
+        assert [encode(conn(each), 2) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
+        ours = {name: top_level(conn("acl", "cat", name)) for name in conn("acl cat") if name != b"admin"}
+        real = {name: top_level(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
+    assert {name: extra for name in ours if (extra := ours[name] - real[name])} == {
+        b"connection": {b"time"},
+        b"keyspace": {b"memory", b"sort", b"sort_ro"},
+    }
+    for name in b"hash", b"list", b"set", b"sortedset", b"stream", b"bitmap", b"transaction", b"blocking":
+        assert real[name] - ours[name] <= {b"sort", b"sort_ro"}, name
+    assert {b"read", b"write", b"admin"} < set(conn("acl cat"))
+
+
+def test_genpass_returns_random_digits(conn: Client) -> None:
+    assert [len(conn(f"acl genpass {bits}")) for bits in ("", 1, 5, 4096)] == [64, 1, 2, 1024]
+    assert int(conn("acl genpass"), 16) != int(conn("acl genpass"), 16)
+
+
+def test_without_authentication_there_is_only_the_default_user(conn: Client) -> None:
+    assert conn("acl list") == [b"user default on nopass ~* &* alldbs +@all"]
+
+
+def test_users_are_described_without_their_hashes(alice: Client) -> None:
+    assert alice("acl users") == [b"alice", b"bob"]
+    described = alice("acl getuser bob")
+    commands = described.pop(b"commands")
+    assert commands.startswith(b"+@all -")
+    assert {b"-client|pause", b"-acl|list"} < set(commands.split())
+    assert described == {
+        b"flags": [b"on"],
+        b"passwords": [],
+        b"keys": b"~rw:* %R~r:* %W~w:*",
+        b"channels": b"&rw:*",
+        b"databases": b"db=0",
+        b"selectors": [{b"commands": commands, b"keys": b"%R~*", b"channels": b"", b"databases": b"db=1"}],
+        b"roles": b"web",
+    }
+    assert alice("acl list") == [
+        b"user alice on ~* &* alldbs +@all",
+        b"user bob on ~rw:* %%R~r:* %%W~w:* &rw:* db=0 %b (%%R~* resetchannels db=1 %b)" % (commands, commands),
+    ]
+
+
+def test_unusual_keys_cannot_be_mistaken_for_other_rules() -> None:
+    (selector,) = selectors_of(Role(reads=((b"a* ~*", b"a* ~*\0"), (b"a", b"c"))))
+    assert selector.keys == r"%R~a\*\x20~\* %R~[a,c)"
+
+
+def test_a_user_without_the_right_sees_only_their_own_description(bob: Client) -> None:
+    assert bob("acl getuser bob")[b"roles"] == b"web"
+    for command in "getuser alice", "getuser nobody", "users", "list", "log", "dryrun bob ping":
+        assert str(bob(f"acl {command}")).startswith("NOPERM"), command
+
+
+def test_the_writing_subcommands_name_the_command_line(alice: Client) -> None:
+    for command in "setuser carol on", "deluser bob", "load", "save":
+        assert "`fastkv user " in str(alice(f"acl {command}"))
+    assert "DRYRUN user command [argument ...]" in alice("acl help")
+
+
+TEMPLATES = """
+get {}|set {} 1|set {} get|set {} 1 get|incr {}|mget rw:1 {}|mset rw:1 1 {} 2|expire {} 100|getdel {}|del {} rw:1
+rpush {}l a|zadd {}z 1 incr|zadd {}z incr 1 a|hset {}h a b|hgetall {}h|publish {} a|spublish {} a|script flush
+""".replace("\n", "|").strip("|").split("|")
+
+
+@pytest.mark.parametrize("db", [0, 1])
+def test_dryrun_agrees_with_running_the_command(alice: Client, bob: Client, db: int) -> None:
+    for client in alice, bob:
+        client("select", db)
+    subscriptions = ["subscribe {}", "ssubscribe {}", "psubscribe {}*"]
+    bob("hello 3")
+    for key in "rw:k", "r:k", "w:k", "other":
+        for command in (template.format(key) for template in (*TEMPLATES, *subscriptions)):
+            alice("set", key, 1)
+            predicted = alice(f"acl dryrun bob {command}")
+            assert predicted == "OK" or predicted.startswith(b"This user has no permissions"), command
+            assert (predicted == "OK") != str(bob(command)).startswith("NOPERM"), command
+
+
+def test_dryrun_does_not_guess(alice: Client) -> None:
+    for command in "sunionstore w:a r:b", "keys *", "eval return 0", "move rw:k 1":
+        assert str(alice(f"acl dryrun bob {command}")).startswith("ERR ACL DRYRUN cannot tell"), command
+    assert alice("acl dryrun bob sunionstore rw:a rw:b") == "OK"
+    assert alice("acl dryrun bob get w:k") == b"This user has no permissions to access the 'w:k' key"
+
+
+def test_the_log_has_the_newest_denials_first_and_no_secret(alice: Client, bob: Client) -> None:
+    for command in "auth bob guess", "auth guess bob", "get other", "subscribe other", "script flush", "get other":
+        bob(command)
+    entries = alice("acl log")
+    assert [(each[b"reason"], each[b"username"], each[b"count"]) for each in entries] == [
+        (b"key", b"bob", 2), (b"command", b"bob", 1), (b"channel", b"bob", 1),
+        (b"auth", b"***", 1), (b"auth", b"bob", 1),
+    ]  # fmt: skip
+    assert b"key 'other'" in entries[0][b"object"]
+    assert b"guess" not in encode(entries, 2)
+    for number in range(denial_log.MAX_ENTRIES):
+        bob("subscribe", number)
+    assert len(alice("acl log 1000")) == denial_log.MAX_ENTRIES
+    assert (alice("acl log reset"), alice("acl log")) == ("OK", [])
+
+
+def test_the_log_covers_the_compiled_path() -> None:
+    async def scenario() -> None:
+        async with serving() as served:
+            served.service.authenticator = made(USERS)
+            client = await served.connect()
+            client.send(encode([b"auth", b"bob", PASSWORD.encode()], 2))
+            assert await client.answer() == b"OK"
+            assert await replies_to(client, "get other", "set other 1", "publish other a") == ["NOPERM"] * 3
+            assert [each.reason for each in served.server._clients.denials.entries] == ["key", "key", "channel"]
+
+    run(scenario)
