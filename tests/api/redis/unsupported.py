@@ -19,13 +19,15 @@ from tests.core.redis.local import LocalEngine
 
 PAGE = Path(__file__).parents[3] / "docs" / "redis.md"
 TABLE = re.compile(r"(?<=<!-- generated: unsupported -->\n).*?(?=<!-- end -->)", re.DOTALL)
+ALWAYS_FAIL = {b"acl|deluser", b"acl|load", b"acl|save", b"acl|setuser", b"debug", b"psync", b"swapdb"}
+"""The table has these only for their error messages."""
 
 
 def is_supported(name: bytes) -> bool:
-    """Return whether a node knows a command, or a subcommand such as `client|id`."""
+    """Return whether a node executes a command, or a subcommand such as `client|id`."""
     command, _, subcommand = name.partition(b"|")
     if name in COMMANDS or command not in COMMANDS or COMMANDS[command].group:
-        return name in COMMANDS
+        return name in COMMANDS and name not in ALWAYS_FAIL
     # The engine's handlers find their subcommands themselves.
     return not LocalEngine()(command, subcommand).startswith(b"-ERR unknown subcommand '")
 
