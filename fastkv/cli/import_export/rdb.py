@@ -107,16 +107,17 @@ def is_rdb(file: BinaryIO) -> bool:
 
 
 def read_rdb(
-    file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None
+    file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None, expired: bool = False
 ) -> Iterator[Entry | Refused]:
     """Yield every unexpired key. Raises BadImportError if the file is truncated or corrupt.
 
     `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster, and the base of an
-    append-only directory. `notes` receives a warning for each record that has no key and is not imported.
+    append-only directory. `notes` receives a warning for each record that has no key and is not imported. `expired`
+    also yields the expired keys, as a replica needs them.
     """
     cursor = Cursor(file)
     header = cursor.read(HEADER_BYTES)
-    yield from _entries(cursor, partial, [] if notes is None else notes)
+    yield from _entries(cursor, partial, [] if notes is None else notes, expired)
     if header >= FIRST_WITH_CHECKSUM:
         computed = cursor.checksum() if verify else 0
         if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
@@ -125,7 +126,7 @@ def read_rdb(
         raise BadImportError(f"unexpected data after the last key, as in an append-only file. {append_only.REMEDY}")
 
 
-def _entries(cursor: Cursor, partial: bool, notes: list[str]) -> Iterator[Entry | Refused]:
+def _entries(cursor: Cursor, partial: bool, notes: list[str], expired: bool) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
     while (kind := cursor.number(1)) != END:
@@ -147,7 +148,7 @@ def _entries(cursor: Cursor, partial: bool, notes: list[str]) -> Iterator[Entry 
             number += 1
             ttl_s = None if deadline_s is None else deadline_s - time.time()
             entry = _entry(cursor, kind, number, database, ttl_s)
-            if ttl_s is None or ttl_s >= 0.001:
+            if ttl_s is None or ttl_s >= 0.001 or expired:
                 yield replace(entry, expires_at=deadline_s) if deadline_s and isinstance(entry, Entry) else entry
             deadline_s = None
 
