@@ -50,6 +50,7 @@ HINTS = {
     "RESTORE_REFUSED": "",
     # import
     "BAD_IMPORT": "",
+    "FOLLOW_FAILED": "",
     # requests
     "INVALID_REQUEST": "",
     "INVALID_KEY": f"a key must be 1 to {MAX_KEY_BYTES} bytes long, and may contain any bytes",

@@ -7,16 +7,15 @@ renamed. An interrupted attempt is never continued, because its last request may
 from __future__ import annotations
 
 import asyncio
-import heapq
 import secrets
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from itertools import groupby
 
 from xxhash import xxh3_128_intdigest
 
+from fastkv.cli.import_export.collection_commands import add_command, stream_commands
 from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
-from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements, Row, parse_id
+from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements, Row
 from fastkv.cli.import_export.records import Entry
 from fastkv.cli.import_export.resp_client import Command, Connection, Interrupted, RespClient
 from fastkv.codec import MAX_KEY_BYTES
@@ -26,7 +25,6 @@ TEMPORARY_TTL_MS = 600_000
 """Renewed by every request, so only the temporary key of a killed import expires."""
 MAX_COMMIT_ATTEMPTS = 100
 MAX_REJECTIONS = 20
-ADD_COMMANDS = {"list": "RPUSH", "set": "SADD", "hash": "HSET", "zset": "ZADD"}
 TOO_OLD = "collections require cluster protocol version 8: upgrade all nodes, and import again"
 
 
@@ -69,7 +67,7 @@ class CollectionWriter:
         key, elements = entry.key, entry.elements
         assert elements is not None
         if entry.type != "stream" and elements.chunk_count == 1:    # a stream's commands can fail one by one
-            add = _add(entry.type, key, elements)
+            add = add_command(entry.type, key, elements)
             self._commit(connection, entry, lambda: [("DEL", key), add, _expire(key, left_s())])
             return
         suffix = b".importing-" + secrets.token_hex(8).encode()
@@ -86,9 +84,9 @@ class CollectionWriter:
             raise
 
     def _build(self, connection: Connection, key: bytes, kind: str, elements: Elements) -> None:
-        requests: Iterable[list[Command]] = ([_add(kind, key, rows)] for rows in elements.chunks())
+        requests: Iterable[list[Command]] = ([add_command(kind, key, rows)] for rows in elements.chunks())
         if kind == "stream":
-            requests = (list(chunk) for chunk in Elements(_stream_commands(key, elements)).chunks())
+            requests = (list(chunk) for chunk in Elements(stream_commands(key, elements)).chunks())
         size, exists, rejections = CHUNK_ROWS, False, 0
         for commands in requests:
             while commands:
@@ -116,54 +114,8 @@ class CollectionWriter:
         raise ReplyError(f"another client changed the key during each of {MAX_COMMIT_ATTEMPTS} attempts")
 
 
-def _add(kind: str, key: bytes, rows: Iterable[Row]) -> Command:
-    return [ADD_COMMANDS[kind], key, *(cell for row in rows for cell in (row[::-1] if kind == "zset" else row))]
-
-
 def _expire(key: bytes, left_s: float | None) -> Command:
     return ("PERSIST", key) if left_s is None else ("PEXPIRE", key, max(1, round(left_s * 1000)))
-
-
-def _stream_commands(key: bytes, elements: Elements) -> Iterator[Row]:
-    """Yield the commands that create a stream.
-
-    XCLAIM can only make an existing entry pending. So a pending entry that was trimmed or deleted gets a placeholder,
-    which is removed in the same way.
-    """
-
-    def rows(tag: bytes) -> Iterator[Row]:
-        return (row[1:] for row in elements if row[0] == tag)
-
-    yield b"XGROUP", b"CREATE", key, b"", b"0", b"MKSTREAM"       # a stream may be empty
-    yield b"XGROUP", b"DESTROY", key, b""
-    pending = ((b"%d-%d" % each,) for each in sorted({parse_id(row[2]) for row in rows(b"pending")}))
-    first_id, last_trimmed, deleted = None, None, []
-    for _, same in groupby(heapq.merge(rows(b"entry"), pending, key=_id_of), _id_of):
-        found = list(same)
-        for entry in [row for row in found if len(row) > 1]:
-            first_id = first_id or entry[0]
-            yield b"XADD", key, *entry
-        if len(found[0]) == 1:
-            yield b"XADD", key, found[0][0], b"", b""
-            if first_id is None:
-                last_trimmed = found[0][0]
-            else:
-                deleted.append(found[0][0])
-    for name, last_id, read in rows(b"group"):
-        yield b"XGROUP", b"CREATE", key, name, last_id, b"ENTRIESREAD", read
-    for group, name in rows(b"consumer"):
-        yield b"XGROUP", b"CREATECONSUMER", key, group, name
-    for group, name, entry_id, time_ms, count in rows(b"pending"):
-        yield b"XCLAIM", key, group, name, b"0", entry_id, b"TIME", time_ms, b"RETRYCOUNT", count, b"FORCE", b"JUSTID"
-    if last_trimmed is not None:
-        yield b"XTRIM", key, *((b"MINID", first_id) if first_id else (b"MAXLEN", b"0"))
-    yield from ((b"XDEL", key, entry_id) for entry_id in deleted)
-    for last_id, added, highest_deleted in rows(b"state"):
-        yield b"XSETID", key, last_id, b"ENTRIESADDED", added, b"MAXDELETEDID", highest_deleted
-
-
-def _id_of(row: Row) -> tuple[int, int]:
-    return parse_id(row[0])
 
 
 def _digest(kind: str, rows: Iterable[Row]) -> int:

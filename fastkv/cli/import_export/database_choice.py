@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 
+import click
+
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 
 
@@ -23,6 +25,14 @@ class DatabaseChoice:
     def only(self) -> int | None:
         """The only database that is written, or None if there may be several."""
         return self.source if self.target is None else self.target
+
+    def for_url(self, db: int) -> DatabaseChoice:
+        """Return the choice for a Redis URL that names a database. Raises UsageError if --source-db differs."""
+        if self.source not in (None, db):
+            raise click.UsageError(f"--source-db {self.source} conflicts with database {db} in the URL")
+        if db and self.target is None:
+            click.echo(f"warning: database {db} is imported into database 0; pass --db to choose another", err=True)
+        return replace(self, source=db, target=self.target or 0)
 
     def check(self, databases: Collection[int]) -> None:
         """Raise BadImportError if the keys of these source databases would be merged, or none is selected."""

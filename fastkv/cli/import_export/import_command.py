@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 import click
+from click.core import ParameterSource
 
 from fastkv.cli.client_factory import async_client, selected_db
 from fastkv.cli.import_export import append_only
@@ -27,6 +28,7 @@ from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
+from fastkv.cli.import_export.follow.command import follow_redis
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
@@ -37,6 +39,8 @@ from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
 REDIS = ("redis://", "rediss://", "unix://")
+COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "partial", "delete", "delete_prefix", "dry_run"}
+"""The parameters that apply only to a one-time import."""
 
 
 class Source(NonEmptyPath):
@@ -76,6 +80,11 @@ class _Selection(NamedTuple):
 @click.option("--delete", is_flag=True, help="Also delete the stored keys that are not in the source, as rsync does.")
 @click.option("--delete-prefix", metavar="PREFIX", help="Like --delete, but delete only keys with this prefix.")
 @click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
+@click.option("--follow", is_flag=True, help="Follow a running Redis as its replica, until interrupted.")
+@click.option("--cutover", is_flag=True,
+              help="Like --follow, but once caught up, pause Redis' writers, apply the rest and exit.")  # fmt: skip
+@click.option("--detach", is_flag=True,
+              help="End --follow without Redis: keep what has been applied, and let the keys expire.")  # fmt: skip
 @click.option("--source-db", type=click.IntRange(min=0), metavar="N", help="Read only this database of the source.")
 @db_option("Write the keys to this database. [default: the database that each key has in the source]")
 @cluster_options
@@ -90,6 +99,9 @@ def import_(
     delete: bool,
     delete_prefix: str | None,
     dry_run: bool,
+    follow: bool,
+    cutover: bool,
+    detach: bool,
     source_db: int | None,
     endpoints: str,
     timeout_s: float,
@@ -120,6 +132,10 @@ def import_(
     --delete deletes them after the import, unless they have a lease. It covers the selected database. If none is
     selected, it covers all databases for a Redis source, and for any other the databases that occur in FILE.
 
+    --follow moves a Redis in without downtime: it loads a snapshot into empty databases, and then applies each change
+    exactly once. It resumes after a broken connection, and when it is run again. Finish with --cutover, which leaves
+    Redis' writers paused, and then point the clients at fastkv. Until then, keys expire only when Redis deletes them.
+
     Exit status: 0 nothing was refused, 1 the source, some entries or some deletions were refused.
 
     \b
@@ -129,7 +145,14 @@ def import_(
       fastkv import redis://localhost:6379
       fastkv import redis://localhost:6379 --delete --dry-run
       fastkv import dump.rdb --source-db 1 --db 5
+      fastkv import redis://localhost:6379 --follow
     """
+    if follow or cutover or detach:
+        _check_follow_options("--detach" if detach else "--cutover" if cutover else "--follow", file)
+        with exit_on_error(as_json=as_json):
+            choice = DatabaseChoice(source_db, selected_db())
+            follow_redis(str(file), choice, endpoints, timeout_s, cutover=cutover, detach=detach, as_json=as_json)
+        return
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
     prefix = _prefix_to_delete(delete_prefix, delete=delete, partial=partial)
@@ -173,6 +196,17 @@ def import_(
     sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)
 
 
+def _check_follow_options(flag: str, file: Path | str) -> None:
+    """Raise UsageError unless the source is a server, and all given options apply to following it."""
+    if not isinstance(file, str):
+        raise click.UsageError(f"{flag} requires the URL of a running Redis, such as redis://localhost:6379")
+    context = click.get_current_context()
+    excluded = COPY_OPTIONS | ({"follow", "cutover"} if flag == "--detach" else set())
+    for option in context.command.params:
+        if option.name in excluded and context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{flag} cannot be combined with {option.opts[0]}")
+
+
 def _prefix_to_delete(prefix: str | None, *, delete: bool, partial: bool) -> bytes | None:
     """Return the prefix of the keys that may be deleted, or None if none may."""
     if prefix is None and not delete:
@@ -201,12 +235,12 @@ def _read(
         redis = RedisSource(file, timeout_s)
         if not partial:
             redis.check_complete()
+        if redis.url_db is not None:
+            choice = choice.for_url(redis.url_db)
         databases = _redis_databases(redis, choice)
         if databases is None:
             notes.append("only database 0 is read, because Redis does not let this user list the others")
             databases, choice = [0], replace(choice, source=0)
-        if redis.url_db is not None:
-            choice = replace(choice, target=choice.target or 0)
         notes += redis.library_warnings()
         yield _from_redis(redis.count(databases), redis.entries(databases), choice)
         return
@@ -240,12 +274,6 @@ def _from_redis(total: int, entries: Iterable[Entry | Refused], choice: Database
 
 def _redis_databases(redis: RedisSource, choice: DatabaseChoice) -> list[int] | None:
     """Return the databases to read from a Redis server, or None if they cannot be listed."""
-    if (named := redis.url_db) is not None:
-        if choice.source not in (None, named):
-            raise click.UsageError(f"--source-db {choice.source} conflicts with database {named} in the URL")
-        if named and choice.target is None:
-            click.echo(f"warning: database {named} is imported into database 0; pass --db to choose another", err=True)
-        return [named]
     if choice.source is not None:
         return [choice.source]
     databases = redis.databases()

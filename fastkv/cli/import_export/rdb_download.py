@@ -50,7 +50,7 @@ def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], obje
         return tail
 
     try:
-        tail = client.run(0, download, subject="the RDB file")
+        tail = client.run(0, download, what="the RDB file")
     except ReplyError as error:
         code, _, text = str(error).partition(" ")
         if text.startswith("unknown command"):

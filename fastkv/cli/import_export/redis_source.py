@@ -45,18 +45,28 @@ class RedisSource:
             self._open: Callable[..., Any] = partial(Redis.from_url, url, password=password, socket_timeout=timeout_s)
             self._redis: Any = self._open()
         self._url = url
+        self.name = _redacted(url)
+
+    def make_connection(self) -> Any:
+        """Return a RESP2 connection of redis-py, which connects on first use."""
+        return self._open(protocol=2).connection_pool.make_connection()
 
     def check_complete(self) -> None:
         """Raise BadImportError if SCAN on this server would return only some of the data."""
         with _redis_errors(self._url):
             info = self._info()
-            if info.get("cluster_enabled") and not self._is_only_shard():
-                raise incomplete(
-                    f"{_redacted(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
-                    "import from every primary that `redis-cli cluster nodes` lists"
-                )
+        if self.is_shard():
+            raise incomplete(
+                f"{_redacted(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
+                "import from every primary that `redis-cli cluster nodes` lists"
+            )
         if info.get("master_link_status") == "down":
             raise incomplete(f"{_redacted(self._url)} is a replica that is not in sync; import from its primary")
+
+    def is_shard(self) -> bool:
+        """Return whether the server may be one of several shards of a Redis Cluster."""
+        with _redis_errors(self._url):
+            return bool(self._info().get("cluster_enabled")) and not self._is_only_shard()
 
     @property
     def url_db(self) -> int | None:

@@ -39,6 +39,12 @@ class RateLimited(Interrupted):
     """A request exceeded a rate limit, and was not executed."""
 
 
+def encode_command(command: Command) -> bytes:
+    """Encode a command in RESP."""
+    words = [word if isinstance(word, bytes) else str(word).encode() for word in command]
+    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
+
+
 class Connection:
     """A connection to one database of one node."""
 
@@ -97,14 +103,8 @@ class Connection:
             raise Interrupted(str(error)) from None
 
     def _pipeline(self, commands: Sequence[Command]) -> list[Any]:
-        parts = []
-        for command in commands:
-            parts.append(b"*%d\r\n" % len(command))
-            for argument in command:
-                data = argument if isinstance(argument, bytes) else str(argument).encode()
-                parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
         try:
-            self._socket.sendall(b"".join(parts))
+            self._socket.sendall(b"".join(map(encode_command, commands)))
             replies = [self._read() for _ in commands]
         except OSError as error:
             raise Interrupted(str(error)) from None
@@ -181,9 +181,7 @@ class RespClient:
                 )  # fmt: skip
             return self._clients[db]
 
-    def run(
-        self, db: int, task: Callable[[Connection], T], *, writes: bool = False, subject: str = "a collection"
-    ) -> T:
+    def run(self, db: int, task: Callable[[Connection], T], *, writes: bool = False, what: str = "a collection") -> T:
         """Run a task on this thread's connection. If it is interrupted, run it again from its start on a new one."""
         for attempt in range(MAX_ATTEMPTS):
             self.check_open()
@@ -200,7 +198,7 @@ class RespClient:
             except ReplyError:
                 self._disconnect()      # it may still watch a key
                 raise
-        failure = f"{subject} could not be {'written' if writes else 'read'} in {MAX_ATTEMPTS} attempts: {cause}"
+        failure = f"{what} could not be {'written' if writes else 'read'} in {MAX_ATTEMPTS} attempts: {cause}"
         raise OutcomeUnknown(failure) if writes else Unavailable(failure)
 
     def _disconnect(self) -> None:

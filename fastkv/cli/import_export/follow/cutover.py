@@ -1,0 +1,158 @@
+"""Ends following, so that clients can move to fastkv.
+
+Writers must not wait while millions of deadlines are released. So the distant ones are released first, in rounds, while
+Redis still serves. Each round has fewer keys, ends sooner, and can therefore release earlier deadlines. The pause
+covers only the last changes, and the keys that are about to expire.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+
+from fastkv.cli.import_export.collection_reader import ReplyError
+from fastkv.cli.import_export.elements import Elements
+from fastkv.cli.import_export.follow.deadlines import release
+from fastkv.cli.import_export.follow.errors import Disconnected, FollowError, NeedsSnapshot
+from fastkv.cli.import_export.follow.follower import Follower
+from fastkv.cli.import_export.follow.primary import Position, Primary
+from fastkv.cli.import_export.follow.progress import Progress
+from fastkv.cli.import_export.follow.target import Target, Write
+from fastkv.cli.import_export.follow.translator import key_with_deadline
+from fastkv.errors import FastKVError, OutcomeUnknown
+
+PAUSE_MS = 365 * 86_400_000
+"""Redis must not accept writes again, because they would be lost."""
+MARGIN_S = 30
+SLOWEST_KEYS_PER_S = 2000
+"""A round releases only deadlines that are later than MARGIN_S after its end, if it runs at this rate."""
+MAX_ROUNDS = 50
+CAUGHT_UP_S = 0.5
+"""Writers are paused only after the follower has reached the end of the stream within this time."""
+
+Page = tuple[int, list[bytes]]
+
+
+class Cutover:
+    """Pauses the writers of Redis for good, and completes the copy."""
+
+    def __init__(self, primary: Primary, target: Target, follower: Follower, progress: Progress) -> None:
+        self._primary = primary
+        self._target = target
+        self._follower = follower
+        self._progress = progress
+        self._held = _Keys()
+        """The keys that may have a held deadline, apart from those that the current round has yet to visit."""
+
+    def run(self, timeout_s: float) -> float:
+        """Return for how many seconds the writers have been paused. `timeout_s` limits the wait for the last changes."""
+        self._pause(0)      # fails before any work if Redis does not allow it
+        self._follower.run_until(self._has_caught_up_once())
+        self._progress.phase, self._follower.on_applied = "cutover", self._track
+        try:
+            self._release_distant_deadlines()
+            return self._finish(timeout_s)
+        except (NeedsSnapshot, Disconnected) as cause:
+            raise FollowError(f"the cutover failed: {cause}. Keep the clients on Redis, and run it again") from None
+
+    def _has_caught_up_once(self) -> Callable[[], bool]:
+        """Return a test of whether the follower has reached the position that Redis had at the first call."""
+        goal: Position | None = None
+
+        def test() -> bool:
+            nonlocal goal
+            if goal is None or goal.replication_id != self._follower.replication_id:
+                with suppress(Disconnected):        # the link reports it, and reconnects
+                    goal = self._primary.position()
+            return goal is not None and self._follower.has_applied(goal)
+
+        return test
+
+    def _release_distant_deadlines(self) -> None:
+        pages: Iterable[Page] = self._target.scan()
+        count = self._target.count_keys()
+        for _ in range(MAX_ROUNDS):
+            after_ms = self._target.now_ms() + round(1000 * (MARGIN_S + count / SLOWEST_KEYS_PER_S))
+            for db, keys in pages:
+                self._held.add(db, release(self._target, db, keys, after_ms))
+                self._follower.apply_next(wait_s=0)
+            began_s = time.monotonic()
+            self._catch_up((after_ms - self._target.now_ms()) / 1000)
+            if time.monotonic() - began_s < CAUGHT_UP_S and not 0 < self._held.count <= count // 2:
+                return
+            pages, count, self._held = self._held.pages(), self._held.count, _Keys()
+        raise FollowError("the cutover failed: Redis changes faster than fastkv catches up. Run it under less load")
+
+    def _finish(self, timeout_s: float) -> float:
+        self._target.waits_for_cluster = False
+        paused_s = time.monotonic()
+        try:
+            self._pause(PAUSE_MS)
+            self._catch_up(timeout_s)
+            for db, keys in self._held.pages():
+                release(self._target, db, keys, 0)
+        except BaseException:
+            self._unpause()
+            raise
+        try:
+            self._target.apply([], self._target.state._replace(phase="finished"))
+        except OutcomeUnknown as error:     # if it has finished, further writes to Redis would be lost
+            raise OutcomeUnknown(f"{error}. Redis' writers are still paused: run --cutover again") from None
+        except FollowError:
+            self._unpause()
+            raise
+        return time.monotonic() - paused_s
+
+    def _catch_up(self, timeout_s: float) -> None:
+        goal, deadline_s = self._primary.position(), time.monotonic() + timeout_s
+        while not self._follower.has_applied(goal):
+            if time.monotonic() > deadline_s:
+                raise Disconnected("timed out waiting for the last changes")
+            self._follower.apply_next()
+
+    def _track(self, writes: list[Write]) -> None:
+        for db, key in filter(None, map(key_with_deadline, writes)):
+            self._held.add(db, [key])
+
+    def _pause(self, duration_ms: int) -> None:
+        try:
+            self._primary.call("CLIENT", "PAUSE", duration_ms, "WRITE")
+        except ReplyError as error:
+            raise FollowError(
+                f"{self._primary.name} refused CLIENT PAUSE WRITE ({error}), which needs Redis 6.2 and +client|pause. "
+                "Without it, stop the writers, wait until --follow shows a lag of 0 bytes, and run --detach"
+            ) from None
+
+    def _unpause(self) -> None:
+        try:
+            self._primary.call("CLIENT", "UNPAUSE")
+        except (ReplyError, Disconnected, FastKVError) as error:
+            self._progress.warn(f"Redis' writers may still be paused ({error}): send CLIENT UNPAUSE to Redis")
+
+
+def detach(target: Target) -> None:
+    """End following without Redis."""
+    if target.state.phase != "following":
+        raise FollowError("cannot detach, because fastkv has no complete copy: run --follow, which loads a snapshot")
+    for db, keys in target.scan():
+        release(target, db, keys, 0)
+    target.apply([], target.state._replace(phase="finished"))
+
+
+class _Keys:
+    """Keys by database, in temporary files."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._keys: defaultdict[int, Elements] = defaultdict(Elements)
+
+    def add(self, db: int, keys: list[bytes]) -> None:
+        self._keys[db].extend((key,) for key in keys)
+        self.count += len(keys)
+
+    def pages(self) -> Iterator[Page]:
+        for db, keys in self._keys.items():
+            for rows in keys.chunks():
+                yield db, list({key for (key,) in rows})

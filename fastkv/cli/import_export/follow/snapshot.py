@@ -1,0 +1,79 @@
+"""Loads Redis' snapshot into empty databases."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import BinaryIO
+
+from fastkv.cli.import_export.collection_commands import add_command, stream_commands
+from fastkv.cli.import_export.database_choice import DatabaseChoice
+from fastkv.cli.import_export.follow.deadlines import held
+from fastkv.cli.import_export.follow.errors import LOAD_AGAIN, FollowError
+from fastkv.cli.import_export.follow.progress import Progress
+from fastkv.cli.import_export.follow.target import MAX_WORDS, Target, Write, describe
+from fastkv.cli.import_export.rdb import read_rdb
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused, name_key
+
+BATCH_WRITES = 1000
+BATCH_BYTES = 1 << 20
+
+
+def snapshot_batches(file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress) -> Iterator[list[Write]]:
+    """Yield the writes that create the selected keys. Raises FollowError if fastkv cannot store one."""
+    batch: list[Write] = []
+    nbytes = progress.keys = 0
+    for entry in _entries(file, choice, progress):
+        if target.is_state_key(entry.db, entry.key):
+            raise FollowError(f"Redis has the key {target.state_key_name}, which following needs: delete it there")
+        for command in _commands(entry):
+            if len(command) > MAX_WORDS:
+                raise FollowError(f"cannot apply {describe((entry.db, command))}: it has over {MAX_WORDS:,} arguments")
+            batch.append((entry.db, command))
+            nbytes += sum(map(len, command))
+            if len(batch) == BATCH_WRITES or nbytes > BATCH_BYTES:
+                yield batch
+                batch, nbytes, progress.loaded_bytes = [], 0, file.tell()
+        progress.keys += 1
+    yield batch
+
+
+def _entries(file: BinaryIO, choice: DatabaseChoice, progress: Progress) -> Iterator[Entry]:
+    notes: list[str] = []
+    warned: set[str] = set()
+    try:
+        # The caller has ruled out other shards. An expired key may be renewed later in the stream.
+        for entry in choice.apply(read_rdb(file, verify=True, partial=True, notes=notes, expired=True)):
+            if isinstance(entry, Refused):
+                raise FollowError(f"cannot import {entry.cause}. {LOAD_AGAIN}")
+            if notes:
+                _report(notes, progress)
+            for warning in entry.warnings:
+                if warning not in warned:
+                    warned.add(warning)
+                    progress.warn(f"{name_key(entry.key, entry.db)}, and possibly other keys: {warning}")
+            yield entry
+    except BadImportError as error:
+        raise FollowError(f"cannot read Redis' snapshot: {error}") from None
+    _report(notes, progress)
+
+
+def _report(notes: list[str], progress: Progress) -> None:
+    """Stop at a function library, without which clients would fail. Some modules save data even if they are unused."""
+    while notes:
+        if (note := notes.pop(0)).startswith("the function library"):
+            raise FollowError(f"{note}. Then remove it with FUNCTION DELETE, and run the command again")
+        progress.warn(note)
+
+
+def _commands(entry: Entry) -> Iterator[Sequence[bytes]]:
+    deadline = None if entry.expires_at is None else held(round(entry.expires_at * 1000))
+    if entry.elements is None:
+        yield (b"SET", entry.key, entry.value, *((b"PXAT", deadline) if deadline else ()))
+        return
+    if entry.type == "stream":
+        yield from stream_commands(entry.key, entry.elements)
+    else:
+        for rows in entry.elements.chunks():
+            yield add_command(entry.type, entry.key, rows)
+    if deadline:
+        yield b"PEXPIREAT", entry.key, deadline

@@ -1,0 +1,207 @@
+"""Turns the commands of the replication stream into writes for fastkv.
+
+Redis replicates only commands that succeeded, and rewrites most of those that depend on time or chance. So conditions
+can be dropped, and a command that is not named here is passed on: fastkv either executes it, or stops the follower.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from fastkv.cli.import_export.database_choice import DatabaseChoice
+from fastkv.cli.import_export.follow.deadlines import held
+from fastkv.cli.import_export.follow.errors import Unsupported
+from fastkv.cli.import_export.follow.target import DELIVER, MAX_WORDS, Write
+
+Commands = Sequence[Sequence[bytes]]
+
+IGNORED = {b"PING", b"REPLCONF", b"PUBLISH", b"SPUBLISH", b"SCRIPT"}
+"""These change no key. Subscribers stay on Redis until the cutover."""
+UNSUPPORTED = {
+    b"FUNCTION": "fastkv has no functions",
+    **dict.fromkeys((b"EVAL", b"EVALSHA"), "Redis replicates scripts verbatim; set lua-replicate-commands to yes"),
+    **dict.fromkeys(
+        (b"HEXPIRE", b"HPEXPIRE", b"HEXPIREAT", b"HPEXPIREAT", b"HPERSIST", b"HSETEX", b"HGETEX"),
+        "fastkv has no TTLs on the fields of a hash",
+    ),
+}
+TIME_OPTIONS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
+"""The unit in milliseconds, and whether the time is relative. Only Redis before 7.0 replicates relative times."""
+EXPIRE_COMMANDS = {b"EXPIRE": b"EX", b"PEXPIRE": b"PX", b"EXPIREAT": b"EXAT", b"PEXPIREAT": b"PXAT"}
+ZADD_OPTIONS = {b"NX", b"XX", b"GT", b"LT", b"CH"}
+FIXED_WORDS = {
+    **dict.fromkeys((b"DEL", b"UNLINK", b"MSET"), 1),
+    **dict.fromkeys(b"LPUSH LPUSHX RPUSH RPUSHX SADD SREM HSET HMSET HDEL ZADD ZREM XDEL PFADD".split(), 2),
+    b"XACK": 3,
+}
+"""The commands that can be split, and the number of words before their elements."""
+PART_WORDS = 2000
+"""Even, so that pairs stay together."""
+
+
+class Change(NamedTuple):
+    """The effect of one command, and the state of the stream after it."""
+
+    writes: list[Write]
+    offset: int
+    selected_db: int
+    in_transaction: bool
+    flushes: bool = False
+    flushed_db: int | None = None
+    """None if `flushes` applies to all databases that the follower writes."""
+
+
+class Translator:
+    """Translates the commands of one stream, in order."""
+
+    def __init__(self, choice: DatabaseChoice, selected_db: int) -> None:
+        self._choice = choice
+        self.selected_db = selected_db
+        self._in_transaction = False
+
+    def translate(self, command: list[bytes], offset: int) -> Change:
+        """Return the effect of a command that ends at an offset. Raises Unsupported."""
+        name = command[0] = command[0].upper()
+        db = self._target_of(self.selected_db)
+        writes: list[Write] = []
+        if name == b"SELECT":
+            self.selected_db = int(command[1])
+        elif name in (b"MULTI", b"EXEC"):
+            self._in_transaction = name == b"MULTI"
+        elif name == b"FLUSHALL" or (name == b"FLUSHDB" and db is not None):
+            return Change([], offset, self.selected_db, self._in_transaction, True, db if name == b"FLUSHDB" else None)
+        elif name == b"SWAPDB":
+            if any(self._target_of(int(number)) is not None for number in command[1:]):
+                raise Unsupported("fastkv cannot swap databases")
+        elif name in (b"MOVE", b"COPY"):
+            writes = self._move_or_copy(command, db)
+        elif name in UNSUPPORTED and (db is not None or name == b"FUNCTION"):
+            raise Unsupported(UNSUPPORTED[name])
+        elif db is not None and name not in IGNORED:
+            for rewritten in REWRITES[name](command) if name in REWRITES else [command]:
+                writes += [(db, rewritten)] if len(rewritten) <= MAX_WORDS else [(db, c) for c in _split(rewritten)]
+        return Change(writes, offset, self.selected_db, self._in_transaction)
+
+    def _target_of(self, db: int) -> int | None:
+        """Return where the keys of a database of Redis go, or None if it is not followed."""
+        if self._choice.source is None:
+            return db
+        return self._choice.only if db == self._choice.source else None
+
+    def _move_or_copy(self, command: list[bytes], db: int | None) -> list[Write]:
+        is_move, destination = command[0] == b"MOVE", self.selected_db
+        for at in range(2, len(command)):
+            if is_move or (at > 3 and command[at - 1].upper() == b"DB"):
+                destination = int(command[at])
+        other = self._target_of(destination)
+        if other is None:
+            return [(db, (b"DEL", command[1]))] if is_move and db is not None else []
+        if db is None:
+            raise Unsupported("the key comes from a database that is not followed")
+        return [(db, command if is_move else (*command[:3], b"DB", b"%d" % other, b"REPLACE"))]
+
+
+def key_with_deadline(write: Write) -> tuple[int, bytes] | None:
+    """Return the database and the key to which a translated write may give a held deadline."""
+    db, command = write
+    name = command[0]
+    if name in (b"PEXPIREAT", b"RESTORE") or (name == b"SET" and len(command) == 5):
+        return db, command[1]
+    if name in (b"RENAME", b"RENAMENX"):
+        return db, command[2]
+    if name == b"MOVE":
+        return int(command[2]), command[1]
+    return (int(command[4]), command[2]) if name == b"COPY" else None
+
+
+def _deadline(option: bytes, number: bytes) -> bytes:
+    unit_ms, is_relative = TIME_OPTIONS[option]
+    return held(int(number) * unit_ms + (time.time_ns() // 1_000_000 if is_relative else 0))
+
+
+def _expiry_options(options: Sequence[bytes]) -> Sequence[bytes]:
+    """Return the options of SET that concern the expiry, with a held deadline."""
+    words = iter(options)
+    for word in words:
+        if (option := word.upper()) in TIME_OPTIONS:
+            return b"PXAT", _deadline(option, next(words))
+        if option == b"KEEPTTL":
+            return (option,)
+        if option.startswith(b"IF"):        # IFEQ and its relatives, whose value may look like an option
+            next(words)
+    return ()
+
+
+def _set(command: list[bytes]) -> Commands:
+    return [command if len(command) == 3 else (*command[:3], *_expiry_options(command[3:]))]
+
+
+def _setex(command: list[bytes]) -> Commands:
+    name, key, number, value = command
+    return [(b"SET", key, value, b"PXAT", _deadline(b"EX" if name == b"SETEX" else b"PX", number))]
+
+
+def _msetex(command: list[bytes]) -> Commands:
+    end = 2 + 2 * int(command[1])
+    options = _expiry_options(command[end:])
+    return [(b"SET", *command[at : at + 2], *options) for at in range(2, end, 2)]
+
+
+def _expire(command: list[bytes]) -> Commands:
+    return [(b"PEXPIREAT", command[1], _deadline(EXPIRE_COMMANDS[command[0]], command[2]))]
+
+
+def _restore(command: list[bytes]) -> Commands:
+    _, key, number, payload, *options = command
+    is_absolute = any(option.upper() == b"ABSTTL" for option in options)
+    deadline = _deadline(b"PXAT" if is_absolute else b"PX", number) if int(number) else b"0"
+    return [(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
+
+
+def _without_limit(command: list[bytes]) -> Commands:
+    """Drop LIMIT from XADD or XTRIM. Redis makes the threshold exact, after which only a replica accepts LIMIT."""
+    at = 2
+    while at < len(command):
+        option = command[at].upper()
+        if option == b"LIMIT":
+            del command[at : at + 2]
+        elif option in (b"MAXLEN", b"MINID"):
+            at += 3 if command[at + 1] in (b"=", b"~") else 2
+        elif option == b"NOMKSTREAM":
+            at += 1
+        else:
+            break
+    return [command]
+
+
+def _xclaim(command: list[bytes]) -> Commands:
+    """Count a first delivery in the group's entries-read, which Redis 7.0 does not replicate, so its lag stays true."""
+    if command[-2].upper() == b"LASTID" and command[-1] == command[5]:
+        return [(DELIVER, *command[1:4], command[5]), command]
+    return [command]
+
+
+def _split(command: Sequence[bytes]) -> Commands:
+    if command[0] not in FIXED_WORDS:
+        raise Unsupported(f"it has over {MAX_WORDS:,} arguments")
+    fixed = FIXED_WORDS[command[0]]
+    while command[0] == b"ZADD" and command[fixed].upper() in ZADD_OPTIONS:
+        fixed += 1
+    return [(*command[:fixed], *command[at : at + PART_WORDS]) for at in range(fixed, len(command), PART_WORDS)]
+
+
+REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
+    b"SET": _set,
+    b"SETEX": _setex,
+    b"PSETEX": _setex,
+    b"MSETEX": _msetex,
+    b"MSETNX": lambda command: [(b"MSET", *command[1:])],
+    **dict.fromkeys(EXPIRE_COMMANDS, _expire),
+    b"RESTORE": _restore,
+    b"RESTORE-ASKING": _restore,
+    b"XADD": _without_limit,
+    b"XTRIM": _without_limit,
+    b"XCLAIM": _xclaim,
+}

@@ -1,0 +1,40 @@
+"""An empty node and a Redis for each test."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from fastkv.version import PROTOCOL_VERSION
+from tests.cli.import_export.following import Source, running_redis
+from tests.e2e.cluster import Node, running_cluster
+from tests.e2e.redis_collections import raw_redis
+from tests.fixtures.features import wait_for_version
+
+
+@pytest.fixture(scope="package")
+def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    with running_cluster(tmp_path_factory.mktemp("follow"), 1) as cluster:
+        wait_for_version(cluster.leader(), PROTOCOL_VERSION)
+        yield cluster.leader()
+
+
+@pytest.fixture
+def node(shared_node: Node) -> Node:
+    with raw_redis(shared_node) as execute:
+        execute("FLUSHALL")
+    return shared_node
+
+
+@pytest.fixture
+def call(node: Node) -> Iterator[Any]:
+    with raw_redis(node) as execute:
+        yield execute
+
+
+@pytest.fixture
+def source() -> Iterator[Source]:
+    with running_redis() as started:
+        yield started

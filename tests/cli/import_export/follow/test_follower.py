@@ -1,0 +1,265 @@
+"""`fastkv import --follow` keeps an exact copy of a real Redis, or stops."""
+
+from __future__ import annotations
+
+import json
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from fastkv.cli.import_export.follow.target import STATE_KEY
+from fastkv.net.ca import CertificateAuthority
+from tests.api.redis.real_redis import installed
+from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, finish, running_redis
+from tests.e2e.cluster import Node, eventually
+from tests.e2e.redis_collections import DEADLINE_MS, fill, raw_redis
+from tests.redis.queues.cluster import queue_cluster
+from tests.redis.queues.forwarder import forwarding
+
+pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
+long = pytest.mark.long
+
+CHANGES = f"""
+SET flushed 1; FLUSHALL; SELECT 3; SET flushed 1; MULTI; SET before 1; FLUSHDB; SET after 1; EXEC; SELECT 0
+SET a 1 EX 5000; set b 1 nx px 5000000; SET b 2 XX GET KEEPTTL; SETEX c 5000 v; PSETEX d 5000000 v; GETEX d PERSIST
+SET e 1; EXPIRE e 9000 NX; EXPIRE e 8000 LT; PEXPIREAT e {DEADLINE_MS} GT; GETEX a EX 7000; INCRBYFLOAT a 0.1; INCR b
+MSETNX m 1 n 2; GETSET m 3; GETDEL n; APPEND m x; SETRANGE m 9 y; SETBIT bits 77 1; BITFIELD bits INCRBY u8 0 9
+BITOP XOR xor bits m; SET gone 1; EXPIRE gone -1; RENAME c renamed; COPY a copied DB 2; COPY a db; MOVE e 1
+RPUSH l 3 1 2 5 4; BLPOP l 0; BLMOVE l l2 LEFT RIGHT 0; LMPOP 1 l RIGHT; LINSERT l BEFORE 5 7; SORT l STORE sorted
+SADD s a b c d e; SPOP s; SPOP s 2; SUNIONSTORE s2 s; HSET h f 1; HINCRBYFLOAT h f 1.5; HSETNX h g 1; EXPIRE h 5000
+ZADD z 1 a 2 b 3 c; BZPOPMIN z 0; ZINCRBY z 0.1 b; ZMPOP 1 z MAX; ZRANGESTORE z2 z 0 -1; PUBLISH news hello
+XADD x * f 1; XADD x MAXLEN ~ 100 LIMIT 10 * LIMIT 2; XADD x * f 3; XADD x * f 4; XGROUP CREATE x g 0
+XREADGROUP GROUP g one COUNT 2 STREAMS x >; XREADGROUP GROUP g two COUNT 1 STREAMS x >; XAUTOCLAIM x g two 0 0 COUNT 1
+XGROUP CREATE x quick 0; XREADGROUP GROUP quick c COUNT 3 NOACK STREAMS x >; XADD y * f 1; XTRIM y MAXLEN ~ 0 LIMIT 500
+MULTI; INCR counter; SELECT 1; INCR counter; SELECT 0; EXEC; EVAL redis.call('SET','t',redis.call('TIME')[2]) 0
+"""
+
+
+def test_the_snapshot_and_every_kind_of_change_arrive(node: Node, source: Source) -> None:
+    source.call("SET", "in the snapshot", "v")
+    with Import(node.endpoint, source.url, "--follow", "--json") as follower:
+        follower.catch_up(source, node)
+        for command in CHANGES.strip().replace("\n", ";").split(";"):
+            source.call(*command.split())
+        fill(source.call)
+        source.call("RPUSH", "long", *range(9000))
+        source.call("ZADD", "long scores", "NX", "CH", *range(9000))
+        assert source.call("WAIT", 1, PATIENCE_S * 1000) == 1
+        with raw_redis(node) as call:
+            assert call("ZCARD", "long scores") == 4500, "only what is applied is acknowledged"
+        follower.wait_for_output('"lag_bytes":0,"lag_s":0.0')
+        assert finish(node.endpoint, source.url, "--cutover")[0] == 0
+    assert everything(node) == everything(source.url)
+    assert source.info("sync_full") == "1"
+
+
+@pytest.mark.parametrize("diskless", ["yes", pytest.param("no", marks=long)])
+def test_a_snapshot_has_all_types_and_databases(node: Node, source: Source, diskless: str) -> None:
+    source.call("CONFIG", "SET", "repl-diskless-sync", diskless)
+    fill(source.call)
+    source.call("MOVE", "list/large", 2)
+    source.call("SET", "session", "v", "PX", 5_000_123)
+    status, output = finish(node.endpoint, source.url, "--cutover")
+    assert (status, "loaded 20 keys" in output) == (0, True), output
+    assert everything(node) == everything(source.url)
+
+
+def test_a_key_expires_only_when_redis_deletes_it(node: Node, source: Source, call: Any) -> None:
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        follower.process.send_signal(signal.SIGSTOP)
+        source.call("EVAL", "for _, key in ipairs(KEYS) do redis.call('SET', key, 1, 'PX', 1) end "
+                    "redis.call('PERSIST', KEYS[1]) redis.call('EXPIRE', KEYS[2], 5000)", 3, "kept", "renewed", "gone")  # fmt: skip
+        eventually(lambda: not source.call("EXISTS", "gone"), within_s=PATIENCE_S, what="the deadline")
+        follower.process.send_signal(signal.SIGCONT)
+        follower.catch_up(source, node)
+    assert sorted(call("KEYS", "*")) == [STATE_KEY, b"kept", b"renewed"]
+
+
+@long
+def test_a_key_is_loaded_although_its_deadline_has_passed(node: Node, call: Any) -> None:
+    with running_redis("--rdb-key-save-delay", "3000000") as source:
+        source.call("SET", "session", "v", "EX", 5000)
+        with Import(node.endpoint, source.url, "--follow") as follower:
+            while source.info("sync_full") == "0":
+                source.call("PEXPIRE", "session", 2500)
+            assert source.call("PERSIST", "session") == 1
+            follower.catch_up(source, node)
+    assert (call("GET", "session"), call("TTL", "session")) == (b"v", -1)
+
+
+def test_a_broken_link_resumes_and_a_lost_backlog_reloads(node: Node, source: Source, call: Any) -> None:
+    source.call("CONFIG", "SET", "repl-backlog-size", 16384)
+    source.call("MSET", "deleted", 1, "counter", 0)
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        source.call("CLIENT", "KILL", "TYPE", "replica")
+        source.call("INCR", "counter")
+        follower.catch_up(source, node)
+        assert (source.info("sync_full"), source.info("sync_partial_ok"), call("GET", "counter")) == ("1", "1", b"1")
+        follower.process.send_signal(signal.SIGSTOP)
+        source.call("CLIENT", "KILL", "TYPE", "replica")
+        source.call("DEL", "deleted")
+        for _ in range(20):
+            source.call("SET", "large", "x" * 20_000)
+        follower.process.send_signal(signal.SIGCONT)
+        follower.wait_for_output("repl-backlog-size); loading a new snapshot")
+        follower.catch_up(source, node)
+    assert everything(node) == everything(source.url)
+
+
+@contextmanager
+def counting(source: Source) -> Iterator[None]:
+    """Keep making changes in database 1 that show any repetition or omission."""
+    stop = threading.Event()
+
+    def write() -> None:
+        with raw_redis(source.url, db=1) as call:
+            while not stop.wait(0.002):
+                call("EVAL", "redis.call('RPUSH', 'numbers', redis.call('INCR', 'counter'))", 0)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def test_a_lost_reply_and_a_killed_command_repeat_nothing(node: Node, source: Source) -> None:
+    with counting(source), forwarding([node.raft_port]) as forwarder:
+        with Import(f"127.0.0.1:{forwarder.port}", source.url, "--follow") as follower:
+            follower.catch_up(source, node)
+            forwarder.intercept(rb"INCR.*applied", lambda: None)
+            follower.wait_until(forwarder.intercepted.is_set, "a lost reply")
+            follower.catch_up(source, node)
+        with Import(node.endpoint, source.url, "--follow") as follower:
+            follower.catch_up(source, node)
+    assert finish(node.endpoint, source.url, "--cutover")[0] == 0
+    assert everything(node) == everything(source.url)
+    assert source.info("sync_full") == "1"
+
+
+@long
+def test_the_loss_of_nodes_repeats_nothing(tmp_path: Path, source: Source) -> None:
+    with queue_cluster(tmp_path) as cluster:
+        with counting(source), Import(cluster.leader().endpoint, source.url, "--follow") as follower:
+            follower.catch_up(source, cluster.leader())
+            for victims in ([cluster.leader()], *([each] for each in cluster), list(cluster)):
+                for victim in victims:
+                    victim.kill()
+                if len(victims) == 1:
+                    follower.catch_up(source, cluster.leader())
+                else:
+                    follower.wait_for_output("retrying")
+                for victim in victims:
+                    victim.start()
+                follower.catch_up(source, cluster.leader())
+        assert finish(cluster.endpoints, source.url, "--cutover")[0] == 0
+        assert everything(cluster.leader()) == everything(source.url)
+    assert source.info("sync_full") == "1"
+
+
+@long
+def test_following_continues_on_a_promoted_replica(node: Node, source: Source) -> None:
+    with running_redis("--replicaof", "127.0.0.1", str(source.port)) as replica:
+        assert "is a replica: run the command with" in finish(node.endpoint, replica.url, "--follow")[1]
+        eventually(lambda: replica.info("master_link_status") == "up", within_s=PATIENCE_S, what="the replica")
+        with Import(node.endpoint, source.url, "--follow") as follower:
+            source.call("INCR", "counter")
+            follower.catch_up(source, node)
+        source.call("INCR", "counter")
+        assert source.call("WAIT", 1, PATIENCE_S * 1000) == 1
+        replica.call("REPLICAOF", "NO", "ONE")
+        replica.call("INCR", "counter")
+        assert finish(node.endpoint, replica.url, "--cutover")[0] == 0
+        assert (everything(node), replica.info("sync_full")) == (everything(replica.url), "0")
+
+
+@pytest.mark.parametrize(
+    ("command", "message", "remedy"),
+    [
+        (("APPEND", "list in fastkv", "x"), "cannot apply APPEND 'list in fastkv': WRONGTYPE", ("PING",)),
+        pytest.param(("SWAPDB", 0, 1), "cannot apply SWAPDB '0': fastkv cannot swap databases", ("PING",), marks=long),
+        pytest.param(
+            ("FUNCTION", "LOAD", "#!lua name=jobs\nredis.register_function('f', function() end)"),
+            "cannot apply FUNCTION 'LOAD': fastkv has no functions", ("FUNCTION", "FLUSH"), marks=long,
+        ),
+    ],
+)  # fmt: skip
+def test_a_change_that_cannot_be_applied_stops_it(
+    node: Node, source: Source, call: Any, command: tuple[Any, ...], message: str, remedy: tuple[str, ...]
+) -> None:
+    source.call("SET", "k", "v")
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        call("RPUSH", "list in fastkv", "x")
+        source.call(*command)
+        status, output = follower.wait()
+    assert (status, message in output) == (1, True), output
+    assert "fastkv has no complete copy" in finish(node.endpoint, source.url, "--detach")[1]
+    if command[0] == "FUNCTION":
+        assert "error: the function library 'jobs'" in finish(node.endpoint, source.url, "--follow")[1]
+    source.call(*remedy)
+    assert finish(node.endpoint, source.url, "--cutover")[0] == 0
+    assert everything(node) == everything(source.url)
+
+
+@long
+def test_a_refused_batch_is_applied_after_the_quota_is_raised(node: Node, source: Source, call: Any) -> None:
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        call("CONFIG", "SET", "maxmemory", 100_000)
+        try:
+            for number in range(30):
+                source.call("APPEND", f"key {number}", "x" * 10_000)
+            status, output = follower.wait()
+        finally:
+            call("CONFIG", "SET", "maxmemory", 0)
+    assert (status, "fastkv refused" in output, "OOM" in output) == (1, True, True), output
+    assert finish(node.endpoint, source.url, "--cutover")[0] == 0
+    assert (everything(node), source.info("sync_full")) == (everything(source.url), "1")
+
+
+@long
+def test_one_database_is_followed_beside_other_data(node: Node, source: Source, call: Any) -> None:
+    call("SET", "another application's", "v")
+    options = (source.url, "--source-db", "1", "--db", "2")
+    assert "needs empty databases" in finish(node.endpoint, source.url, "--follow")[1]
+    with Import(node.endpoint, *options, "--follow") as follower, raw_redis(source.url, db=1) as selected:
+        follower.catch_up(source, node, db=2)
+        selected("FLUSHALL")
+        source.call("SET", "ignored", "v")
+        selected("MSET", "kept", 1, "moved", 2)
+        selected("MOVE", "moved", 0)
+        selected("COPY", "kept", "copied", "DB", 1)
+        follower.catch_up(source, node, db=2)
+        assert set(everything(node)) == {(0, b"another application's"), (2, b"kept"), (2, b"copied")}
+        source.call("MOVE", "ignored", 1)
+        assert "the key comes from a database that is not followed" in follower.wait()[1]
+
+
+def test_tls_and_a_password_and_a_user_without_psync(node: Node, tmp_path: Path, call: Any) -> None:
+    authority = CertificateAuthority.create(tmp_path / "certs", "tests", days=1)
+    certificate, ca = authority.node("redis", "redis", [], days=1), tmp_path / "certs" / "ca.crt"
+    with running_redis(password="a secret") as source:
+        tls = ["tls-cert-file", str(certificate), "tls-key-file", str(certificate.with_suffix(".key"))]
+        source.call("CONFIG", "SET", "port", 0, *tls, "tls-ca-cert-file", str(ca), "tls-auth-clients", "no")
+        source.call("CONFIG", "SET", "tls-port", source.port)
+        source.call("ACL", "SETUSER", "mover", "on", ">a secret", "+replconf", "+info", "+client|pause")
+        source.call("SET", "k", "v")
+        url = f"rediss://mover@127.0.0.1:{source.port}?ssl_ca_certs={ca}"
+        status, output = finish(node.endpoint, url, "--follow", "--json", REDISCLI_AUTH="a secret")
+        error = json.loads(output.splitlines()[-1])
+        assert (status, error["code"]) == (1, "FOLLOW_FAILED")
+        assert "does not allow PSYNC" in error["error"]
+        assert "import again with --delete" in error["error"]
+        source.call("ACL", "SETUSER", "mover", "+psync")
+        status, output = finish(node.endpoint, url, "--cutover", REDISCLI_AUTH="a secret")
+        assert (status, call("GET", "k")) == (0, b"v"), output
