@@ -13,6 +13,6 @@
 * `conditional_puts`: groups those writes into transactions
 * `elements`: the contents of a collection; `collection_json`: its lines in an export
 * `collection_reader`, `collection_export`, `collection_writer`: read and write collections through `resp_client`
-* `collection_commands`: the commands that create a collection
+* `collection_commands`: the commands that create a collection; `small_collections`: creates many in one request
 * `follow`: follows a running Redis as its replica
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -15,6 +15,8 @@ from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.conditional_puts import ConditionalPuts
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
+from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.small_collections import NEW, NO_DEADLINE, create_missing, is_small
 from fastkv.cli.output import ProgressCallback
 from fastkv.client import AsyncClient, Item
 from fastkv.codec import PRIVATE_DB
@@ -93,7 +95,7 @@ class ImportSummary:
 
 async def store(
     client_of: Callable[[int], AsyncClient],
-    collections: CollectionWriter,
+    resp: RespClient,
     entries: Iterable[Entry | Refused],
     outcome: ImportSummary,
     report: ProgressCallback,
@@ -103,16 +105,74 @@ async def store(
     """Store the entries in order, in batches, and count them in `outcome`. `client_of` is called once per database.
 
     If the cluster refuses one entry, such as a value that is too large, it is counted and the import continues. Any
-    other error is raised; earlier batches are then stored, and the current batch may be partly stored.
+    other error is raised; earlier batches are then stored, and the last two may be partly stored.
     """
+    collections = CollectionWriter(resp)
     writer_of = cache(lambda db: _Writer(client_of(db), collections, policy, outcome))
-    for batch in _batches(entries, outcome):
-        for result in await asyncio.gather(*(writer_of(entry.db).store(entry) for entry in batch.values())):
+
+    async def store_each(batch: Iterable[Entry]) -> None:
+        for result in await asyncio.gather(*(writer_of(entry.db).store(entry) for entry in batch)):
             if isinstance(result, Refused):
                 outcome.refuse(result)
             else:
                 outcome.counts[result] += 1
         report(outcome.total, total)
+
+    groups: list[_Group] = []
+    for batch in _batches(entries, outcome):
+        for group in groups:        # they were written while this batch was read, and may have the same keys
+            await store_each(await group.remaining(outcome))
+        small, others = _find_small_collections(batch.values())
+        groups = [_Group(resp, db, found, policy) for db, found in small.items()]
+        await store_each(others)
+    for group in groups:
+        await store_each(await group.remaining(outcome))
+
+
+def _find_small_collections(
+    batch: Iterable[Entry],
+) -> tuple[dict[int, list[tuple[Entry, float | None]]], list[Entry]]:
+    """Return the small collections that need no warning, by database and with their TTL, and the other entries."""
+    small: defaultdict[int, list[tuple[Entry, float | None]]] = defaultdict(list)
+    others = []
+    for entry in batch:
+        left_s = _left_s(entry)
+        is_special = entry.warnings or entry.leased or RECIPE_HOLDER.match(entry.key)
+        if is_small(entry) and not is_special and (left_s is None or left_s > 0):
+            small[entry.db].append((entry, left_s))
+        else:
+            others.append(entry)
+    return small, others
+
+
+class _Group:
+    """Small collections of one database, which another thread creates or compares in one request."""
+
+    def __init__(self, resp: RespClient, db: int, entries: list[tuple[Entry, float | None]], policy: Policy) -> None:
+        self._entries = entries
+        self._results = resp.threads.submit(create_missing, resp, db, entries, dry_run=policy.dry_run)
+
+    async def remaining(self, outcome: ImportSummary) -> list[Entry]:
+        """Count the new and the unchanged entries, and return those that must be stored one by one."""
+        try:
+            results = await asyncio.wrap_future(self._results)
+        except ReplyError:      # only the entries that cause it must be refused
+            return [entry for entry, _ in self._entries]
+        remaining = []
+        for (entry, left_s), result in zip(self._entries, results, strict=True):
+            if result == NEW:
+                outcome.counts["new"] += 1
+            elif _is_unchanged(result, left_s):
+                outcome.counts["unchanged"] += 1
+            else:
+                remaining.append(entry)
+        return remaining
+
+
+def _is_unchanged(result: int, left_s: float | None) -> bool:
+    if left_s is None:
+        return result == NO_DEADLINE
+    return result >= 0 and _is_close(result / 1000, left_s)
 
 
 def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iterator[dict[tuple[int, bytes], Entry]]:
@@ -213,11 +273,8 @@ class _Writer:
     async def _same_expiry(self, left_s: float | None, current: Item) -> bool:
         if left_s is None or not current.deadline_ms:
             return left_s is None and not current.deadline_ms
-        wanted = time.time() + left_s
-        stored = current.deadline_ms / 1000 - await self._cluster_offset_s()
-        if left_s == LONGEST_TTL_MS // 1000:        # a capped deadline moves with every import
-            return stored > wanted - left_s / 100
-        return abs(stored - wanted) <= min(SAME_DEADLINE_S, left_s / 20)
+        now_s = time.time()
+        return _is_close(current.deadline_ms / 1000 - await self._cluster_offset_s() - now_s, left_s)
 
     async def _cluster_offset_s(self) -> float:
         """Return how far cluster time is ahead of this machine's clock; 0 if the user may not read it."""
@@ -228,6 +285,13 @@ class _Writer:
                 except RequestError:
                     self._offset_s = 0.0
             return self._offset_s
+
+
+def _is_close(stored_s: float, wanted_s: float) -> bool:
+    """Return whether two TTLs count as equal."""
+    if wanted_s == LONGEST_TTL_MS // 1000:      # a capped deadline moves with every import
+        return stored_s > wanted_s * 0.99
+    return abs(stored_s - wanted_s) <= min(SAME_DEADLINE_S, wanted_s / 20)
 
 
 def _left_s(entry: Entry) -> float | None:

@@ -24,7 +24,6 @@ from fastkv.cli.client_factory import async_client, selected_db
 from fastkv.cli.import_export import append_only
 from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.cli.import_export.charset import open_text
-from fastkv.cli.import_export.collection_writer import CollectionWriter
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
@@ -177,7 +176,7 @@ def import_(
 
                 policy, keys = Policy(dry_run, leased, lease_ttl_s), SourceKeys()
                 entries = keys.record(source.entries)
-                await store(client_of, CollectionWriter(resp), entries, outcome, report, source.total, policy)
+                await store(client_of, resp, entries, outcome, report, source.total, policy)
                 extra = ExtraKeys(kv, client_of, keys, outcome)
                 databases = sorted(keys.databases) if source.databases is None else source.databases
                 if prefix is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import count
@@ -23,8 +23,17 @@ from fastkv.cli.import_export.records import (
     lost_library,
     refused_key,
 )
+from fastkv.cli.import_export.resp_client import Command, encode_command
 
 SCAN_COUNT = 1000
+SMALL_ELEMENTS = 100
+FIRST_PAGES: dict[bytes, tuple[int, bytes, tuple[bytes, ...]]] = {
+    b"list": (1, b"LRANGE", (b"0", b"%d" % SMALL_ELEMENTS)),
+    b"zset": (2, b"ZRANGE", (b"0", b"%d" % SMALL_ELEMENTS, b"WITHSCORES")),
+    b"set": (1, b"SSCAN", (b"0", b"COUNT", b"%d" % SMALL_ELEMENTS)),
+    b"hash": (2, b"HSCAN", (b"0", b"COUNT", b"%d" % SMALL_ELEMENTS)),
+}
+"""The cells of a row, and the command and options that read all of a small collection."""
 MAX_PROBED_DATABASES = 1024
 NO_DEADLINE, NO_KEY = -1, -2
 """PTTL's replies for a permanent key and for a missing key."""
@@ -135,8 +144,8 @@ class RedisSource:
         """Yield every key of the databases with its deadline. Raises BadImportError if Redis restarts meanwhile."""
         numbers, run_id = count(1), self._run_id()
         for db in databases:
-            with self._open(db=db) as redis, closing(_Collections(self._open(db=db, protocol=2), db)) as collections:
-                yield from self._entries(redis, collections, db, numbers)
+            with self._open(db=db) as redis, closing(_Reader(self._open(db=db, protocol=2), db)) as reader:
+                yield from self._entries(redis, reader, db, numbers)
         # The client reconnects silently, and another process skips keys when it continues a SCAN.
         if self._run_id() != run_id:
             raise BadImportError(f"{_redacted(self._url)} restarted or failed over, so keys may be missing")
@@ -149,23 +158,23 @@ class RedisSource:
         return None
 
     def _entries(
-        self, redis: Any, collections: _Collections, db: int, numbers: Iterator[int]
+        self, redis: Any, reader: _Reader, db: int, numbers: Iterator[int]
     ) -> Iterator[Entry | Refused]:
         cursor = 0
         while True:
             with _redis_errors(self._url):
                 cursor, keys = redis.scan(cursor, count=SCAN_COUNT)
-                pipeline = redis.pipeline(transaction=False)
-                for key in keys:
-                    pipeline.get(key)
-                    pipeline.pttl(key)
-                replies = pipeline.execute(raise_on_error=False)
-            now = time.time()
-            for key, value, left_ms in zip(keys, replies[::2], replies[1::2], strict=True):
+                replies = reader.pipeline([(name, key) for key in keys for name in (b"GET", b"PTTL")])
+                now, found_keys = time.time(), list(zip(keys, replies[::2], replies[1::2], strict=True))
+                small = reader.read_small([key for key, value, _ in found_keys if _is_collection(value)])
+            for key, value, left_ms in found_keys:
                 number = next(numbers)
-                if isinstance(value, Exception) and str(value).startswith("WRONGTYPE"):
+                if key in small and isinstance(left_ms, int) and left_ms != NO_KEY:
+                    expires_at = None if left_ms == NO_DEADLINE else now + left_ms / 1000
+                    yield Entry(number, key, b"", None, expires_at, False, (), db, *small[key])
+                elif _is_collection(value):
                     with _redis_errors(self._url):
-                        found = collections.read(number, key)
+                        found = reader.read(number, key)
                     if found is not None:
                         yield found
                 elif errors := [reply for reply in (value, left_ms) if isinstance(reply, Exception)]:
@@ -178,8 +187,8 @@ class RedisSource:
                 return
 
 
-class _Collections:
-    """Reads collections on a connection of its own, because a reconnecting client would silently lose a WATCH."""
+class _Reader:
+    """Reads keys on a connection of its own, because a reconnecting client would silently lose a WATCH."""
 
     def __init__(self, redis: Any, db: int) -> None:
         self._connection = redis.connection_pool.make_connection()
@@ -188,6 +197,44 @@ class _Collections:
 
     def close(self) -> None:
         self._connection.disconnect()
+
+    def pipeline(self, commands: Sequence[Command]) -> list[Any]:
+        """Execute commands in one round trip, and return their replies and errors."""
+        from redis import ResponseError
+
+        self._connection.send_packed_command([b"".join(map(encode_command, commands))])
+        replies = []
+        for _ in commands:
+            try:
+                replies.append(self._connection.read_response())
+            except ResponseError as error:
+                replies.append(error.with_traceback(None))
+        return replies
+
+    def read_small(self, keys: Sequence[bytes]) -> dict[bytes, tuple[str, Elements]]:
+        """Return the type and the elements of each collection that one short reply holds. `read` reads the others."""
+        types = zip(keys, self.pipeline([(b"TYPE", key) for key in keys]), strict=True)
+        wanted = [(key, kind.decode(), *FIRST_PAGES[kind]) for key, kind in types if kind in FIRST_PAGES]
+        pages = self.pipeline([(name, key, *options) for key, _, _, name, options in wanted])
+        found = {}
+        for (key, kind, width, _, _), cells in zip(wanted, pages, strict=True):
+            if isinstance(cells, Exception):
+                continue
+            if kind in ("hash", "set"):
+                is_complete, cells = cells[0] == b"0", cells[1]
+            else:
+                is_complete = len(cells) <= SMALL_ELEMENTS * width
+            if is_complete and cells:
+                found[key] = kind, Elements(zip(*[iter(cells)] * width, strict=True))
+        if self._has_field_ttls:
+            hashes = {key: [row[0] for row in rows] for key, (kind, rows) in found.items() if kind == "hash"}
+            ttls = self.pipeline([(b"HPTTL", key, b"FIELDS", len(names), *names) for key, names in hashes.items()])
+            for key, reply in zip(hashes, ttls, strict=True):
+                if isinstance(reply, Exception) and "unknown command" in str(reply):
+                    self._has_field_ttls = False
+                elif isinstance(reply, Exception) or max(reply, default=-1) >= 0:
+                    del found[key]
+        return found
 
     def read(self, number: int, key: bytes) -> Entry | Refused | None:
         """Return one state of a collection, or None if the key no longer exists."""
@@ -246,6 +293,10 @@ class _Collections:
                 raise
             self._has_field_ttls = False
             return False
+
+
+def _is_collection(reply_to_get: object) -> bool:
+    return isinstance(reply_to_get, Exception) and str(reply_to_get).startswith("WRONGTYPE")
 
 
 def _check_address(url: str) -> None:
