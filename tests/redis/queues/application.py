@@ -59,6 +59,13 @@ class Application:
             _kill(self._producer)
             self._producer = None
 
+    def stop_workers(self) -> None:
+        """Send SIGTERM, and wait until the workers have finished their current jobs."""
+        for worker in self.workers:
+            worker.terminate()
+        while self.workers:
+            self.workers.pop().communicate(timeout=PATIENCE_S)
+
     def kill_workers(self) -> None:
         while self.workers:
             _kill(self.workers.pop())

@@ -31,22 +31,19 @@ def follow_redis(
         with RespClient(endpoints, timeout_s) as client:
             target = Target(client, choice, progress.warn)
             _take_over(target, None if detach else source)
-            if target.state.phase == "finished":
-                if not cutover and not detach:
-                    raise FollowError(_already_finished(target))
-                _print_result("following had already ended; nothing was changed", None, as_json=as_json)
-            elif detach:
-                ending.detach(target)
-                message = f"detached at offset {target.state.offset}: later changes in Redis are not in fastkv"
-                _print_result(message, None, as_json=as_json)
+            if detach:
+                _detach(target, as_json=as_json)
+            elif cutover:
+                _cut_over(primary, target, choice, progress, timeout_s, as_json=as_json)
+            elif target.state.phase == "finished":
+                raise FollowError(
+                    "following has ended, and fastkv may have newer data than Redis. To follow again, delete all keys "
+                    f"in fastkv, including {target.state_key_name}"
+                )
             else:
                 target.waits_for_cluster = True
                 with progress, closing(Follower(primary, target, choice, progress)) as follower:
-                    if not cutover:
-                        follower.run_until(lambda: False)
-                    paused_s = ending.Cutover(primary, target, follower, progress).run(timeout_s)
-                message = f"cutover complete, {paused_s:.2f} s after pausing Redis' writers: point the clients at fastkv"
-                _print_result(message, paused_s, as_json=as_json)
+                    follower.run_until(lambda: False)
     except Disconnected as error:
         raise FollowError(str(error)) from None
     except KeyboardInterrupt:
@@ -85,11 +82,27 @@ def _take_over(target: Target, source: RedisSource | None) -> None:
         target.take_over()
 
 
-def _already_finished(target: Target) -> str:
-    return (
-        "following has ended, and fastkv may have newer data than Redis. To follow again, delete all keys in fastkv, "
-        f"including {target.state_key_name}"
-    )
+def _cut_over(
+    primary: Primary, target: Target, choice: DatabaseChoice, progress: Progress, timeout_s: float, *, as_json: bool
+) -> None:
+    with closing(Follower(primary, target, choice, progress)) as follower:
+        cutover = ending.Cutover(primary, target, follower, progress)
+        if target.state.phase == "finished":
+            cutover.confirm(timeout_s)
+            _print_result("the cutover was already complete, and Redis has not changed since", None, as_json=as_json)
+            return
+        target.waits_for_cluster = True
+        with progress:
+            paused_s = cutover.run(timeout_s)
+    message = f"cutover complete, {paused_s:.2f} s after pausing Redis' writers: point the clients at fastkv"
+    _print_result(message, paused_s, as_json=as_json)
+
+
+def _detach(target: Target, *, as_json: bool) -> None:
+    if target.state.phase != "finished":
+        ending.detach(target)
+    message = f"detached at offset {target.state.offset}: later changes in Redis are not in fastkv"
+    _print_result(message, None, as_json=as_json)
 
 
 def _print_result(message: str, paused_s: float | None, *, as_json: bool) -> None:

@@ -57,6 +57,16 @@ class Cutover:
         except (NeedsSnapshot, Disconnected) as cause:
             raise FollowError(f"the cutover failed: {cause}. Keep the clients on Redis, and run it again") from None
 
+    def confirm(self, timeout_s: float) -> None:
+        """Check that a finished cutover still holds: Redis has not changed since, and its writers are paused."""
+        changed = "Redis has changed since following ended. To copy it again, first delete all keys in fastkv"
+        if self._follower.has_missed_changes(timeout_s):
+            raise FollowError(changed)
+        self._pause(PAUSE_MS)
+        if self._follower.has_missed_changes(timeout_s):
+            self._unpause()
+            raise FollowError(changed)
+
     def _has_caught_up_once(self) -> Callable[[], bool]:
         """Return a test of whether the follower has reached the position that Redis had at the first call."""
         goal: Position | None = None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import NoReturn
 
 from fastkv.cli.import_export.database_choice import DatabaseChoice
@@ -63,6 +64,25 @@ class Follower:
     def has_applied(self, position: Position) -> bool:
         """Return whether the target has all changes up to a position of Redis."""
         return self.replication_id == position.replication_id and self._target.state.offset >= position.offset
+
+    def has_missed_changes(self, timeout_s: float) -> bool:
+        """Return whether Redis has changed a followed key after the target's position. Apply nothing."""
+        state, end, deadline_s = self._target.state, self._primary.position(), time.monotonic() + timeout_s
+        with closing(Link(self._primary, Position(state.replication_id, state.offset), self._progress)) as link:
+            stream, offset = _Stream(link, state, self._choice), state.offset
+            try:
+                while offset < end.offset or link.replication_id != end.replication_id:
+                    if time.monotonic() > deadline_s:
+                        raise NeedsSnapshot("timed out")
+                    for command, offset in stream.parser.feed(link.read(BATCH_BYTES, WAIT_S)):
+                        change = stream.translator.translate(command, offset)
+                        if change.writes or change.flushes:
+                            return True
+            except Unsupported:
+                return True
+            except NeedsSnapshot as cause:
+                raise FollowError(f"following has ended, and Redis may have changed since: {cause}") from None
+        return False
 
     def apply_next(self, wait_s: float = WAIT_S) -> None:
         """Apply the next batch, if one arrives in time. Raises NeedsSnapshot."""

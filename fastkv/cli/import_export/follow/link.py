@@ -19,6 +19,8 @@ from fastkv.cli.import_export.resp_client import encode_command
 
 RECEIVE_BYTES = 1 << 20
 MAX_LINE_BYTES = 4096
+MAX_SNAPSHOT_ATTEMPTS = 5
+"""Each makes Redis fork."""
 POLL_S = 0.05
 ACK_INTERVAL_S = 1.0
 RECONNECT_S = 0.5
@@ -37,6 +39,7 @@ class Link:
         """What the link acknowledges. WAIT counts this replica, so it must not include what is only spooled."""
         self._snapshot = tempfile.TemporaryFile()       # noqa: SIM115 - closed by `close`
         self._snapshot_position: Future[Position] = Future()
+        self._snapshot_attempts = 0
         self._spool = Spool()
         self._failure: Exception | None = None
         self._closed = threading.Event()
@@ -81,6 +84,9 @@ class Link:
                     with self._primary.replication_socket() as stream:
                         self._replicate(_Socket(stream, self._closed))
                 except Disconnected as error:
+                    if self._received is None and self._snapshot_attempts == MAX_SNAPSHOT_ATTEMPTS:
+                        attempts = f"{MAX_SNAPSHOT_ATTEMPTS} attempts"
+                        raise FollowError(f"no snapshot arrived in {attempts} ({error}): see Redis' log") from None
                     if not self._closed.is_set():
                         self._progress.warn(f"{error}; reconnecting")
                         self._closed.wait(RECONNECT_S)
@@ -100,6 +106,7 @@ class Link:
             case ["+FULLRESYNC", replication_id, offset]:
                 if received is not None:
                     raise NeedsSnapshot("Redis no longer has the changes since the last position (repl-backlog-size)")
+                self._snapshot_attempts += 1
                 self._receive_snapshot(stream)
                 self._received = Position(replication_id, int(offset))
                 self._snapshot_position.set_result(self._received)

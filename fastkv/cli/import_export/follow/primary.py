@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 from fastkv.cli.import_export.collection_reader import Argument, ReplyError
@@ -57,6 +57,7 @@ class Primary:
             with self._connect() as connection:
                 connection.send_command("REPLCONF", "capa", "eof", "capa", "psync2")
                 connection.read_response()
+                _announce_version(connection)
                 yield connection._sock      # redis-py has no public way to read what is not RESP
         except ReplyError as error:
             raise self.refusal("REPLCONF", error) from None
@@ -86,3 +87,12 @@ class Primary:
             raise Disconnected(f"{self.name}: {error}") from None
         finally:
             connection.disconnect()
+
+
+def _announce_version(connection: Any) -> None:
+    """Accept Valkey 9's snapshots. Otherwise it disconnects without a reason if a hash has fields with a TTL."""
+    from redis import ResponseError
+
+    connection.send_command("REPLCONF", "version", "9.0.0")
+    with suppress(ResponseError):       # Redis has no such option
+        connection.read_response()

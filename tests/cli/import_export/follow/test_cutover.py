@@ -1,0 +1,144 @@
+"""`fastkv import --cutover` and `--detach` end following."""
+
+from __future__ import annotations
+
+import socket
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from fastkv.cli import cli
+from fastkv.cli.import_export.follow import cutover
+from fastkv.cli.import_export.follow.deadlines import HOLD_MS
+from fastkv.cli.import_export.follow.errors import Disconnected
+from fastkv.cli.import_export.follow.primary import Primary
+from tests.api.redis.real_redis import installed
+from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything
+from tests.e2e.cluster import Node, eventually
+
+pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
+
+
+def run(node: Node, *arguments: str) -> Result:
+    words = ["import", *arguments, "--endpoints", node.endpoint, "--timeout", "60"]
+    return CliRunner().invoke(cli, words, catch_exceptions=False)
+
+
+def before_the_pause(monkeypatch: pytest.MonkeyPatch, action: Any) -> None:
+    original = Primary.call
+
+    def call(self: Primary, *command: Any) -> Any:
+        if command[:3] == ("CLIENT", "PAUSE", cutover.PAUSE_MS):
+            action()
+        return original(self, *command)
+
+    monkeypatch.setattr(Primary, "call", call)
+
+
+def fail_in_the_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise Disconnected("the link broke")
+
+    before_the_pause(monkeypatch, lambda: monkeypatch.setattr(cutover.Cutover, "_catch_up", fail))
+
+
+def test_writers_stay_paused_and_following_cannot_start_again(node: Node, source: Source, call: Any) -> None:
+    source.call("SET", "k", "old")
+    assert "cutover complete" in run(node, source.url, "--cutover").stdout
+    with socket.create_connection(("127.0.0.1", source.port)) as writer:
+        writer.sendall(b"SET k lost\r\n")
+        eventually(lambda: source.info("blocked_clients") == "1", within_s=PATIENCE_S, what="a paused writer")
+    call("SET", "k", "new")
+    assert "fastkv may have newer data than Redis" in run(node, source.url, "--follow").stderr
+    assert "the cutover was already complete" in run(node, source.url, "--cutover").stdout
+    assert source.call("GET", "k") == b"old"
+    source.call("CLIENT", "UNPAUSE")
+    source.call("SET", "k", "only in Redis")
+    assert "Redis has changed since following ended" in run(node, source.url, "--cutover").stderr
+    assert call("GET", "k") == b"new"
+
+
+def test_distant_deadlines_are_released_before_the_pause_and_all_others_in_it(
+    node: Node, source: Source, call: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cutover, "MARGIN_S", 2000)
+    for key, ttl_s in {"distant": 9000, "near": 1000, "to rename": 1000, "to move": 1000}.items():
+        source.call("SET", key, "v", "EX", ttl_s)
+    held = []
+
+    def change_deadlines() -> None:
+        held.extend(key for key in ("distant", "near") if call("PEXPIRETIME", key) > HOLD_MS)
+        source.call("SET", "new", "v", "EX", 9000)
+        source.call("EXPIRE", "distant", 8000)
+        source.call("COPY", "near", "copied", "DB", 2)
+        source.call("RENAME", "to rename", "renamed")
+        source.call("MOVE", "to move", 1)
+
+    before_the_pause(monkeypatch, change_deadlines)
+    assert run(node, source.url, "--cutover").exit_code == 0
+    assert (held, everything(node)) == (["near"], everything(source.url))
+
+
+def test_a_failed_cutover_ends_the_pause_and_can_be_repeated(node: Node, source: Source, call: Any) -> None:
+    source.call("SET", "session", "v", "EX", 9000)
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        fail_in_the_pause(monkeypatch)
+        assert "the cutover failed: the link broke" in run(node, source.url, "--cutover").stderr
+    assert call("PEXPIRETIME", "session") < HOLD_MS
+    source.call("INCR", "counter")
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        assert call("PEXPIRETIME", "session") > HOLD_MS
+        assert run(node, source.url, "--cutover").exit_code == 0
+        source.call("CLIENT", "UNPAUSE")
+        expected = everything(source.url)
+        source.call("INCR", "counter")
+        assert "another import has taken over" in follower.wait()[1]
+    assert (everything(node), source.info("sync_full")) == (expected, "1")
+
+
+@pytest.mark.long
+def test_a_key_that_expires_after_a_failed_cutover_causes_a_new_snapshot(node: Node, source: Source, call: Any) -> None:
+    source.call("SET", "session", "v", "EX", 9000)
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(cutover, "MARGIN_S", 0)
+        fail_in_the_pause(monkeypatch)
+        source.call("EXPIRE", "session", 15)
+        assert run(node, source.url, "--cutover").exit_code == 1
+    assert source.call("PERSIST", "session") == 1
+    eventually(lambda: not call("EXISTS", "session"), within_s=PATIENCE_S, what="the released deadline")
+    assert "keys have expired in fastkv since a cutover began" in run(node, source.url, "--cutover").stderr
+    assert call("TTL", "session") == -1
+
+
+def test_detaching_needs_no_redis(node: Node, source: Source) -> None:
+    source.call("SET", "session", "v", "EX", 9000)
+    assert "nothing to detach" in run(node, source.url, "--detach").stderr
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+    expected = everything(source.url)
+    source.call("CONFIG", "SET", "port", 0)
+    assert "Connection refused" in run(node, source.url, "--cutover").stderr
+    assert run(node, source.url, "--detach").exit_code == 0
+    assert everything(node) == expected
+
+
+def test_a_denied_pause_names_the_alternative(node: Node, source: Source, call: Any) -> None:
+    source.call("ACL", "SETUSER", "default", "-client|pause")
+    assert "wait until --follow shows a lag of 0 bytes, and run --detach" in run(node, source.url, "--cutover").stderr
+    assert call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (("-", "--follow"), "--follow requires the URL of a running Redis"),
+        (("URL", "--cutover", "--dry-run"), "--cutover cannot be combined with --dry-run"),
+        (("URL", "--detach", "--follow"), "--detach cannot be combined with --follow"),
+        (("URL", "--follow", "--db", "1"), "requires --source-db"),
+    ],
+)
+def test_conflicting_options_are_refused(node: Node, source: Source, arguments: tuple[str, ...], message: str) -> None:
+    result = run(node, *(source.url if word == "URL" else word for word in arguments))
+    assert (result.exit_code, message in result.stderr) == (2, True), result.stderr

@@ -1,0 +1,50 @@
+"""The forms that Redis 7.0 does not replicate, but older or newer servers do."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from fastkv.cli.import_export.database_choice import DatabaseChoice
+from fastkv.cli.import_export.follow.deadlines import HOLD_MS
+from fastkv.cli.import_export.follow.errors import Unsupported
+from fastkv.cli.import_export.follow.translator import Translator
+
+
+def translate(text: str) -> str:
+    change = Translator(DatabaseChoice(), 0).translate(text.encode().split(), 0)
+    return "; ".join(b" ".join(command).decode() for _, command in change.writes)
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("PEXPIREAT k 7 GT", f"PEXPIREAT k {HOLD_MS + 7}"),
+        (f"PEXPIREAT k {2**63 - 1}", f"PEXPIREAT k {2 * HOLD_MS - 1}"),
+        ("expire k 2", f"PEXPIREAT k {HOLD_MS + 7000}"),
+        ("SETEX k 2 v", f"SET k v PXAT {HOLD_MS + 7000}"),
+        ("SET k v NX px 2", f"SET k v PXAT {HOLD_MS + 5002}"),
+        ("SET k v IFEQ ex KEEPTTL", "SET k v KEEPTTL"),
+        ("MSETEX 2 a 1 b 2 NX PXAT 7", f"SET a 1 PXAT {HOLD_MS + 7}; SET b 2 PXAT {HOLD_MS + 7}"),
+        ("RESTORE k 7 payload ABSTTL FREQ 1", f"RESTORE k {HOLD_MS + 7} payload REPLACE ABSTTL"),
+        ("RESTORE k 0 payload", "RESTORE k 0 payload REPLACE ABSTTL"),
+        ("SCRIPT LOAD return", ""),
+    ],
+)
+def test_rewrites(command: str, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time, "time_ns", lambda: 5 * 10**9)
+    assert translate(command) == expected
+
+
+@pytest.mark.parametrize(
+    ("command", "cause"),
+    [
+        ("HPEXPIREAT k 7 FIELDS 1 f", "no TTLs on the fields"),
+        ("EVAL return 0", "lua-replicate-commands"),
+        pytest.param("SUNIONSTORE" + " k" * 7000, "over 7,000 arguments", id="long"),
+    ],
+)
+def test_unsupported_commands(command: str, cause: str) -> None:
+    with pytest.raises(Unsupported, match=cause):
+        translate(command)
