@@ -7,7 +7,7 @@ from functools import cache
 from fastkv.cli.import_export.records import BadImportError
 from fastkv.rdb import cursor
 
-CHUNK_BYTES = 1 << 20
+FOLD_BYTES = 4096
 JONES = 0x95AC9329AC4BC9B5
 """The CRC-64 polynomial, in reflected form."""
 
@@ -25,12 +25,38 @@ class Cursor(cursor.Cursor):
 
     def checksum(self) -> int:
         """Return the CRC-64 of all bytes read so far."""
-        table, crc, end = _crc_table(), 0, self._file.tell()
+        end = self._file.tell()
         self._file.seek(0)
-        for at in range(0, end, CHUNK_BYTES):
-            for byte in self._file.read(min(CHUNK_BYTES, end - at)):
-                crc = table[crc & 0xFF ^ byte] ^ crc >> 8
-        return crc
+        carry = 0
+        while end - self._file.tell() >= 2 * FOLD_BYTES + 8:
+            carry = _fold(carry ^ int.from_bytes(self._file.read(FOLD_BYTES), "little"))
+        rest = self._file.read(end - self._file.tell())
+        return _crc((carry ^ int.from_bytes(rest, "little")).to_bytes(len(rest), "little"))
+
+
+def _fold(bits: int) -> int:
+    """Remove the first FOLD_BYTES of a message, and return what to XOR into the rest so that its CRC stays the same.
+
+    A CRC is linear, so shifts of one large integer replace a table lookup for each byte.
+    """
+    carry = bits >> 8 * FOLD_BYTES
+    bits ^= carry << 8 * FOLD_BYTES
+    for shift in _fold_shifts():
+        carry ^= bits << shift
+    return carry
+
+
+@cache
+def _fold_shifts() -> list[int]:
+    remainder = _crc(b"\x80" + bytes(FOLD_BYTES))       # x ** (8 * FOLD_BYTES + 64), modulo the polynomial
+    return [bit + 1 for bit in range(64) if remainder >> bit & 1]
+
+
+def _crc(data: bytes) -> int:
+    table, crc = _crc_table(), 0
+    for byte in data:
+        crc = table[crc & 0xFF ^ byte] ^ crc >> 8
+    return crc
 
 
 @cache
