@@ -48,20 +48,22 @@ class Cursor:
 
     def length(self) -> int:
         """Read a length of 6, 14, 32 or 64 bits, depending on its first byte."""
-        return self._length(self.number(1))
+        return self._length(self.read(1)[0])
 
     def _length(self, first: int) -> int:
         if first < 0x40:
             return first
         if first < 0x80:
-            return (first & 0x3F) << 8 | self.number(1)
+            return (first & 0x3F) << 8 | self.read(1)[0]
         if first > 0x81:
             raise self.corruption_error("invalid length encoding")
         return int.from_bytes(self.read(4 if first == 0x80 else 8), "big")
 
     def string(self, *, wanted: bool = True) -> bytes:
         """Read a string, and decompress it only if it is `wanted`."""
-        first = self.number(1)
+        first = self.read(1)[0]
+        if first < 0x40:
+            return self.read(first)
         if first in NUMBER_BYTES:
             return b"%d" % int.from_bytes(self.read(NUMBER_BYTES[first]), "little", signed=True)
         if first != COMPRESSED:

@@ -76,6 +76,10 @@ def _listpack(data: bytes) -> Iterator[bytes]:
     _check_size(data)
     at = 6
     while (first := data[at]) != END:
+        if 0x80 <= first < 0xC0:        # a short string, which is the usual case
+            start, at = at + 1, at + first - 0x7E
+            yield data[start : at - 1]
+            continue
         if first < 0x80:
             size = 1
             yield b"%d" % first
@@ -86,9 +90,7 @@ def _listpack(data: bytes) -> Iterator[bytes]:
             size = 1 + LISTPACK_INTEGERS[first]
             yield _integer(data, at + 1, size - 1)
         else:
-            if first < 0xC0:
-                header, nbytes = 1, first & 0x3F
-            elif first < 0xF0:
+            if first < 0xF0:
                 header, nbytes = 2, (first & 0x0F) << 8 | data[at + 1]
             elif first == 0xF0:
                 header, nbytes = 5, struct.unpack_from("<I", data, at + 1)[0]

@@ -129,7 +129,7 @@ def read_rdb(
 def _entries(cursor: Cursor, partial: bool, notes: list[str], expired: bool) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
-    while (kind := cursor.number(1)) != END:
+    while (kind := cursor.read(1)[0]) != END:
         if kind in METADATA_RECORDS:
             METADATA_RECORDS[kind](cursor)
         elif kind in (SLOT_INFO, AUX):
@@ -179,8 +179,11 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
     name, decode = DECODERS[kind]
     elements, unsupported = Elements(), set()
     try:
-        for row in decode(cursor):
-            if name == "stream" and row[0] in (UNOWNED, PRODUCERS):
+        rows = decode(cursor)
+        if name != "stream":
+            elements.extend(rows)
+        for row in rows:
+            if row[0] in (UNOWNED, PRODUCERS):
                 unsupported.add(row[0])
             else:
                 elements.extend([row])
