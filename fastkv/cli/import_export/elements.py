@@ -16,6 +16,7 @@ import marshal
 import tempfile
 import weakref
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from typing import BinaryIO
 
 TYPES = ("list", "hash", "set", "zset", "stream")
@@ -35,7 +36,8 @@ class Elements:
         self._offsets = [0]
         self._last: list[Row] = []
         self._last_bytes = 0
-        self.extend(rows)
+        if rows:
+            self.extend(rows)
 
     @property
     def chunk_count(self) -> int:
@@ -54,10 +56,10 @@ class Elements:
 
     def chunks(self) -> Iterator[list[Row]]:
         """Yield the rows in chunks."""
-        for start, end in zip(self._offsets, self._offsets[1:], strict=False):
-            assert self._file is not None
-            self._file.seek(start)
-            yield marshal.loads(self._file.read(end - start))
+        if self._file is not None:
+            for start, end in pairwise(self._offsets):
+                self._file.seek(start)
+                yield marshal.loads(self._file.read(end - start))
         if self._last:
             yield self._last
 

@@ -24,7 +24,7 @@ def incomplete(cause: str) -> BadImportError:
     return BadImportError(f"the source is incomplete: {cause}. To import this part anyway, pass --allow-partial")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)      # not frozen, which would make it several times slower to create
 class Entry:
     """A key and its value. `line` is the starting line number, or the ordinal if the source has no lines."""
 

@@ -9,6 +9,7 @@ import time
 from base64 import b64decode
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import lru_cache
 from typing import Any, Self, TypeVar
 
 from fastkv.cli.client_factory import client_tls, credentials
@@ -41,8 +42,15 @@ class RateLimited(Interrupted):
 
 def encode_command(command: Command) -> bytes:
     """Encode a command in RESP."""
-    words = [word if isinstance(word, bytes) else str(word).encode() for word in command]
-    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
+    words = [word if type(word) is bytes else str(word).encode() for word in command]
+    lines = [b"*%d" % len(words), *words, *words, b""]
+    lines[1:-1:2], lines[2:-1:2] = map(_string_header, map(len, words)), words
+    return b"\r\n".join(lines)
+
+
+@lru_cache(maxsize=4096)
+def _string_header(nbytes: int) -> bytes:
+    return b"$%d" % nbytes
 
 
 class Connection:

@@ -47,7 +47,7 @@ class Cutover:
         """The keys that may have a held deadline, apart from those that the current round has yet to visit."""
 
     def run(self, timeout_s: float) -> float:
-        """Return for how many seconds the writers have been paused. `timeout_s` limits the wait for the last changes."""
+        """Return the seconds since the pause began. `timeout_s` limits the wait for the last changes."""
         self._pause(0)      # fails before any work if Redis does not allow it
         self._follower.run_until(self._has_caught_up_once())
         self._progress.phase, self._follower.on_applied = "cutover", self._track

@@ -91,6 +91,7 @@ class Progress:
         if self.phase == "receiving":
             return f"receiving the snapshot: {self.snapshot_bytes:,} bytes"
         if self.phase == "loading":
-            return f"loading the snapshot: {100 * self.loaded_bytes // max(1, self.snapshot_bytes)}%, {self.keys:,} keys"
+            percent = 100 * self.loaded_bytes // max(1, self.snapshot_bytes)
+            return f"loading the snapshot: {percent}%, {self.keys:,} keys"
         lag = "unknown" if lag_s is None else f"{lag_bytes:,} bytes, {lag_s:.0f} s"
         return f"{self.phase}: {self.commands:,} commands applied, lag {lag}"

@@ -18,7 +18,9 @@ BATCH_WRITES = 1000
 BATCH_BYTES = 1 << 20
 
 
-def snapshot_batches(file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress) -> Iterator[list[Write]]:
+def snapshot_batches(
+    file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress
+) -> Iterator[list[Write]]:
     """Yield the writes that create the selected keys. Raises FollowError if fastkv cannot store one."""
     batch: list[Write] = []
     nbytes = progress.keys = 0

@@ -130,9 +130,9 @@ class Target:
 
     def take_over(self) -> None:
         """Make this process the only one that can apply batches. `load_state` must have found a state."""
-        batch = self._name_batch()
+        process, batch = self._batch.partition(b".")[0], self._name_batch()
         try:
-            self._call(self._home, ("EVAL", TAKE_OVER, 1, STATE_KEY, self._batch.partition(b".")[0], batch), writes=True)
+            self._call(self._home, ("EVAL", TAKE_OVER, 1, STATE_KEY, process, batch), writes=True)
         except ReplyError as error:
             raise FollowError(f"fastkv refused to write the key {self.state_key_name}: {error}") from None
         if not self.load_state() or self._batch != batch:

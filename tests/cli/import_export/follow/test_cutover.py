@@ -80,6 +80,7 @@ def test_distant_deadlines_are_released_before_the_pause_and_all_others_in_it(
     assert (held, everything(node)) == (["near"], everything(source.url))
 
 
+@pytest.mark.long
 def test_a_failed_cutover_ends_the_pause_and_can_be_repeated(node: Node, source: Source, call: Any) -> None:
     source.call("SET", "session", "v", "EX", 9000)
     with pytest.MonkeyPatch.context() as monkeypatch:
@@ -112,6 +113,7 @@ def test_a_key_that_expires_after_a_failed_cutover_causes_a_new_snapshot(node: N
     assert call("TTL", "session") == -1
 
 
+@pytest.mark.long
 def test_detaching_needs_no_redis(node: Node, source: Source) -> None:
     source.call("SET", "session", "v", "EX", 9000)
     assert "nothing to detach" in run(node, source.url, "--detach").stderr

@@ -58,7 +58,8 @@ def test_the_snapshot_and_every_kind_of_change_arrive(node: Node, source: Source
     assert source.info("sync_full") == "1"
 
 
-@pytest.mark.parametrize("diskless", ["yes", pytest.param("no", marks=long)])
+@long
+@pytest.mark.parametrize("diskless", ["yes", "no"])
 def test_a_snapshot_has_all_types_and_databases(node: Node, source: Source, diskless: str) -> None:
     source.call("CONFIG", "SET", "repl-diskless-sync", diskless)
     fill(source.call)
@@ -73,8 +74,10 @@ def test_a_key_expires_only_when_redis_deletes_it(node: Node, source: Source, ca
     with Import(node.endpoint, source.url, "--follow") as follower:
         follower.catch_up(source, node)
         follower.process.send_signal(signal.SIGSTOP)
-        source.call("EVAL", "for _, key in ipairs(KEYS) do redis.call('SET', key, 1, 'PX', 1) end "
-                    "redis.call('PERSIST', KEYS[1]) redis.call('EXPIRE', KEYS[2], 5000)", 3, "kept", "renewed", "gone")  # fmt: skip
+        script = """
+            for _, key in ipairs(KEYS) do redis.call('SET', key, 1, 'PX', 1) end
+            redis.call('PERSIST', KEYS[1]) redis.call('EXPIRE', KEYS[2], 5000)"""
+        source.call("EVAL", script, 3, "kept", "renewed", "gone")
         eventually(lambda: not source.call("EXISTS", "gone"), within_s=PATIENCE_S, what="the deadline")
         follower.process.send_signal(signal.SIGCONT)
         follower.catch_up(source, node)
@@ -245,6 +248,7 @@ def test_one_database_is_followed_beside_other_data(node: Node, source: Source, 
         assert "the key comes from a database that is not followed" in follower.wait()[1]
 
 
+@long
 def test_tls_and_a_password_and_a_user_without_psync(node: Node, tmp_path: Path, call: Any) -> None:
     authority = CertificateAuthority.create(tmp_path / "certs", "tests", days=1)
     certificate, ca = authority.node("redis", "redis", [], days=1), tmp_path / "certs" / "ca.crt"
