@@ -54,6 +54,13 @@ class Application:
     def start_workers(self, port: int) -> None:
         self.workers += [self._start(command, port) for command in self._library.workers]
 
+    def run(self, command: Command, port: int) -> None:
+        """Run a command to its end. Raises ApplicationError if it fails."""
+        process = self._start(command, port)
+        process.communicate(timeout=PATIENCE_S)
+        if process.returncode:
+            raise ApplicationError(f"{command} failed. Output:\n{self.output()[-6000:]}")
+
     def kill_producer(self) -> None:
         if self._producer is not None:
             _kill(self._producer)

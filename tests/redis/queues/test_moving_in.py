@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.import_export.following import Import, everything, finish, running_redis
+from tests.cli.import_export.following import Import, Source, everything, finish, running_redis
 from tests.redis.queues.application import Application
 from tests.redis.queues.cluster import queue_cluster
 from tests.redis.queues.forwarder import forwarding
@@ -29,7 +30,7 @@ def submitting(application: Application) -> Iterator[list[str]]:
 
     def submit() -> None:
         while not stop.wait(0.02):
-            if len(jobs) < application.count("ran") + MAX_WAITING_JOBS:
+            if len(jobs) < application.count("ran" if application.workers else "acknowledged") + MAX_WAITING_JOBS:
                 jobs.append(f"job-{next(numbers)}")
                 application.submit(jobs[-1:])
 
@@ -47,6 +48,16 @@ def run_more_jobs(application: Application) -> None:
     application.wait_until(lambda: application.count("ran") >= total, lambda: f"{total} jobs to run")
 
 
+def drain_celery(application: Application, source: Source) -> None:
+    """Stop the workers once they hold no job. With late acknowledgements, SIGTERM alone can repeat their last one."""
+    cancel = "from celery_app import app; assert app.control.cancel_consumer('celery', reply=True, limit=1, timeout=60)"
+    application.run((sys.executable, "-c", cancel), source.port)
+    application.wait_until(
+        lambda: source.info("blocked_clients") == "0" and not source.call("EXISTS", "unacked"), lambda: "idle workers"
+    )
+    application.stop_workers()
+
+
 @pytest.mark.parametrize("library", [CELERY, BULLMQ], ids=lambda library: library.name)
 def test_every_job_runs_exactly_once(tmp_path: Path, library: Library) -> None:
     with queue_cluster(tmp_path) as cluster, running_redis() as source:
@@ -61,10 +72,9 @@ def test_every_job_runs_exactly_once(tmp_path: Path, library: Library) -> None:
                     follower.catch_up(source, node)
                     run_more_jobs(application)
                     if library is CELERY:       # it would lose a job that it has popped, but not yet recorded
-                        application.stop_workers()
+                        drain_celery(application, source)
                     status, output = finish(node.endpoint, source.url, "--cutover")
                 assert status == 0, output
-                print(output)
                 assert everything(node) == everything(source.socket_url)
                 ports[:] = [node.raft_port]
                 source.call("CLIENT", "KILL", "TYPE", "normal")

@@ -201,6 +201,7 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     **dict.fromkeys(EXPIRE_COMMANDS, _expire),
     b"RESTORE": _restore,
     b"RESTORE-ASKING": _restore,
+    b"HGETDEL": lambda command: [(b"HDEL", command[1], *command[4:])],
     b"XADD": _without_limit,
     b"XTRIM": _without_limit,
     b"XCLAIM": _xclaim,

@@ -29,6 +29,7 @@ def translate(text: str) -> str:
         ("MSETEX 2 a 1 b 2 NX PXAT 7", f"SET a 1 PXAT {HOLD_MS + 7}; SET b 2 PXAT {HOLD_MS + 7}"),
         ("RESTORE k 7 payload ABSTTL FREQ 1", f"RESTORE k {HOLD_MS + 7} payload REPLACE ABSTTL"),
         ("RESTORE k 0 payload", "RESTORE k 0 payload REPLACE ABSTTL"),
+        ("HGETDEL k FIELDS 2 a b", "HDEL k a b"),
         ("SCRIPT LOAD return", ""),
     ],
 )
