@@ -150,7 +150,7 @@ class _Group:
 
     def __init__(self, resp: RespClient, db: int, entries: list[tuple[Entry, float | None]], policy: Policy) -> None:
         self._entries = entries
-        self._results = resp.threads.submit(create_missing, resp, db, entries, dry_run=policy.dry_run)
+        self._results = create_missing(resp, db, entries, dry_run=policy.dry_run)
 
     async def remaining(self, outcome: ImportSummary) -> list[Entry]:
         """Count the new and the unchanged entries, and return those that must be stored one by one."""

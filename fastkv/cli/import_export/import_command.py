@@ -7,6 +7,7 @@ the entries for the progress bar. Unchanged keys are not rewritten, so rerunning
 from __future__ import annotations
 
 import asyncio
+import gc
 import shutil
 import sys
 import tempfile
@@ -38,6 +39,7 @@ from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
 REDIS = ("redis://", "rediss://", "unix://")
+GARBAGE_THRESHOLD = 100_000
 COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "partial", "delete", "delete_prefix", "dry_run"}
 """The parameters that apply only to a one-time import."""
 
@@ -146,6 +148,7 @@ def import_(
       fastkv import dump.rdb --source-db 1 --db 5
       fastkv import redis://localhost:6379 --follow
     """
+    click.get_current_context().with_resource(_rare_garbage_collection())
     if follow or cutover or detach:
         _check_follow_options("--detach" if detach else "--cutover" if cutover else "--follow", file)
         with exit_on_error(as_json=as_json):
@@ -193,6 +196,17 @@ def import_(
             raise
     _print_summary(outcome, deletes=prefix is not None, dry_run=dry_run, as_json=as_json)
     sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)
+
+
+@contextmanager
+def _rare_garbage_collection() -> Iterator[None]:
+    """Let a batch's objects be freed before the collector has visited them several times."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GARBAGE_THRESHOLD)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def _check_follow_options(flag: str, file: Path | str) -> None:

@@ -40,12 +40,32 @@ class RateLimited(Interrupted):
     """A request exceeded a rate limit, and was not executed."""
 
 
+class Encoded(bytes):
+    """The last arguments of a command, in RESP.
+
+    A thread that sends a long command would otherwise compete with its caller for the interpreter to encode it, while
+    the cluster is idle.
+    """
+
+    word_count: int
+
+
+def encode_arguments(words: Sequence[bytes]) -> Encoded:
+    """Encode arguments in advance."""
+    lines = [*words, *words, b""]
+    lines[:-1:2], lines[1::2] = map(_string_header, map(len, words)), words
+    encoded = Encoded(b"\r\n".join(lines))
+    encoded.word_count = len(words)
+    return encoded
+
+
 def encode_command(command: Command) -> bytes:
     """Encode a command in RESP."""
-    words = [word if type(word) is bytes else str(word).encode() for word in command]
-    lines = [b"*%d" % len(words), *words, *words, b""]
-    lines[1:-1:2], lines[2:-1:2] = map(_string_header, map(len, words)), words
-    return b"\r\n".join(lines)
+    count, rest = len(command), b""
+    if isinstance(last := command[-1], Encoded):
+        command, count, rest = command[:-1], count - 1 + last.word_count, last
+    words = [word if isinstance(word, bytes) else str(word).encode() for word in command]
+    return b"".join([b"*%d\r\n" % count, *[b"$%d\r\n%b\r\n" % (len(word), word) for word in words], rest])
 
 
 @lru_cache(maxsize=4096)

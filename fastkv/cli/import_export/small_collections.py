@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from concurrent.futures import Future
 
 from fastkv.cli.import_export.collection_commands import add_command
-from fastkv.cli.import_export.collection_reader import Argument
 from fastkv.cli.import_export.records import Entry
-from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.resp_client import RespClient, encode_arguments
 
 NO_DEADLINE, NEW, DIFFERENT = -1, -2, -3
 """The results for a collection. Any other is the TTL, in milliseconds, of a stored key with the same elements."""
@@ -66,15 +66,15 @@ def is_small(entry: Entry) -> bool:
 
 def create_missing(
     client: RespClient, db: int, entries: Sequence[tuple[Entry, float | None]], *, dry_run: bool
-) -> list[int]:
-    """Create the collections whose keys are missing, each with its TTL in seconds, and return a result for each.
+) -> Future[list[int]]:
+    """Start to create the collections whose keys are missing, each with its TTL in seconds.
 
-    Raises ReplyError if the cluster refuses the request.
+    The future has a result for each, or raises ReplyError if the cluster refuses the request.
     """
-    command: list[Argument] = ["EVAL", SCRIPT, 0, "compare" if dry_run else "write"]
+    words = [b"compare" if dry_run else b"write"]
     for entry, left_s in entries:
         assert entry.elements is not None
-        add = add_command(entry.type, entry.key, next(entry.elements.chunks()))
-        command += (b"%d" % len(add), b"" if left_s is None else b"%d" % max(1, round(left_s * 1000)), *add)
-    results: list[int] = client.run(db, lambda to: to.call(*command), writes=not dry_run)
-    return results
+        add = add_command(entry.type, entry.key, *entry.elements.chunks())
+        words += (b"%d" % len(add), b"" if left_s is None else b"%d" % max(1, round(left_s * 1000)), *add)
+    arguments = encode_arguments(words)
+    return client.threads.submit(client.run, db, lambda to: to.call("EVAL", SCRIPT, 0, arguments), writes=not dry_run)

@@ -81,7 +81,7 @@ class Cutover:
         return test
 
     def _release_distant_deadlines(self) -> None:
-        pages: Iterable[Page] = self._target.scan()
+        pages: Iterable[Page] = self._target.scan_expiring()
         count = self._target.count_keys()
         for _ in range(MAX_ROUNDS):
             after_ms = self._target.now_ms() + round(1000 * (MARGIN_S + count / SLOWEST_KEYS_PER_S))
@@ -146,7 +146,7 @@ def detach(target: Target) -> None:
     """End following without Redis."""
     if target.state.phase != "following":
         raise FollowError("cannot detach, because fastkv has no complete copy: run --follow, which loads a snapshot")
-    for db, keys in target.scan():
+    for db, keys in target.scan_expiring():
         release(target, db, keys, 0)
     target.apply([], target.state._replace(phase="finished"))
 

@@ -41,7 +41,7 @@ def hold_again(target: Target) -> None:
     """Hold the deadlines that an interrupted cutover has released, unless it is too late for one of them."""
     if target.state.first_deadline_ms is None or target.state.first_deadline_ms <= target.now_ms():
         return
-    for db, keys in target.scan():
+    for db, keys in target.scan_expiring():
         released = [(key, stored_ms) for key, stored_ms in _read(target, db, keys) if 0 <= stored_ms < HOLD_MS]
         if released:
             target.apply_in_parts([(db, (b"PEXPIREAT", key, held(deadline_ms))) for key, deadline_ms in released])
@@ -49,4 +49,5 @@ def hold_again(target: Target) -> None:
 
 
 def _read(target: Target, db: int, keys: Sequence[bytes]) -> list[tuple[bytes, int]]:
-    return list(zip(keys, target.read(db, "EVAL_RO", READ_DEADLINES, len(keys), *keys), strict=True))
+    deadlines = target.read(db, "EVAL_RO", READ_DEADLINES, len(keys), *keys) if keys else []
+    return list(zip(keys, deadlines, strict=True))

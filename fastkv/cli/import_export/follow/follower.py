@@ -150,12 +150,7 @@ class Follower:
                 progress.phase, progress.offset, began_s = "loading", position.offset, time.monotonic()
                 target.apply([], State(self._choice.source))
                 target.clear()
-                in_flight = target.submit([])
-                for batch in snapshot_batches(file, self._choice, target, progress):
-                    in_flight.result()
-                    link.check()
-                    in_flight = target.submit(batch)
-                in_flight.result()
+                target.apply_all(snapshot_batches(file, self._choice, target, progress), link.check)
             target.apply([], State(self._choice.source, "following", *position))
         except BaseException:
             link.close()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 import json
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from typing import Any, Literal, NamedTuple
 
@@ -17,7 +17,7 @@ from fastkv.cli.import_export.collection_reader import Argument, ReplyError
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow.errors import LOAD_AGAIN, FollowError, NeedsSnapshot, Rejected
 from fastkv.cli.import_export.records import name_key
-from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.import_export.resp_client import Encoded, RespClient, encode_arguments
 from fastkv.cli.output import escape_bytes
 from fastkv.codec import PRIVATE_DB
 from fastkv.errors import NotDone, OutcomeUnknown
@@ -81,6 +81,14 @@ if (redis.call('HGET', KEYS[1], 'batch') or ''):match('^%x*') == ARGV[1] then
 end
 """
 """Compares only the process in the batch's name, because a busy follower is always a batch further."""
+
+SCAN_EXPIRING = """
+local page, keys = redis.call('SCAN', ARGV[1], 'COUNT', ARGV[2]), {}
+for _, key in ipairs(page[2]) do
+    if redis.call('PEXPIRETIME', key) >= 0 then keys[#keys + 1] = key end
+end
+return {page[1], keys}
+"""
 
 
 class State(NamedTuple):
@@ -151,11 +159,13 @@ class Target:
 
         With `needs_all_keys`, raise NeedsSnapshot instead if a key may have expired.
         """
-        state, batch, words = state or self.state, self._name_batch(), _flatten(writes)
-        before_ms = self.state.first_deadline_ms if needs_all_keys else None
+        self._apply(writes, _encode(writes), state, self.state.first_deadline_ms if needs_all_keys else None)
+
+    def _apply(self, writes: Sequence[Write], words: Encoded, state: State | None, before_ms: int | None) -> None:
+        state, batch = state or self.state, self._name_batch()
         header = (self._batch, batch, json.dumps(state._asdict()), self._home, "" if before_ms is None else before_ms)
         try:
-            reply = self._call(self._home, ("EVAL", APPLY, 1, STATE_KEY, *header, *words), writes=True)
+            reply = self._call(self._home, ("EVAL", APPLY, 1, STATE_KEY, *header, words), writes=True)
         except ReplyError as error:
             what = describe(writes[0]) if len(writes) == 1 else "a batch"
             remedy = f"Remove the cause and run the command again, or {self._start_over}"
@@ -166,24 +176,35 @@ class Target:
             case [b"late"]:
                 raise NeedsSnapshot("keys have expired in fastkv since a cutover began")
             case [b"failed", at, cause]:
-                what = describe(_write_at(words, int(at)))
+                what = describe(_write_at(_flatten(writes), int(at)))
                 raise FollowError(f"cannot apply {what}: {escape_bytes(cause)}. {LOAD_AGAIN}")
             case _:
                 raise self._replaced()
 
     def apply_in_parts(self, writes: Sequence[Write], state: State | None = None) -> None:
         """Apply writes in as many batches as the cluster's limits require. Each batch stores the state."""
+        self._apply_in_parts(writes, _encode(writes), state)
+
+    def apply_all(self, batches: Iterable[Sequence[Write]], check: Callable[[], None]) -> None:
+        """Apply batches in parts, and prepare the next one meanwhile. `check` is called while none is in flight."""
+        in_flight: Future[None] | None = None
+        for writes in batches:
+            words = _encode(writes)
+            if in_flight is not None:
+                in_flight.result()
+            check()
+            in_flight = self._client.threads.submit(self._apply_in_parts, writes, words, None)
+        if in_flight is not None:
+            in_flight.result()
+
+    def _apply_in_parts(self, writes: Sequence[Write], words: Encoded, state: State | None) -> None:
         try:
-            self.apply(writes, state)
+            self._apply(writes, words, state, None)
         except Rejected:
             if len(writes) <= 1:
                 raise
             self.apply_in_parts(writes[: len(writes) // 2], state)
             self.apply_in_parts(writes[len(writes) // 2 :], state)
-
-    def submit(self, writes: Sequence[Write]) -> Future[None]:
-        """Run `apply_in_parts` in another thread. Await the result before any other call."""
-        return self._client.threads.submit(self.apply_in_parts, writes)
 
     def clear(self, only_db: int | None = None) -> None:
         """Delete the keys, in batches. FLUSHDB would delete the state too, and fails in a script if it is large."""
@@ -198,6 +219,14 @@ class Target:
                 cursor, keys = self.read(db, "SCAN", cursor or 0, "COUNT", PAGE_KEYS)
                 if keys := [key for key in keys if not self.is_state_key(db, key)]:
                     yield db, keys
+
+    def scan_expiring(self) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield pages of the keys that have a deadline, with their database. A page may be empty."""
+        for db in self._databases():
+            cursor = None
+            while cursor != b"0":
+                cursor, keys = self.read(db, "EVAL_RO", SCAN_EXPIRING, 0, cursor or 0, PAGE_KEYS)
+                yield db, keys
 
     def is_state_key(self, db: int, key: bytes) -> bool:
         """Return whether a key holds the follower's state."""
@@ -252,6 +281,10 @@ def describe(write: Write) -> str:
     db, command = write
     name = escape_bytes(command[0][:30].upper())
     return f"{name} {name_key(command[1], db)}" if len(command) > 1 else name
+
+
+def _encode(writes: Sequence[Write]) -> Encoded:
+    return encode_arguments(_flatten(writes))
 
 
 def _flatten(writes: Sequence[Write]) -> list[bytes]:
