@@ -65,6 +65,8 @@ def test_distant_deadlines_are_released_before_the_pause_and_all_others_in_it(
     monkeypatch.setattr(cutover, "MARGIN_S", 2000)
     for key, ttl_s in {"distant": 9000, "near": 1000, "to rename": 1000, "to move": 1000}.items():
         source.call("SET", key, "v", "EX", ttl_s)
+    many = "redis.call('SELECT', 9) for n = 1, 2500 do redis.call('SET', n, 'v', 'EX', 1000 + n) end"
+    source.call("EVAL", many, 0)
     held = []
 
     def change_deadlines() -> None:
@@ -78,6 +80,8 @@ def test_distant_deadlines_are_released_before_the_pause_and_all_others_in_it(
     before_the_pause(monkeypatch, change_deadlines)
     assert run(node, source.url, "--cutover").exit_code == 0
     assert (held, everything(node)) == (["near"], everything(source.url))
+    total = "redis.call('SELECT', 9) local t = 0 for n = 1, 2500 do t = t + redis.call('PEXPIRETIME', n) end return t"
+    assert call("EVAL_RO", total, 0) == source.call("EVAL_RO", total, 0)
 
 
 @pytest.mark.long
