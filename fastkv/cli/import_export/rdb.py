@@ -179,14 +179,14 @@ def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float |
     name, decode = DECODERS[kind]
     elements, unsupported = Elements(), set()
     try:
-        rows = decode(cursor)
-        if name != "stream":
-            elements.extend(rows)
-        for row in rows:
-            if row[0] in (UNOWNED, PRODUCERS):
-                unsupported.add(row[0])
-            else:
-                elements.extend([row])
+        if name == "stream":
+            for row in decode(cursor):
+                if row[0] in (UNOWNED, PRODUCERS):
+                    unsupported.add(row[0])
+                else:
+                    elements.extend([row])
+        else:
+            elements.extend(decode(cursor))
     except INVALID_DATA as error:
         raise cursor.corruption_error(f"invalid {name} ({error})") from None
     if UNOWNED in unsupported:
