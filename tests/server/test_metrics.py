@@ -153,7 +153,7 @@ def test_binary_protocol_counters_are_read_by_name() -> None:
         (Opcode.PUT, Status.NO_SPACE, 100),
         (Opcode.SCAN, Status.OK, 0),
         (Opcode.ERROR, Status.FRAME_TOO_LARGE, 0),
-        (0xEE, Status.UNKNOWN_OPCODE, 0),
+        (0x3F, Status.UNKNOWN_OPCODE, 0),
         (Opcode.GET, 999, 0),
         (Opcode.GOODBYE, Status.OK, 0),     # nobody asked
     ]:
