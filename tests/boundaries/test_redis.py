@@ -24,7 +24,9 @@ POLL_S = 0.01
 END = b"$10\r\nend of all\r\n"
 FAILURE = re.compile(rb"internal error|^-(UNCERTAIN|LOADING|NOTDONE)", re.MULTILINE)
 AGGREGATE = re.compile(rb"([*%~>])(\d+)\r\n")
-ANY_NUMBER_OF_REPLIES = {"subscribe", "psubscribe", "unsubscribe", "punsubscribe", "client|reply"}
+ANY_NUMBER_OF_REPLIES = {
+    "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "client|reply",
+}  # fmt: skip
 MAY_CLOSE = {"quit", "client|kill"}
 CALL = "redis.setresp(tonumber(table.remove(ARGV))) return redis.pcall(unpack(ARGV))"
 
@@ -106,6 +108,7 @@ def test_commands(node, form, seed):
             assert not [reply for reply in connection.exchange(*CONTENT) if reply.startswith(b"-")]
         for _ in range(50 if seed else 5):
             commands = wrapped(rng, form, command_line(rng, command))
+            commands += [["client", "unpause"]] if command.name == "client|pause" else []
             may_block = bool(command.engine and command.engine.timeout_at)
             reply = check(connection, commands, command.name, may_block=may_block)
             if not reply.removeprefix(b"*1\r\n").startswith(b"-"):
