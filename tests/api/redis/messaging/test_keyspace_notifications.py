@@ -27,6 +27,8 @@ zrangestore y z 0 1|zrem z a|zpopmin z|zpopmax z|zremrangebyscore z 3 3|zremrang
 xadd x 1-1 f v|xadd x 2-1 f v|xadd x maxlen 2 3-1 f v|xgroup create x g 0|xgroup createconsumer x g c
 xreadgroup group g d streams x >|xack x g 2-1|xgroup setid x g 0|xgroup delconsumer x g c|xgroup destroy x g
 xdel x 2-1|xsetid x 9-9|xtrim x maxlen 0
+pfadd i a|pfadd i a|pfmerge j i|geoadd g 13 52 a|georadius g 13 52 1 km store k|georadius g 0 0 1 km store k
+geosearchstore k g frommember a byradius 1 km
 multi|set p 1|rpush q 1|incr p|lpop q|del p|exec
 eval "redis.call('sadd', 'r', 1) redis.call('expire', 'r', 100) redis.call('set', 'p', 1) redis.call('del', 'r')" 0
 """.replace("\n", "|").strip("|").split("|")  # fmt: skip
