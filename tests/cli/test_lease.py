@@ -40,6 +40,7 @@ def test_a_lease_from_grant_to_revoke(one_node: str) -> None:
         assert (result.exit_code, json.loads(result.stdout)["code"]) == (1, "LEASE_NOT_FOUND")
 
 
+@pytest.mark.long
 def test_a_lease_is_kept_alive_until_it_has_ended(one_node: str, real_fastkv: Fastkv) -> None:
     # The TTL must cover the start of the keep-alive process.
     kept = str(asked(one_node, "lease", "grant", "8s")["lease"])

@@ -84,6 +84,7 @@ def pods(tmp_path: Path) -> Iterator[Pods]:
         cluster.close()
 
 
+@pytest.mark.long
 def test_a_pod_authenticates_and_transfers_leadership_before_it_stops(pods: Pods) -> None:
     """The hook's own command, run as in the pod of the leader, and then as in that of a follower."""
     probe = CONTAINER["readinessProbe"]["httpGet"]["path"]

@@ -36,6 +36,7 @@ def delete(node: Node, prefix: str, mib: int) -> None:
 
 
 @pytest.mark.needs("etcdctl")
+@pytest.mark.long
 def test_each_command_returns_the_space(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_cluster(tmp_path, 1, extra=f"server: {{etcd_port: {port}}}") as cluster:

@@ -19,6 +19,7 @@ from tests.e2e.members import until_voters
 pytestmark = pytest.mark.e2e
 
 
+@pytest.mark.long
 def test_a_new_cluster_has_every_feature_without_its_third_member(tmp_path: Path) -> None:
     with closing(Cluster(tmp_path)) as cluster:
         *started, late = cluster

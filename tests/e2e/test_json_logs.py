@@ -24,6 +24,7 @@ def lines_of(node: Node) -> list[dict[str, Any]]:
     return [json.loads(line) for line in node.log_text().splitlines()]
 
 
+@pytest.mark.long
 def test_every_line_of_a_cluster_is_json(tmp_path: Path) -> None:
     with running_cluster(tmp_path, extra=CONFIG) as cluster:
         with fastkv.connect(cluster.endpoints) as kv:

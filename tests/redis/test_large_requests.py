@@ -64,6 +64,7 @@ def test_django_redis_deletes_a_pattern(port, client, monkeypatch):
     cache.client.get_client().connection_pool.disconnect()
 
 
+@pytest.mark.long
 def test_a_union_of_seven_large_sorted_sets(client):
     days = [f"day:{number}" for number in range(7)]
     client.execute_command("zadd", days[0], *(word for member in range(100_000) for word in (member % 100, member)))

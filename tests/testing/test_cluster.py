@@ -27,6 +27,7 @@ def test_the_example_with_the_context_manager() -> None:
     exec(BLOCK, {})
 
 
+@pytest.mark.long
 def test_the_example_with_pytest(tmp_path: Path) -> None:
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_example.py").write_text(TESTS)

@@ -186,6 +186,7 @@ def test_the_metrics_have_the_names_and_labels_of_etcd(etcd, cluster, real_etcd_
 
 @pytest.mark.e2e
 @pytest.mark.needs("prometheus")
+@pytest.mark.long
 def test_prometheus_sees_open_streams_and_a_member_that_is_down(tmp_path):
     with TemporaryCluster(3, etcd=True, settings=SETTINGS) as cluster, contextlib.ExitStack() as cleanup:
         leader, (port,) = cluster.leader(), free_ports(1)

@@ -315,6 +315,7 @@ def test_random_requests_get_the_responses_of_etcd(seed, tmp_path):
 
 @pytest.mark.needs("etcd")
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.long
 def test_a_client_that_logs_in_once_gets_the_responses_of_etcd_across_a_restart(seed, tmp_path):
     with (
         running_etcd(tmp_path) as etcd_url,

@@ -248,6 +248,7 @@ def test_a_secret_of_the_maximum_size(api):
     assert api.get(f"{SECRETS}/large") == changed
 
 
+@pytest.mark.long
 def test_a_list_that_exceeds_the_memory_for_one_range(api):
     annotations, names = {"padding": "p" * 250_000}, [f"padded-{number:02}" for number in range(RANGE_BYTES // 220_000)]
     for name in names:

@@ -9,7 +9,7 @@ from tests.api.etcd.kubernetes import ApiError, Kubernetes, needs_kubernetes
 from tests.api.etcd.migration import restored_etcd, save_snapshot, serving
 from tests.e2e.backup_helpers import restored_cluster, save, snapshot
 
-pytestmark = [needs_kubernetes, pytest.mark.needs("etcd"), pytest.mark.needs("etcdutl")]
+pytestmark = [pytest.mark.long, needs_kubernetes, pytest.mark.needs("etcd"), pytest.mark.needs("etcdutl")]
 
 SHOP = "/api/v1/namespaces/shop"
 MAPS, SECRETS, EVENTS = f"{SHOP}/configmaps", f"{SHOP}/secrets", f"{SHOP}/events"

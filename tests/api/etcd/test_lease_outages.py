@@ -15,7 +15,7 @@ pytestmark = pytest.mark.e2e
 TTL_S = 8
 
 
-@pytest.mark.parametrize("down", [2, 3])
+@pytest.mark.parametrize("down", [2, pytest.param(3, marks=pytest.mark.long)])
 def test_an_outage_longer_than_the_ttl_unregisters_no_service(down):
     with TemporaryCluster(3, etcd=True) as cluster:
         with EtcdClient(cluster.leader().etcd_url) as etcd, cluster.connect() as kv:

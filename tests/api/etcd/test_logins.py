@@ -51,6 +51,7 @@ def nodes(tmp_path_factory):
 
 
 @pytest.mark.e2e
+@pytest.mark.long
 def test_a_token_lasts_while_a_connection_uses_it_and_expires_afterwards(nodes):
     with connect(nodes, 0) as client, connect(nodes, 2) as unused:
         token, abandoned = first_login(client), first_login(unused)

@@ -22,7 +22,7 @@ from tests.api.etcd.gateway import fetch
 from tests.e2e.cluster import eventually
 from tests.storage.postgres.server import USER, programs
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600)]
 
 WAIT_S = 120
 TIMINGS = {"ttl": 20, "loop_wait": 1, "retry_timeout": 9}

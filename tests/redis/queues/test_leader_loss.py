@@ -18,7 +18,7 @@ from tests.redis.queues.libraries import LIBRARIES, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("npm")]
 
-QUICK = ("celery", "rq", "bullmq")
+QUICK = ("celery", "bullmq")
 """The integration tier tests these libraries, and the long tier all."""
 LONG = [pytest.mark.long, pytest.mark.timeout(900)]
 JOBS_PER_KILL = 60

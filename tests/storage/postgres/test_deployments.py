@@ -53,7 +53,7 @@ def mirror_at(where: PostgresSettings, location: str = "", node_id: str = "node-
 
 
 @needs_pgbouncer
-@pytest.mark.parametrize(("mode", "sessions"), [("session", 5), ("transaction", 1)])
+@pytest.mark.parametrize(("mode", "sessions"), [pytest.param("session", 5, marks=pytest.mark.long), ("transaction", 1)])
 def test_a_cluster_behind_pgbouncer(server: Server, tmp_path: Path, mode: str, sessions: int) -> None:
     """The age limit is a day, so only the short delay for PostgreSQL can start a checkpoint."""
     with running_pooler(server, mode, sessions=sessions) as port:
@@ -222,6 +222,7 @@ def test_wrong_settings_are_an_error(server: Server, wrong: dict[str, str], caus
         mirror.check_access()
 
 
+@pytest.mark.long
 def test_only_a_first_start_fails_with_a_wrong_password(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -156,6 +156,7 @@ def test_a_node_starts_while_the_server_is_down(server: Server, tmp_path: Path) 
         cluster.close()
 
 
+@pytest.mark.long
 def test_a_node_switches_engines_and_back(server: Server, tmp_path: Path) -> None:
     extra = "storage: {checkpoint_age_s: 1}\n"
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
@@ -259,6 +260,7 @@ def write_until_refused(kv: fastkv.Client) -> int:
     raise AssertionError("a gigabyte, and no end")
 
 
+@pytest.mark.long
 def test_writes_are_refused_before_memory_runs_out(server: Server, tmp_path: Path) -> None:
     extra = storage(server, memtable_bytes=65536)
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=20) as kv:
