@@ -8,7 +8,7 @@
 #                       three real nodes with a killed leader. Installs no system package and needs no root
 #   --quick             the short tier without type checks, coverage and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
-#                       the executed documentation, and samples of crash points and boundary arguments.
+#                       the executed README and quick start, and samples of crash points and boundary arguments.
 #                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
 #                       3.5 from Debian 13 and Kubernetes with micromamba into ~/.cache/fastkv, unless etcd is on PATH
 #                       and FASTKV_KUBERNETES_BIN is a directory with Kubernetes' programs

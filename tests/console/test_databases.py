@@ -10,7 +10,7 @@ from tests.console.actions import FITS, choose, console_of, listed, opened, path
 from tests.console.browser import Page
 from tests.e2e.cluster import Cluster, eventually
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def select(page: Page, db: int) -> None:
@@ -89,7 +89,6 @@ def test_long_keys_fit_the_page_and_can_be_paged_through(cluster: Cluster, page:
     assert page.on("#confirm", "e.scrollHeight <= e.clientHeight")
 
 
-@pytest.mark.long
 def test_a_value_of_4_mib_is_shown_in_part_and_saved_whole(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     value = (b'"' * 1023 + b"\n") * 4096        # twice as large in JSON

@@ -11,7 +11,7 @@ from tests.console.actions import MARKUP, choose, listed, opened, search, store,
 from tests.console.browser import Page
 from tests.e2e.cluster import Cluster, Node
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def store_many(node: Node, prefix: str, count: int) -> None:

@@ -17,7 +17,7 @@ from tests.console.actions import MARKUP, opened, search
 from tests.console.browser import Page
 from tests.e2e.cluster import Node, eventually
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def state_of(page: Page, shown: str) -> list[str]:

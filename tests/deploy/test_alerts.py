@@ -76,6 +76,7 @@ def as_promtool_has_it(name: str, case: Fires | Quiet) -> dict[str, Any]:
 
 @pytest.mark.needs("promtool")
 @pytest.mark.parametrize("name", RULES)
+@pytest.mark.long
 def test_an_alert_fires_when_it_should_and_only_then(name: str, tmp_path: Path) -> None:
     tests = {
         "rule_files": [str(ALERTS)],

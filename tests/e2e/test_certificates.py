@@ -21,7 +21,7 @@ from tests.cli.in_process import run
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.shell import ACTIVATE, ROOT, Shell
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(240)]
 
 
 def files(directory: Path, name: str = "nodes") -> str:
@@ -107,7 +107,6 @@ def test_both_sides_report_an_untrusted_ca(pair: Cluster, tmp_path: Path) -> Non
     wait_until_healthy(pair)
 
 
-@pytest.mark.long
 def test_both_sides_report_a_node_without_tls(pair: Cluster, tmp_path: Path) -> None:
     CertificateAuthority.create(tmp_path, "ca", 90).node(f"test-{tmp_path.name}", "*", [], 90)
     start(pair.nodes["node-1"], f"tls: {{{files(tmp_path)}, ca: {tmp_path}/ca.crt}}")
@@ -166,7 +165,6 @@ def test_a_secure_local_cluster_is_used_as_it_prints(tmp_path: Path, monkeypatch
         shell.type("fastkv cluster stop")
 
 
-@pytest.mark.long
 def test_three_secure_local_nodes_start(tmp_path: Path) -> None:
     ports = free_ports(6)
     nodes = {f"n{i}": {"raft": f"127.0.0.1:{ports[i]}", "http": f"127.0.0.1:{ports[i + 3]}"} for i in range(3)}

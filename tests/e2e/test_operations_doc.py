@@ -15,7 +15,7 @@ from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "operations.md").read_text()
 BLOCKS = re.findall(r"```console\n(.*?)```", PAGE, flags=re.DOTALL)

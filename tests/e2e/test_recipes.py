@@ -25,7 +25,7 @@ import fastkv
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 from tests.e2e.lock_holder import LOCK, PLACES, SEMAPHORE
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 HOLDERS = 4
 TTL_S = 4

@@ -15,7 +15,7 @@ import fastkv
 from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually
 from tests.e2e.shell import ACTIVATE, Shell
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(120)]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
 CONSOLE = [

@@ -38,7 +38,7 @@ from tests.storage.postgres.nodes import SCHEMA_1, restore_from, storage
 from tests.storage.postgres.pooler import PGBOUNCER, running_pooler
 from tests.storage.postgres.server import PASSWORD, Server
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.fixture(autouse=True)

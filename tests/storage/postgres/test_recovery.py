@@ -22,7 +22,7 @@ from tests.e2e.cluster import Cluster, eventually, running_cluster
 from tests.storage.postgres.nodes import SCHEMA_1, kill, refusal_of, restore_from, shown, storage, until_shown
 from tests.storage.postgres.server import PASSWORD, Server
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 CENTURY_S = 36_500 * 86_400
 ADMIN: dict[str, Any] = {"user": "admin", "password": "correct horse", "timeout": 60}
@@ -155,7 +155,6 @@ def test_a_node_without_its_directory_keeps_the_tables(server: Server, tmp_path:
         until_shown(server, [node], {"only": "copy", "more": "data"})
 
 
-@pytest.mark.long
 def test_a_node_that_started_before_the_server_stops(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
@@ -175,7 +174,6 @@ def test_a_node_that_started_before_the_server_stops(server: Server, tmp_path: P
         assert shown(server, node) == {"only": "copy"}
 
 
-@pytest.mark.long
 def test_an_older_directory_or_backup_does_not_replace_the_tables(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
         (node,) = cluster
@@ -200,7 +198,6 @@ def test_an_older_directory_or_backup_does_not_replace_the_tables(server: Server
         until_shown(server, [node], {"early": "1"})
 
 
-@pytest.mark.long
 def test_a_replaced_member_keeps_the_rows_until_it_has_caught_up(server: Server, tmp_path: Path) -> None:
     with running_cluster(tmp_path, extra=storage(server)) as cluster:
         leader, lost = cluster.leader(), cluster.followers()[0]
