@@ -70,6 +70,7 @@ if selected integration; then
     need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
 fi
 ! selected long || need ruby-sidekiq Sidekiq command -v sidekiq
+! selected long || need prometheus-redis-exporter redis_exporter command -v prometheus-redis-exporter
 if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests are skipped
     need docker.io "a Docker engine (dockerd)" command -v dockerd
     need docker-compose docker-compose command -v docker-compose
@@ -118,6 +119,22 @@ provide_kubernetes() {
         die "cannot install $names; install them manually and set FASTKV_KUBERNETES_BIN"
 }
 
+# Redis 7.0 is the reference, except for the TTLs of hash fields. Redis 8 and Valkey 9 each have their own form of those.
+provide_newer_redis() {
+    local name=$1 version=$2 prefix=$cache/$1-$2
+    [[ ! -x $cache/bin/$name-server-$version ]] || return 0
+    command -v micromamba >/dev/null || die "missing: $name $version. Install micromamba"
+    say "installing $name $version into $prefix"
+    rm -rf "$prefix" # an interrupted installation
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
+        "$name-server=$version" >&2 || die "cannot install $name $version"
+    mkdir -p "$cache/bin"
+    ln -sf "$prefix/bin/$name-server" "$cache/bin/$name-server-$version"
+}
+
+! selected long || provide_newer_redis redis 8.8
+! selected long || provide_newer_redis valkey 9.1
+PATH=$PATH:$cache/bin
 ! selected integration || provide_etcd
 [[ ! -x $etcd_cache/usr/bin/etcd ]] || PATH=$etcd_cache/usr/bin:$PATH
 ! selected integration || provide_kubernetes

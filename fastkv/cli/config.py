@@ -1,16 +1,18 @@
-"""`fastkv config`: validate and print a node's configuration without starting the node."""
+"""`fastkv config`: validate and print a node's configuration without starting it, or change a running cluster's."""
 
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 from typing import Any
 
 import click
 
+from fastkv.cli.client_factory import connect
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import json_option, node_options
-from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.options import cluster_options, json_option, node_options
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table, warn_of_missing
 from fastkv.config import NodeConfig, Origins, load_with_origins
 from fastkv.config.fields import rules
 from fastkv.config.settings import SECTIONS
@@ -19,12 +21,57 @@ from fastkv.errors import ConfigError
 
 @click.group()
 def config() -> None:
-    """Validate a node's configuration.
+    """Validate a node's configuration, or change a setting without a restart.
 
     \b
     Example:
       fastkv config check --config cluster.yaml --node-id node-1
+      fastkv config set logging.level debug
     """
+
+
+@config.command(name="get")
+@cluster_options
+def get_settings(endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Show the settings that can change without a restart, as each node uses them now.
+
+    \b
+    Example:
+      fastkv config get
+    """
+    _show_live({"do": "settings"}, endpoints, timeout_s, as_json)
+
+
+@config.command(name="set", context_settings={"ignore_unknown_options": True})      # a value may be negative
+@click.argument("name")
+@click.argument("value")
+@cluster_options
+def set_setting(name: str, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Set NAME to VALUE on all nodes, until they restart. `fastkv config get` lists the names.
+
+    Exit status: 0 all nodes have the new value, 1 some did not answer.
+
+    \b
+    Example:
+      fastkv config set logging.slow_log_us 2ms
+      fastkv config set limits.address_requests_per_s 5000
+    """
+    if _show_live({"do": "configure", "settings": {name: value}}, endpoints, timeout_s, as_json)["missing"]:
+        sys.exit(Exit.FAILED)
+
+
+def _show_live(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool) -> dict[str, Any]:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        response = kv.admin(request)
+    if as_json:
+        print_json(response)
+        return response
+    nodes = response["settings"]
+    names = request.get("settings") or next(iter(nodes.values()))
+    rows = [([name, *(str(values.get(name, "-")) for values in nodes.values())], None) for name in names]
+    print_table(["SETTING", *nodes], rows)
+    warn_of_missing(response)
+    return response
 
 
 @config.command()

@@ -111,6 +111,20 @@ def as_fields(name: str, data: bytes) -> dict[str, str]:
         return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
+def format_size(nbytes: int) -> str:
+    """Format a size in binary units."""
+    for unit, shift in ("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10):
+        if nbytes >> shift:
+            return f"{nbytes / (1 << shift):.1f} {unit}"
+    return f"{nbytes} B"
+
+
+def warn_of_missing(response: dict[str, Any]) -> None:
+    """Name the members that have not answered a request for the whole cluster."""
+    if response["missing"]:
+        click.echo(f"warning: no answer from {', '.join(response['missing'])}", err=True)
+
+
 def print_table(headings: Sequence[str], rows: Iterable[tuple[Sequence[str], str | None]]) -> None:
     """Print a table. Each row is a pair of its cells and its style, which may be None.
 

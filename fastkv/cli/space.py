@@ -10,7 +10,7 @@ import click
 from fastkv.cli.client_factory import connect
 from fastkv.cli.node_status import member_addresses
 from fastkv.cli.options import DATABASE, NumberRange, cluster_options, endpoints_option, json_option
-from fastkv.cli.output import exit_on_error, exit_status_for, print_error, print_json, print_table
+from fastkv.cli.output import exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
 from fastkv.errors import FastKVError
 
 POLICIES = ("noeviction", "volatile-ttl", "volatile-lru", "volatile-random", "allkeys-lru", "allkeys-random")
@@ -76,17 +76,10 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
     scopes = {"cluster": response["cluster"], **{f"database {db}": one for db, one in response["databases"].items()}}
     rows = []
     for name, one in scopes.items():
-        limit = _format_size(one["quota_bytes"]) + (" (full)" if one["full"] else "") if one["quota_bytes"] else "none"
-        cells = name, _format_size(one["live_bytes"]), limit, one.get("policy", ""), str(one.get("evicted_keys", ""))
+        limit = format_size(one["quota_bytes"]) + (" (full)" if one["full"] else "") if one["quota_bytes"] else "none"
+        cells = name, format_size(one["live_bytes"]), limit, one.get("policy", ""), str(one.get("evicted_keys", ""))
         rows.append((cells, "red" if one["full"] else None))
     print_table(("scope", "live", "quota", "policy", "evicted"), rows)
-
-
-def _format_size(nbytes: int) -> str:
-    for unit, shift in ("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10):
-        if nbytes >> shift:
-            return f"{nbytes / (1 << shift):.1f} {unit}"
-    return f"{nbytes} B"
 
 
 @click.command()
@@ -121,7 +114,7 @@ def defrag(endpoints: str, timeout_s: float, as_json: bool) -> None:
         if as_json:
             print_json(result)
         else:
-            before, after = _format_size(result["bytes_before"]), _format_size(result["bytes_after"])
+            before, after = format_size(result["bytes_before"]), format_size(result["bytes_after"])
             click.echo(f"{result['node']}: the store went from {before} to {after}")
     if failure is not None:
         raise SystemExit(exit_status_for(failure))

@@ -40,6 +40,7 @@ class AdminMixin:
             await kv.admin({"do": "quota", "db": 1, "bytes": "1GiB", "policy": "allkeys-lru"})
             await kv.admin({"do": "rules", "set": "role", "name": "cache", "read": [{"keys": "*", "db": 1}]})
         """
+        # A slow read is resent to another node, so diagnostic reports, which may take seconds, are not reads.
         is_read = request.get("do") in ("members", "access", "quotas")
         reply = await self._cluster.request(
             Opcode.ADMIN, json.dumps(request).encode(), writes=not is_read, timeout_s=timeout

@@ -28,6 +28,7 @@ DURATIONS = {"ms": 1, "s": 1000, "min": 60_000, "m": 60_000, "h": 3_600_000, "d"
 """Time units in milliseconds."""
 UNIT_FAMILIES = {
     "bytes": (SIZES, 1, "64MiB or 64MB"),
+    "us": ({"us": 1, **{unit: 1000 * ms for unit, ms in DURATIONS.items()}}, 1, "500us or 10ms"),
     "ms": (DURATIONS, DURATIONS["ms"], "500ms or 5s"),
     "s": (DURATIONS, DURATIONS["s"], "30s or 5min"),
 }
@@ -185,6 +186,8 @@ class Rule:
 
     def _number(self, text: str) -> int | None:
         """Parse an integer in the setting's unit. Return None if the text is invalid or the result is fractional."""
+        if self.minimum < 0 and text == str(self.minimum):
+            return self.minimum
         if _OTHER_BASE.fullmatch(text):
             try:
                 return int(text, 0)

@@ -523,7 +523,7 @@ class HistorySettings:
 
 @dataclass(frozen=True, slots=True)
 class LoggingSettings:
-    """Logging to stderr."""
+    """Logging to stderr, and the slow log."""
 
     level: str = setting(
         "info",
@@ -537,6 +537,14 @@ class LoggingSettings:
     format: str = setting(
         "console",
         Rule(str, "Human-readable lines, or one JSON object per line.", choices=("console", "json")),
+    )
+    slow_log_us: int = integer(
+        10_000, "us", -1, 3_600_000_000,
+        "A request that takes this long enters the [slow log](diagnosis.md#slow-requests). -1: none does.",
+    )
+    slow_log_entries: int = integer(128, "entries", 0, 1000, "The length of a node's slow log for each API.")
+    latency_spike_ms: int = integer(
+        25, "ms", 0, 3_600_000, "The shortest delay that [`LATENCY`](diagnosis.md#latency-spikes) reports. 0: none."
     )
 
 

@@ -26,3 +26,11 @@ def network_of(get_extra_info: Callable[[str], Any]) -> str:
     if isinstance(address, IPv6Address):
         return str(address.ipv4_mapped or f"{IPv6Address(int(address) >> 64 << 64)}/64")
     return str(address)
+
+
+def format_address(name: Any) -> str:
+    """Format a socket address as Redis does."""
+    if not name or isinstance(name, (str, bytes)):
+        return "?:0"
+    host, port = name[:2]
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

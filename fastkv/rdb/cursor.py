@@ -19,7 +19,7 @@ Unpacker = Callable[[bytes], Iterator[bytes]]
 class Cursor:
     """Reads RDB data from the start of a file. Methods raise the errors below for truncated or invalid data.
 
-    All input passes through `read`, `decompress` and `cells`, so a subclass can limit the time and the memory there.
+    `_core/redis/payload.pyx` has a compiled equivalent, which keeps to the limits of a request.
     """
 
     def __init__(self, file: BinaryIO) -> None:
@@ -72,14 +72,10 @@ class Cursor:
         packed = self.read(packed_bytes)
         if not wanted:
             return packed
-        data = self.decompress(packed, min(nbytes, LONGEST_STRING_BYTES))
+        data = _lzf_decompress(packed, min(nbytes, LONGEST_STRING_BYTES))
         if data is None or len(data) != nbytes:
             raise self.corruption_error("a compressed string does not match its declared length")
         return data
-
-    def decompress(self, packed: bytes, nbytes: int) -> bytes | None:
-        """Decompress a string that declares `nbytes`. Return None or a string of another length if it is invalid."""
-        return _lzf_decompress(packed, nbytes)
 
     def cells(self, unpack: Unpacker) -> Iterator[bytes]:
         """Read a packed string, and yield its cells."""

@@ -3,7 +3,7 @@
 | Type | Rows |
 |---|---|
 | list, set | `element` |
-| hash | `field, value` |
+| hash | `field, value`, and the deadline in Unix ms if the field has one |
 | zset | `member, score` |
 | stream | `"entry", ID, field, value, …`; then `"state", last ID, entries added, highest deleted ID`; then for each \
 group `"group", name, last delivered ID, entries read`, and for each of its consumers `"consumer", group, name, time \
@@ -32,6 +32,8 @@ PLAIN_NODE = 1
 DELETED, SAME_FIELDS = 1, 2
 """The flags of a stream entry."""
 UNKNOWN_COUNT = (1 << 64) - 1
+LAST_FIELD_DEADLINE_MS = (1 << 46) - 1
+"""Redis' limit, in the year 4199. Valkey has none."""
 UNOWNED = b"unowned"
 PRODUCERS = b"producers"
 """Tags of stream rows for state that fastkv cannot store: a released pending entry, and idempotent producers."""
@@ -142,6 +144,28 @@ def _quicklist(version: int, cursor: Cursor) -> Iterator[Row]:
             yield (cursor.string(),)
         else:
             yield from _packed(_listpack if version == 2 else _ziplist, 1, cursor)
+
+
+def _field(field: bytes, value: bytes, deadline_ms: int) -> Row:
+    return (field, value, b"%d" % deadline_ms) if deadline_ms else (field, value)
+
+
+def _expiring_hash(cursor: Cursor) -> Iterator[Row]:
+    first_ms = cursor.number(8)
+    for _ in range(cursor.length()):
+        offset_ms = cursor.length()
+        yield _field(cursor.string(), cursor.string(), offset_ms and first_ms + offset_ms - 1)
+
+
+def _packed_expiring_hash(cursor: Cursor) -> Iterator[Row]:
+    cursor.read(8)      # the first deadline
+    return (_field(field, value, int(deadline)) for field, value, deadline in _packed(_listpack, 3, cursor))
+
+
+def _valkey_expiring_hash(cursor: Cursor) -> Iterator[Row]:
+    for _ in range(cursor.length()):
+        field, value, deadline_ms = cursor.string(), cursor.string(), cursor.number(8)
+        yield _field(field, value, 0 if deadline_ms >> 63 else min(deadline_ms, LAST_FIELD_DEADLINE_MS))
 
 
 def _score(number: float) -> bytes:
@@ -255,6 +279,9 @@ DECODERS: dict[int, tuple[str, Decoder]] = {
     9: ("hash", partial(_packed, _zipmap, 2)),
     13: ("hash", partial(_packed, _ziplist, 2)),
     16: ("hash", partial(_packed, _listpack, 2)),
+    22: ("hash", _valkey_expiring_hash),
+    24: ("hash", _expiring_hash),
+    25: ("hash", _packed_expiring_hash),
     **{kind: ("stream", partial(_stream, version)) for version, kind in enumerate((15, 19, 21, 26, 27), 1)},
 }
 """The type and the decoder for each kind of record."""

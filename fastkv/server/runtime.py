@@ -37,6 +37,7 @@ from fastkv.server import fd_limit, malloc_tuning, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
 from fastkv.server.client_memory import Buffering, ClientMemory
+from fastkv.server.clients import Clients
 from fastkv.server.metrics import (
     BATCH_BOUNDS,
     CHECKPOINT_BOUNDS_S,
@@ -50,6 +51,7 @@ from fastkv.server.reclaimer import Reclaimer
 from fastkv.server.scheduler import Scheduler
 from fastkv.server.stall_monitor import StallMonitor, probe_interval_ms
 from fastkv.service.authentication import login_example
+from fastkv.service.diagnostics import latency
 from fastkv.service.history_transfer import HistoryTransfer
 from fastkv.service.node_service import ROLE_NAMES, NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
@@ -165,7 +167,7 @@ class Runtime:
             encryption=encryption,
             busy_interval_ms=probe_interval_ms(config.raft),
         )
-        self._stall_monitor = StallMonitor(self._loop, probe_interval_ms(config.raft), self.links.reset_busy_timers)
+        self._stall_monitor = StallMonitor(self._loop, probe_interval_ms(config.raft), self._on_probe)
         transport: Transport = self.links
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
@@ -224,6 +226,7 @@ class Runtime:
 
             self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, backups, encryption)
             self.etcd.gateway.render_metrics = EtcdMetrics(self._stats, self.etcd).render
+        Clients(self.service, self.binary, self.redis, self.http, self.etcd).connect()
         self.service.authenticator.on_switched.append(self._on_auth_switched)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
@@ -411,6 +414,11 @@ class Runtime:
     def _on_lost(self, peer: str) -> None:
         self.node.peer_lost(peer)
         self.service.peers.on_link_changed(peer)
+
+    def _on_probe(self) -> None:
+        self.links.reset_busy_timers()
+        self.service.diagnostics.latency.add(latency.STALL, self._stall_monitor.late_s)
+        self.service.diagnostics.latency.add(latency.LOG_SYNC, self.log.stalled_ns() / 1e9)
 
     def _on_checkpoint(self, seconds: float) -> None:
         self._checkpoint_seconds.observe(seconds)

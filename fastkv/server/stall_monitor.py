@@ -20,12 +20,12 @@ def probe_interval_ms(raft: RaftSettings) -> int:
 
 
 class StallMonitor:
-    """Calls `on_running` every `interval_ms`, and records in `stalls` how late each call is."""
+    """Calls `on_running` every `interval_ms`. `late_s` is how late the last call was, and `stalls` has all."""
 
     def __init__(self, loop: Loop, interval_ms: int, on_running: Callable[[], None]) -> None:
         self.stalls = Distribution(STALL_BOUNDS_S)
         self._loop, self._interval_s, self._on_running = loop, interval_ms / 1000, on_running
-        self._due = 0.0
+        self._due = self.late_s = 0.0
         self._timer: Timer | None = None
 
     def start(self) -> None:
@@ -39,7 +39,7 @@ class StallMonitor:
             self._timer.cancel()
 
     def _on_timer(self) -> None:
-        late_s = self._loop.time() - self._due
+        late_s = self.late_s = self._loop.time() - self._due
         if late_s >= MIN_STALL_S:
             self.stalls.observe(late_s)
         self.start()

@@ -333,6 +333,11 @@ class Authenticator:
         self._pool = self._pool or ThreadPoolExecutor(1, "passwords")
         return asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
 
+    def renew_rate_limiters(self) -> None:
+        """Give each caller its user's limiter again, after the limits have changed."""
+        for caller in (*self._callers.values(), *self._token_callers.values()):
+            caller.rate_limiter = self._rate_limiters.of(caller.name)
+
     def close(self) -> None:
         """Stop checking passwords and token expiry."""
         self.logins.close()

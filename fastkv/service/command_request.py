@@ -22,11 +22,16 @@ class CommandRequest(NamedTuple):
     """The database, key and revision of each key that must not have changed since that revision."""
     prefix: Sequence[bytes] = ()
     """An internal command that wraps the only command; see `node/redis/pop_recovery.py`."""
+    label: bytes | None = None
+    """Names the client in the slow log. Needs protocol version 9."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
         """Append the request to a batch."""
         commands = [[*self.prefix, *self.commands[0]]] if self.prefix else self.commands
-        batch.add(sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags, watches=self.watches)
+        batch.add(
+            sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags, label=self.label,
+            watches=self.watches,
+        )  # fmt: skip
 
 
 class CommandReply(NamedTuple):

@@ -19,6 +19,7 @@ from fastkv.kv.range_reads import RangeReaders
 from fastkv.node import NodeStatus
 from fastkv.node.requests.watches import WatchRegistry
 from fastkv.service.authentication import AuthCallback
+from fastkv.service.diagnostics.reports import Diagnostics
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.peer_requests import PeerRequests
@@ -123,6 +124,10 @@ class Service(Protocol):
     def peers(self) -> PeerRequests:
         """The direct requests to other nodes."""
 
+    @property
+    def diagnostics(self) -> Diagnostics:
+        """The slow log, the latency spikes and the live settings. Using them checks no permission."""
+
     def publish(self, channel: bytes, message: bytes, after_index: int = 0, *, sharded: bool = False) -> None:
         """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested.
 
@@ -156,8 +161,8 @@ class Service(Protocol):
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
 
-        See `node.cluster.admin` and `service.maintenance` for the requests and responses. An error is `{"error":
-        text}`.
+        See `node.cluster.admin`, `service.maintenance` and `service.diagnostics.reports` for the requests and
+        responses. An error is `{"error": text}`.
         """
 
     def status(self) -> NodeStatus:

@@ -31,13 +31,14 @@ from fastkv.node.requests.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import RETRYABLE_FAILURES, USERS_NOT_LOADED, AuthCallback, Authenticator
+from fastkv.service.diagnostics import reports
 from fastkv.service.encoded import Deliver
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.key_value import KeyValueService
 from fastkv.service.logins import Logins
 from fastkv.service.maintenance import Defragment, Maintenance, describe_quotas, quota_problems
 from fastkv.service.peer_requests import Links, PeerRequests
-from fastkv.service.principal import Caller
+from fastkv.service.principal import READ_EVERYTHING, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.redis_commands import RedisCommands
 from fastkv.service.results import Failure
@@ -63,9 +64,9 @@ ROLE_NAMES = {
 """The display names of the Raft roles."""
 EXPIRY_POLL_S = 0.002
 """How often a range read checks whether the expired keys that it waits for have been deleted."""
-ADMIN_PERMISSIONS = {"rules": "users", "access": "users", "quotas": "status"}
+ADMIN_PERMISSIONS = {"rules": "users", "access": "users", "quotas": "status", **reports.PERMISSIONS}
 """The permission for each administrative request that does not need `members`."""
-READ_EVERYTHING = "read permission on '*' in every database"
+UNAUDITED = ("access", "quotas", *reports.PERMISSIONS.keys() - {"configure"})
 
 
 class NodeService:
@@ -119,6 +120,14 @@ class NodeService:
         self.authenticator = Authenticator(node, self.users, logins, config.auth)
         self._sinks: dict[Caller, CallbackSink] = {}
         self.authenticator.on_revoked.append(lambda caller: self._sinks.pop(caller, None))
+        self.diagnostics = reports.Diagnostics(config, node, self.peers)
+        self.diagnostics.settings.on_change("limits.", self._set_rate_limits)
+
+    def _set_rate_limits(self) -> None:
+        values = self.diagnostics.settings.values
+        for registry, kind in ((self.users, "user"), (self.addresses, "address")):
+            registry.configure(values[f"limits.{kind}_requests_per_s"], values[f"limits.{kind}_requests_in_flight"])
+        self.authenticator.renew_rate_limiters()
 
     @property
     def auth_required(self) -> bool:
@@ -284,7 +293,7 @@ class NodeService:
                 map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
             elif (shown := leases.summarize_lease(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
-            elif _may_read_everything(caller) or caller.owns(leases.owner_of(lease_id)):
+            elif caller.may_read_everything or caller.owns(leases.owner_of(lease_id)):
                 ttl_ms, deadline, count = shown
                 described = leases.describe_lease(lease_id) if with_keys else None
                 lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), count)
@@ -295,7 +304,7 @@ class NodeService:
 
         if self._reject_invalid_db(db, deliver):
             return
-        if lease_id or _may_read_everything(caller):
+        if lease_id or caller.may_read_everything:
             self._after_read_index(serve, deliver)
         else:
             deliver(Status.PERMISSION_DENIED, 0, 0, action_denied(caller, "list leases", READ_EVERYTHING))
@@ -485,7 +494,7 @@ class NodeService:
         if action == "members":
             self._node.admin(request, deliver)
             return
-        if action not in ("access", "quotas"):
+        if action not in UNAUDITED:
             deliver = audited(caller, request, deliver)
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
@@ -506,6 +515,8 @@ class NodeService:
                 self._maintenance.set_quota(request, deliver)
             elif action == "defrag":
                 self._maintenance.defragment(deliver)
+            elif str(action) in reports.PERMISSIONS:
+                self.peers.spawn(self.diagnostics.execute(caller, request, deliver))
             else:
                 self._node.admin(request, deliver)
 
@@ -700,10 +711,6 @@ def _deliver_lease(caller: Caller, db: int, now_ms: int, lease: Lease, keys: lis
         deliver(Status.OK, 0, 0, b"".join([head, *chunks]))
 
     map_in_chunks(keys, encoded, finish)
-
-
-def _may_read_everything(caller: Caller) -> bool:
-    return caller.grants is None or caller.grants.covers_everything(KeyAccess.READS)
 
 
 def _inaccessible_databases(node: NodeStatus) -> str:

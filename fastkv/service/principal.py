@@ -6,6 +6,9 @@ from dataclasses import dataclass
 
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv._core.operations import KeyAccess
+
+READ_EVERYTHING = "read permission on '*' in every database"
 
 
 @dataclass(eq=False, slots=True)
@@ -27,6 +30,11 @@ class Caller:
     def has_permission(self, permission: str) -> bool:
         """Return whether the caller has an administrative permission."""
         return self.rights is None or permission in self.rights
+
+    @property
+    def may_read_everything(self) -> bool:
+        """Whether the caller may read all keys of all databases."""
+        return self.grants is None or self.grants.covers_everything(KeyAccess.READS)
 
     def owns(self, owner: int) -> bool:
         """Return whether this caller is the user with the id `owner`."""

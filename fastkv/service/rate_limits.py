@@ -19,6 +19,10 @@ class RateLimiterRegistry:
         self._capacity = MIN_CAPACITY
         self._refused = 0
 
+    def configure(self, per_s: int, in_flight: int) -> None:
+        """Change the limits. Whoever keeps a limiter must then call `of` again."""
+        self._per_s, self._in_flight, self._refused, self._limiters = per_s, in_flight, self.refused, {}
+
     def of(self, name: str) -> RateLimiter | None:
         """Return the limiter for a user or address, or None if no limit is configured."""
         if not self._per_s and not self._in_flight:

@@ -31,6 +31,8 @@ class RedisCommands:
         self._node = node
         self._sink_of = sink_of
         self.pop_recovery = node.pop_recovery
+        self.activity = node.commands.engine.activity
+        self.stats = node.outbox.stats
 
     @property
     def scripts(self) -> Scripts:

@@ -6,6 +6,7 @@ reads the counters of the compiled connections.
 
 from __future__ import annotations
 
+import time
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping
@@ -13,7 +14,7 @@ from itertools import accumulate
 from typing import Protocol
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
+from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats, SlowFilter
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.redis import commands
 from fastkv._core.redis.command_table import COMMANDS, EXEC_METRIC, MULTI_METRIC
@@ -24,11 +25,16 @@ REQUEST_BOUNDS_S = BOUNDS_S
 OTHER = "other"
 """The `op` label of requests that were rejected before their operation was known."""
 commands.load()
+REDIS_ROWS = {MULTI_METRIC: "multi", EXEC_METRIC: "exec"} | {each.metric: n.decode() for n, each in COMMANDS.items()}
+"""The Redis command that each row of `RequestStats` counts."""
+_EQUIVALENTS = {
+    "get": "get", "del": "delete", "mset": "txn", "ping": "ping", **dict.fromkeys(("set", "setex", "psetex"), "put"),
+    **dict.fromkeys(("incr", "decr", "incrby", "decrby"), "incr"),
+}  # fmt: skip
+"""The Redis commands that have the labels of the binary protocol."""
 _OPS: dict[int, str] = {
-    **{command.metric: f"redis_{name.decode()}" for name, command in COMMANDS.items()},     # opcodes override some
+    **{row: _EQUIVALENTS.get(name, f"redis_{name}") for row, name in REDIS_ROWS.items()},
     **{operation.opcode: operation.name for operation in OPERATIONS},
-    MULTI_METRIC: "redis_multi",
-    EXEC_METRIC: "redis_exec",
     Opcode.HELLO: "hello",
     Opcode.PING: "ping",
     Opcode.GET: "get",
@@ -44,6 +50,11 @@ _OPS: dict[int, str] = {
 _CODES = {int(status): status.name for status in Status}
 _UNSOLICITED = frozenset({Opcode.GOODBYE})
 """Frames that a node sends without a request."""
+
+
+def op_of(opcode: int) -> str:
+    """Return the `op` label of a row of `RequestStats`."""
+    return _OPS.get(opcode, OTHER)
 
 
 class Distribution:
@@ -99,9 +110,10 @@ class Requests(Protocol):
 class RequestMetrics:
     """The metrics of an API that reports each request individually."""
 
-    __slots__ = ("durations", "totals")
+    __slots__ = ("durations", "slow", "totals")
 
     def __init__(self) -> None:
+        self.slow = SlowFilter()
         self.totals: Counter[tuple[str, str]] = Counter()
         self.durations: dict[str, Distribution] = {}
 
@@ -112,6 +124,11 @@ class RequestMetrics:
         if duration is None:
             duration = self.durations[op] = Distribution(REQUEST_BOUNDS_S)
         duration.observe(seconds)
+
+    def is_slow(self, seconds: float) -> bool:
+        """Return whether a request that has just ended belongs in the slow log."""
+        took_us = int(1e6 * seconds)
+        return took_us >= self.slow.threshold_us and self.slow.admits(took_us, time.monotonic_ns() // 1000 % (1 << 32))
 
 
 class BinaryRequestMetrics:
@@ -126,7 +143,7 @@ class BinaryRequestMetrics:
         totals: Counter[tuple[str, str]] = Counter()
         for (opcode, status), count in self._stats.totals().items():
             if opcode not in _UNSOLICITED:
-                totals[_OPS.get(opcode, OTHER), _CODES.get(status, "UNKNOWN")] += count
+                totals[op_of(opcode), _CODES.get(status, "UNKNOWN")] += count
         return totals
 
     @property
@@ -134,7 +151,7 @@ class BinaryRequestMetrics:
         """Latency histograms by operation."""
         durations: dict[str, Distribution] = {}
         for opcode in {opcode for opcode, _ in self._stats.totals()} - _UNSOLICITED:
-            op = _OPS.get(opcode, OTHER)
+            op = op_of(opcode)
             durations.setdefault(op, Distribution(REQUEST_BOUNDS_S)).add(
                 Distribution(REQUEST_BOUNDS_S, *self._stats.latencies(opcode))
             )

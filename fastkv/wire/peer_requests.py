@@ -1,16 +1,18 @@
-"""Encodes and decodes PEER_REQUEST and PEER_REPLY: requests about another node's Redis clients, or for its history."""
+"""Encodes and decodes PEER_REQUEST and PEER_REPLY: requests about another node's clients, or for its history."""
 
 from __future__ import annotations
 
+import json
 import struct
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 
-_UPDATE, _SYNC, _DELIVER, _COMMAND, _HISTORY = 1, 2, 3, 4, 5
+_UPDATE, _SYNC, _DELIVER, _COMMAND, _HISTORY, _DIAGNOSE = 1, 2, 3, 4, 5, 6
+_MAX_DIAGNOSE_BYTES = 800
 _HISTORY_REQUEST = struct.Struct("<QQ")
 _HISTORY_PART = struct.Struct("<QQQ")
 _ITEM = struct.Struct("<IIB")
@@ -64,7 +66,14 @@ class ReadHistory(NamedTuple):
     offset: int
 
 
-PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand | ReadHistory
+class Diagnose(NamedTuple):
+    """Reply with the JSON object that one of `Diagnostics.sources` returns."""
+
+    source: str
+    arguments: dict[str, Any]
+
+
+PeerRequest = UpdateCounts | SyncCounts | DeliverMessages | ClientCommand | ReadHistory | Diagnose
 
 
 class PeerReply(NamedTuple):
@@ -78,6 +87,8 @@ def encode_request(request_id: int, request: PeerRequest) -> bytes:
     """Encode a PEER_REQUEST frame."""
     if isinstance(request, ReadHistory):
         return encode_frame(Opcode.PEER_REQUEST, 0, _HISTORY, request_id, _HISTORY_REQUEST.pack(*request))
+    if isinstance(request, Diagnose):
+        return encode_frame(Opcode.PEER_REQUEST, 0, _DIAGNOSE, request_id, json.dumps(request).encode())
     items: Iterable[tuple[bytes, int, int]] = ()
     if isinstance(request, UpdateCounts):
         kind, flag, items = _UPDATE, request.replace, request.counts
@@ -95,6 +106,11 @@ def decode_request(kind: int, body: bytes) -> PeerRequest:
     """Decode the `code` and the body of a PEER_REQUEST frame. Raise ValueError if they are invalid."""
     if kind == _HISTORY and len(body) == _HISTORY_REQUEST.size:
         return ReadHistory(*_HISTORY_REQUEST.unpack(body))
+    if kind == _DIAGNOSE:
+        match json.loads(body) if len(body) <= _MAX_DIAGNOSE_BYTES else None:
+            case [str(source), dict(arguments)]:
+                return Diagnose(source, arguments)
+        raise ValueError(f"invalid PEER_REQUEST body of {len(body)} bytes: expected a source and its arguments")
     if body[:1] not in (b"\0", b"\1"):
         raise ValueError("invalid PEER_REQUEST body: the first byte must be 0 or 1")
     flag, items = bool(body[0]), list(_decode_items(body))

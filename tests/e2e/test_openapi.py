@@ -24,8 +24,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 DOCUMENT = Path(__file__).parents[2] / "docs" / "openapi.yaml"
 EXAMPLES = 12
 """Drawn for each operation, beside those that go through the bounds of every parameter one by one."""
-ELSEWHERE = ["watch", "txn", "quota_set"]
-"""Has no end; says more than a schema can; stops other writes: test_watch.py, test_txn.py and test_quotas.py."""
+ELSEWHERE = ["watch", "txn", "quota_set", "element_edit", "configure", "hotkeys"]
+"""These have their own tests: they take long, have rules that a schema cannot express, or would stop other requests."""
 PATIENCE_S = 120.0
 PATIENT = """
 raft: {election_timeout_ms: 10000, heartbeat_timeout_ms: 1000}

@@ -25,8 +25,10 @@ cdef class BaseConnection(Sink):
     cdef RateLimiter address_limiter    # None if the client's address is not limited
     cdef bint limited                   # at least one limiter is set
     cdef uint32_t in_flight             # requests counted by the limiters and not yet answered
+    cdef readonly uint32_t opened_s     # on the monotonic clock
+    cdef readonly uint32_t active_s     # when the last input arrived
 
-    cdef int set_limiters(self, caller, RateLimiter address) except -1
+    cpdef int set_limiters(self, caller, RateLimiter address) except -1
     # Count a request on a `limited` connection. Returns False if it exceeds a limit; it must be answered either way.
     cdef bint begin_request(self) except -1
     cdef int end_request(self) except -1

@@ -1,6 +1,7 @@
 import ssl
 from typing import Any
 
+from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox, Sink
 
 STALL_TIMEOUT_S: float
@@ -18,3 +19,8 @@ class BaseConnection(Sink):
     @property
     def congested(self) -> bool: ...
     def abort(self) -> None: ...
+    def set_limiters(self, caller: Any, address: RateLimiter | None) -> int: ...
+    @property
+    def opened_s(self) -> int: ...
+    @property
+    def active_s(self) -> int: ...

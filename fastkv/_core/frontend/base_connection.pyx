@@ -10,6 +10,7 @@ the connection is closing. The transport would otherwise wait for it forever.
 import gc
 import logging
 from asyncio import get_running_loop
+from time import monotonic
 
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t, uint64_t
@@ -51,6 +52,7 @@ cdef class BaseConnection(Sink):
     cdef int open(self, transport) except -1:
         """Attach the transport."""
         self.transport = transport
+        self.opened_s = self.active_s = int(monotonic())
         self.fd = transport.get_extra_info("socket").fileno()
         self.direct = transport.get_extra_info("ssl_object") is None
         self.tcp_transport = None if self.direct else find_tcp_transport(transport)
@@ -69,7 +71,7 @@ cdef class BaseConnection(Sink):
             self.end_request()
         return 0
 
-    cdef int set_limiters(self, caller, RateLimiter address) except -1:
+    cpdef int set_limiters(self, caller, RateLimiter address) except -1:
         """Count subsequent requests against the limits of the caller and the address."""
         while self.in_flight:
             self.end_request()

@@ -15,14 +15,16 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES, FrameFlag, Opcode, Status
-from fastkv._core.cursor cimport store_u16, store_u32, store_u64
+from fastkv._core.cursor cimport load_u16, store_u16, store_u32, store_u64
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.base_connection cimport BaseConnection
-from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
+from fastkv._core.frontend.request_metrics cimport SlowKey, keep_key, read_clock, record_reply
 from fastkv._core.limits cimport Limit, refusal
+from fastkv._core.log.command cimport peek_key
+from fastkv._core.operations cimport operation_by_opcode
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.frames import FrameTooLarge
@@ -32,6 +34,8 @@ from fastkv._core.frontend.replies import status_message
 # result longer than SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
 cdef enum:
     CLIENT_OPCODES = 64
+    GET_HEADER_BYTES = 4            # both have the length of the key at offset 2
+    SCAN_HEADER_BYTES = 16
     UNREAD_RESULTS_BYTES = 128 << 20
     SHORT_RESULT_BYTES = 256
 
@@ -74,6 +78,8 @@ cdef class BinaryConnection(BaseConnection):
     cdef readonly int role
     cdef readonly str peer_id
     cdef readonly bint silent       # too little has arrived to tell the protocol
+    cdef SlowKey kept_key           # of one request in flight; none if it is empty
+    cdef uint64_t kept_id
 
     def __init__(
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
@@ -110,6 +116,7 @@ cdef class BinaryConnection(BaseConnection):
             self.ingress.clock_read = True
             read_clock(&self.stats.counts)
         self.reader.received(nbytes)
+        self.active_s = self.stats.counts.now_s
         if self.role == UNKNOWN and self.reader.end >= 3:
             self.silent = False
             if starts_with_resp(self.reader.data, self.reader.end):
@@ -146,10 +153,30 @@ cdef class BinaryConnection(BaseConnection):
     cdef int handle_frame(self, Frame* frame) except -1:
         if self.limited and not self.admit(frame):
             return 0
+        if self.role == CLIENT and not self.kept_key.nbytes:
+            self.keep_key_of(frame)
         if self.role == CLIENT and self.ingress.try_submit(
                 self, frame.request_id, frame.opcode, frame.code, frame.body, frame.length):
             return 0
         return self.handle_frame_in_python(frame)
+
+    cdef void keep_key_of(self, const Frame* frame) noexcept:
+        cdef Py_ssize_t nbytes = 0, start = <int>GET_HEADER_BYTES if frame.opcode == Opcode.GET else SCAN_HEADER_BYTES
+        cdef const uint8_t* key = NULL
+        if frame.opcode in (Opcode.GET, Opcode.SCAN) and frame.length >= start:
+            key, nbytes = frame.body + start, min(load_u16(frame.body + 2), frame.length - start)
+        elif operation_by_opcode(frame.opcode) != NULL:
+            key = peek_key(frame.body, frame.length, &nbytes)
+        if key != NULL:
+            keep_key(&self.kept_key, key, nbytes)
+            self.kept_id = frame.request_id
+
+    cdef int log_slow(self, uint64_t request_id, uint8_t opcode, uint32_t took_us) except -1:
+        cdef bint is_long_lived = opcode in (Opcode.WATCH, Opcode.BACKUP, Opcode.ADMIN, Opcode.HELLO, Opcode.GOODBYE)
+        if not is_long_lived and self.stats.slow.admits(took_us, self.stats.counts.now_us):
+            key = self.kept_key.data[:self.kept_key.nbytes] if request_id == self.kept_id else b""
+            self.stats.slow.on_slow(self, opcode, key, took_us)
+        return 0
 
     cdef int handle_frame_in_python(self, Frame* frame) except -1:
         cdef bytes body = (<char*>frame.body)[:frame.length]
@@ -206,6 +233,7 @@ cdef class BinaryConnection(BaseConnection):
         cdef uint8_t* at
         cdef bytes text
         cdef uint16_t error_status = Status.OK
+        cdef uint32_t took_us
         if opcode == Opcode.GET or opcode == Opcode.SCAN or opcode == Opcode.LEASES:
             if status == Status.OK and self.is_congested(0):
                 error_status = Status.OVERLOADED
@@ -218,7 +246,11 @@ cdef class BinaryConnection(BaseConnection):
                 request_id, opcode, error_status, 0, received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         if self.role != PEER:
             # The counters above the client opcodes belong to Redis commands.
-            record_reply(&self.stats.counts, opcode if opcode < CLIENT_OPCODES else 0, status, received_us)
+            took_us = record_reply(&self.stats.counts, opcode if opcode < CLIENT_OPCODES else 0, status, received_us)
+            if took_us >= self.stats.slow.threshold_us:
+                self.log_slow(request_id, opcode, took_us)
+            if request_id == self.kept_id:
+                self.kept_key.nbytes = 0
         if self.in_flight and opcode != Opcode.WATCH:       # `admit` has already released a watch
             self.end_request()
         if self.transport is None:

@@ -328,6 +328,8 @@ cdef class Ingress:
         if status != Status.OK:
             return self.reject(sink, request_id, Opcode.GET, status)
         internal = self.table.internal(db, key, key_bytes)
+        if self.table.read_keys is not None:
+            self.table.read_keys.add(internal)
         if consistency == Consistency.STALE_READ:
             return read_stale(self, sink, request_id, internal.at, internal.nbytes)
         batch = self.lease_reads if consistency == Consistency.LEASE_READ else self.reads

@@ -1,6 +1,17 @@
+from collections.abc import Callable
+from typing import final
+
 BOUNDS_S: tuple[float, ...]
 
+@final
+class SlowFilter:
+    threshold_us: int
+    on_slow: Callable[..., object]
+    def admits(self, took_us: int, now_us: int) -> bool: ...
+
 class RequestStats:
+    @property
+    def slow(self) -> SlowFilter: ...
     @property
     def now_us(self) -> int: ...
     def update_clock(self) -> None: ...

@@ -5,9 +5,30 @@ nanoseconds. Latency is measured from the event-loop iteration that read the req
 buffer. A metrics scrape reads the arrays.
 """
 
+cimport cython
+from libc.stdint cimport INT64_MAX
 from libc.string cimport memset
 
 BOUNDS_S = tuple([LIMITS_US[i] / 1e6 for i in range(BOUNDS)])
+
+
+@cython.final
+cdef class SlowFilter:
+    """Selects one API's requests for the slow log. Initially it admits none."""
+
+    def __cinit__(self):
+        self.threshold_us = INT64_MAX
+
+    cpdef bint admits(self, int64_t took_us, uint32_t now_us) noexcept:
+        """Return whether to log a request that ends now.
+
+        One stall delays thousands of requests. So one that overlaps the last is logged only if it took twice as long.
+        """
+        cdef uint32_t since_us = now_us - self.ended_us
+        if took_us < self.threshold_us or since_us < took_us < 2 * self.took_us:
+            return False
+        self.ended_us, self.took_us = now_us, took_us
+        return True
 
 
 cdef class RequestStats:
@@ -15,6 +36,7 @@ cdef class RequestStats:
 
     def __cinit__(self):
         memset(&self.counts, 0, sizeof(Counts))
+        self.slow = SlowFilter()
 
     @property
     def now_us(self):

@@ -5,7 +5,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.replies cimport Outbox, Sink
-from fastkv._core.frontend.request_metrics cimport RequestStats
+from fastkv._core.frontend.request_metrics cimport RequestStats, SlowKey
 
 
 cpdef enum Code:                    # gRPC's status codes
@@ -48,6 +48,8 @@ cdef class Handler:
     cdef public bint streams_requests
     cdef public bint streams_responses
     cdef public bint is_public          # it can be called without authentication
+    cdef public bint is_timed           # the slow log covers it
+    cdef public bint has_key            # as the first field of its request
 
     # Handle a request message, which is valid only until this returns.
     cdef int receive(self, Call call, const uint8_t* message, Py_ssize_t nbytes) except -1
@@ -68,6 +70,7 @@ cdef class Call(Sink):
     cdef public bint requires_leader    # the client sent `hasleader: true`
     cdef readonly bint is_finished
     cdef uint32_t received_us
+    cdef SlowKey key
     cdef RateLimiter user_limiter       # each is None unless it counts this call as in flight
     cdef RateLimiter address_limiter
 

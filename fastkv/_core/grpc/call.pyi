@@ -54,6 +54,8 @@ class Handler:
     streams_requests: bool
     streams_responses: bool
     is_public: bool
+    is_timed: bool
+    has_key: bool
 
 class Call(Sink):
     endpoint: Endpoint

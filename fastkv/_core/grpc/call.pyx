@@ -10,10 +10,12 @@ import logging
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.codes cimport Status
+from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.replies cimport Outbox, Sink
-from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock, record_reply
+from fastkv._core.frontend.request_metrics cimport RequestStats, keep_key, read_clock, record_reply
+from fastkv._core.grpc.protobuf cimport Field, is_bytes, read_field
 
 log = logging.getLogger(__name__)
 
@@ -84,8 +86,13 @@ cdef class Call(Sink):
         self.dispatch(<const uint8_t*><char*>message, len(message))
 
     cdef int dispatch(self, const uint8_t* message, Py_ssize_t nbytes) except -1:
+        cdef Cursor cursor
+        cdef Field field
         if self.caller is None:
             raise AssertionError("the call has not been admitted")
+        cursor_init(&cursor, message, nbytes)
+        if self.handler.has_key and read_field(&cursor, &field) > 0 and is_bytes(&field, 1):
+            keep_key(&self.key, field.at, field.nbytes)
         # A stream outlasts a brief election; its handler ends it if there is no leader for longer.
         if self.requires_leader and not self.endpoint.has_leader and not self.handler.streams_responses:
             self.fail(Status.NO_LEADER)
@@ -126,7 +133,9 @@ cdef class Call(Sink):
         self.state = self.on_close = self.on_half_close = self.on_drained = None
         self.release_limiters()
         read_clock(&self.stats.counts)
-        record_reply(&self.stats.counts, self.handler.number, <uint16_t>code, self.received_us)
+        cdef uint32_t took_us = record_reply(&self.stats.counts, self.handler.number, <uint16_t>code, self.received_us)
+        if self.handler.is_timed and self.stats.slow.admits(took_us, self.stats.counts.now_us):
+            self.stats.slow.on_slow(self, self.key.data[:self.key.nbytes], took_us)
         if on_close is not None:
             on_close()
         return 0

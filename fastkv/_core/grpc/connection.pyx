@@ -527,6 +527,8 @@ cdef class GrpcConnection(BaseConnection):
         if self.transport is None or self.transport.is_closing():
             return
         self.endpoint.received_bytes += len(data)
+        read_clock(&self.endpoint.stats.counts)
+        self.active_s = self.endpoint.stats.counts.now_s
         result = h2.session_mem_recv(self.session, <const uint8_t*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         if result < 0:
             self.log_closing(h2.strerror(<int>result).decode())

@@ -3,7 +3,7 @@
 # | Type | Tree 0: key → value | Further trees |
 # |---|---|---|
 # | list | empty → element | |
-# | hash | `hashed(field)` → value | |
+# | hash | `hashed(field)` → value | see `hash_fields.pyx` |
 # | set | `hashed(member)` → empty | |
 # | sorted set | `encode_score(score)` + member → empty | 1: `hashed(member)` → `encode_score(score)` |
 # | stream | ID → fields | see `commands/stream_state.pyx` |
@@ -15,6 +15,7 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport PageStore
+from fastkv._core.redis.workspace cimport Value
 
 
 cdef enum:
@@ -57,9 +58,9 @@ cdef Collection create_collection(Context c, Key key, uint8_t key_type)
 # Return a copy of a collection, with its own pages and the same expiry, for a key of the selected database.
 cdef Collection copy_collection(Context c, Collection source, Key key)
 
-# Return the value of a hashed name in a tree of the collection at a key. It is valid until the workspace is used again,
-# and has no address if it is missing. This is faster than opening the tree.
-cdef Key read_hashed(Context c, Key key, uint8_t key_type, uint8_t number, Key name) except *
+# Return the value of a hashed name in a tree of a collection that has just been read, which may be None. It is valid
+# until the workspace is used again, and has no address if it is missing. This is faster than opening the tree.
+cdef Key read_hashed(Context c, Key key, Value value, uint8_t number, Key name) except *
 
 # Guess the first pages that a command with this second argument reads. Store the hashes of their keys, at most
 # MAX_LIKELY_PAGES, and return their number.

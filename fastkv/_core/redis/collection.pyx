@@ -216,17 +216,16 @@ cdef Collection copy_collection(Context c, Collection source, Key key):
     return copy
 
 
-cdef Key read_hashed(Context c, Key key, uint8_t key_type, uint8_t number, Key name) except *:
-    cdef Value value = c.inspect_typed(key, key_type)
+cdef Key read_hashed(Context c, Key key, Value value, uint8_t number, Key name) except *:
     cdef Head parts
     cdef Key found
     if value is None:
         return nothing()
     name = with_hash(c, name)
     split_head(value.stored, &parts)
-    if find_in_place(c.workspace, id_of(key_type, value.stored), root_of(&parts, number), name, &found):
+    if find_in_place(c.workspace, id_of(value.key_type, value.stored), root_of(&parts, number), name, &found):
         return found
-    c.workspace.borrowed = open_collection(c, key, key_type).tree(number).get(key_bytes(name))
+    c.workspace.borrowed = open_collection(c, key, value.key_type).tree(number).get(key_bytes(name))
     return nothing() if c.workspace.borrowed is None else borrow(c.workspace.borrowed)
 
 

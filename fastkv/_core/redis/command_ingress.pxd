@@ -34,6 +34,6 @@ cdef class CommandIngress:
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept
     # What the cluster's protocol version allows.
     cdef bint has_effects(self) noexcept
-    cdef bint can_try_blocking(self) noexcept
+    cdef bint has_protocol_9(self) noexcept
     # Serve a batch from this node's local state: now, or once its records are in memory.
     cpdef object serve_stale(self, CommandBatch batch)

@@ -67,7 +67,7 @@ cdef class CommandIngress:
     cdef bint has_effects(self) noexcept:
         return self.ingress.protocol_version >= EFFECTS_MIN_VERSION
 
-    cdef bint can_try_blocking(self) noexcept:
+    cdef bint has_protocol_9(self) noexcept:
         return self.ingress.protocol_version >= PIPELINING_MIN_VERSION
 
     cpdef CommandBatch open_writes(self):
@@ -163,7 +163,9 @@ cdef class ReadJob:
         now_ms, can_expire = self.owner.read_time()
         if 0 < self.waits_until_ms < now_ms:
             return self.fail(Status.TIMEOUT)
-        engine.workspace.reset(now_ms, self.on_expired(can_expire))
+        # Each attempt uses the time of the first, or a hash whose fields keep expiring could never be read.
+        engine.workspace.reset(
+            self.waits_until_ms - MAX_EXPIRY_WAIT_MS if self.waits_until_ms else now_ms, self.on_expired(can_expire))
         self.batch.waiters.update_clock()
         try:
             while cursor_left(&self.position.cursor):

@@ -3,8 +3,8 @@
 from cpython.object cimport PyObject
 from libc.stdint cimport uint64_t, uint8_t
 
-from fastkv._core.codes cimport Opcode
 from fastkv._core.cursor cimport load_partial, load_u64
+from fastkv._core.frontend.request_metrics cimport OPCODES
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.context cimport Command, Handler
 from fastkv._core.redis.slices cimport borrow, is_option
@@ -23,12 +23,6 @@ cdef extern from *:
 COMMANDS = {}
 """Every `Command` by name."""
 
-# These commands are counted with the equivalent requests of the binary protocol.
-cdef dict OPCODES = {
-    b"get": Opcode.GET, b"set": Opcode.PUT, b"setex": Opcode.PUT, b"psetex": Opcode.PUT, b"del": Opcode.DELETE,
-    b"incr": Opcode.INCR, b"decr": Opcode.INCR, b"incrby": Opcode.INCR, b"decrby": Opcode.INCR, b"mset": Opcode.TXN,
-    b"ping": Opcode.PING,
-}
 cdef Slot slots[SLOTS]
 
 
@@ -68,7 +62,9 @@ cdef class CommandGroup:
             raise AssertionError(f"the command {command.name!r} is declared twice")
         command.handler, command.arity, command.traits, command.keys = handler, arity, traits, keys
         command.timeout_at, command.group, command.usage = timeout_at, self.name, usage
-        command.metric = OPCODES.get(command.name, FIRST_METRIC + len(COMMANDS.keys() - OPCODES.keys()))
+        command.metric = FIRST_METRIC + len(COMMANDS)
+        if command.metric >= OPCODES:
+            raise AssertionError(f"RequestStats has no row for the command {command.name!r}")
         COMMANDS[command.name] = command
         cdef Key name = borrow(command.name)
         slot_of(name.at, name.nbytes)[0] = Slot(first_word(name.at, name.nbytes), name.nbytes, <PyObject*>command)

@@ -1,11 +1,12 @@
 # What a command's handler works with, and the descriptor of a command. See context.pyx.
 
 cimport cython
-from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint16_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.acl cimport Grants
 from fastkv._core.internal_key cimport Key, KeyBuffer
+from fastkv._core.redis.activity cimport Activity
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.workspace cimport Value, Workspace
@@ -48,7 +49,7 @@ cdef class Command:
     cdef readonly int timeout_at    # 0 if it never blocks
     cdef readonly str group
     cdef readonly str usage         # `USAGE: summary.` or `USAGE.`, for COMMAND DOCS
-    cdef readonly uint8_t metric    # its row in `RequestStats`
+    cdef readonly uint16_t metric   # its row in `RequestStats`
 
     # Return the position of the timeout among the arguments, or 0 if the command cannot block with them.
     cpdef Py_ssize_t find_timeout(self, Arguments arguments) noexcept
@@ -61,6 +62,7 @@ cdef class Command:
 @cython.final
 cdef class Shared:
     cdef object scripts             # the script cache
+    cdef Activity activity
     cdef object count_subscribers   # returns how many subscribers a channel has on this node
     cdef object cursors             # the `ScanCursors`
     cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
@@ -80,6 +82,8 @@ cdef class Context:
     cdef bint may_block             # False in a transaction or script, where blocking commands return immediately
     cdef int access                 # the KeyAccess that `get` and `inspect` require; from the command's traits
     cdef Shared shared
+    cdef bint counts_reads          # the command only reads, so `inspect` counts hits and misses
+    cdef list called                # for MONITOR: (database, words) of what the request's scripts have called; or None
     cdef bint in_script             # the current command comes from a script
     cdef uint64_t random_state
     cdef tuple blocked              # set by `block`: (internal keys, KeyType, timeout in ms, arguments)
@@ -110,6 +114,8 @@ cdef class Context:
     cdef int notify(self, Key key, int event) except -1
     # Raise Abort if a string or an element of this length cannot be stored. Call it before building the value.
     cdef int check_length(self, Py_ssize_t nbytes) except -1
+    # Raise Abort if a node of release 0.3 may still be in the cluster. `what` names the feature that it lacks.
+    cdef int require_protocol_9(self, bytes what) except -1
 
     # Instead of replying, wait until one of `keys` is changed and then has `key_type`; 0 means any change. The command
     # `arguments` is then executed, and may block again. A timeout of 0 is infinite; its reply is the null array.
@@ -117,6 +123,7 @@ cdef class Context:
     # Concatenate two slices in `scratch`. The result is valid until the next call.
     cdef Key join(self, Key head, Key tail) except *
     cdef uint64_t random(self) noexcept
+    cdef int note_called(self, Arguments arguments) except -1
 
     # Execute a command. On ReplyError, roll it back, write the error as its reply and return False.
     cdef bint run(self, Command command, Arguments arguments) except -1

@@ -9,6 +9,7 @@ from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.internal_key cimport Key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit
 from fastkv._core.operations cimport KeyAccess
+from fastkv._core.redis.activity cimport Activity, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value, id_of
@@ -20,6 +21,7 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     MAX_QUEUED_KEYS = 25_000        # that one command fetches together
+    MAX_MONITORED_CALLS = 500       # of one request
 
 DENIAL = struct.Struct("<BB?H")
 """The start of an encoded denial: missing access, database, whether it is a range, key length. The key and the range's
@@ -45,6 +47,9 @@ cdef class Command:
 @cython.final
 cdef class Shared:
     """What the engines of one node have in common."""
+
+    def __cinit__(self):
+        self.activity = Activity()
 
 
 cdef inline Key internal(Context c, Key key) noexcept:
@@ -116,7 +121,13 @@ cdef class Context:
     # -- keys ----------------------------------------------------------------------------------------------------------
 
     cdef Value inspect(self, Key key):
-        return self.workspace.find(self.authorize(key, self.access)) if key.nbytes else None
+        cdef Value value = self.workspace.find(self.authorize(key, self.access)) if key.nbytes else None
+        if self.counts_reads:
+            self.shared.activity.hits += value is not None
+            self.shared.activity.misses += value is None
+            if self.workspace.table.read_keys is not None and key.nbytes:
+                self.workspace.table.read_keys.add(internal(self, key))
+        return value
 
     cdef Value inspect_typed(self, Key key, uint8_t key_type):
         cdef Value value = self.inspect(key)
@@ -172,6 +183,13 @@ cdef class Context:
                 % (nbytes, OLD_VALUE_BYTES), Status.VALUE_TOO_LARGE)
         return 0
 
+    cdef int require_protocol_9(self, bytes what) except -1:
+        if not self.workspace.limits.is_agreed:     # the limits enter the log with that version
+            raise Abort(
+                b"ERR %b is not supported until all nodes of the cluster are upgraded; nothing was changed" % what,
+                Status.UNSUPPORTED)
+        return 0
+
     # -- commands ------------------------------------------------------------------------------------------------------
 
     cdef int block(self, list keys, uint8_t key_type, int64_t timeout_ms, list arguments) except -1:
@@ -194,10 +212,18 @@ cdef class Context:
         mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EBULL
         return mixed ^ mixed >> 31
 
+    cdef int note_called(self, Arguments arguments) except -1:
+        self.called = self.called or []
+        if len(self.called) < MAX_MONITORED_CALLS:
+            self.called.append((self.db, abbreviate(arguments, MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES)))
+        elif len(self.called) == MAX_MONITORED_CALLS:
+            self.called.append((self.db, [b"... (more commands)"]))
+        return 0
+
     cdef bint run(self, Command command, Arguments arguments) except -1:
         cdef Py_ssize_t start = self.reply.length
         cdef uint8_t db = self.db
-        self.command = command
+        self.command, self.counts_reads = command, not command.traits & WRITES
         self.access = KeyAccess.WRITES if command.traits & WRITE_ONLY else KeyAccess.READS
         self.workspace.spend(4 + arguments.count)
         try:

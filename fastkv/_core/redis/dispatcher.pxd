@@ -5,6 +5,7 @@ from libc.stdint cimport uint16_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.internal_key cimport Key
+from fastkv._core.redis.activity cimport Activity
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.command_ingress cimport CommandIngress
 from fastkv._core.redis.pipeline cimport Pipeline
@@ -48,6 +49,9 @@ cdef class Dispatcher(BaseConnection):
     cdef public object session      # for the owner
     cdef CommandIngress commands
     cdef Client client
+    cdef Activity activity
+    cdef public bytes label         # names the client in the slow log
+    cdef public bytes last_command  # for CLIENT LIST
     cdef int mode
     cdef Pipeline pipeline
     cdef Queue queue

@@ -15,6 +15,8 @@ class Mode(IntEnum):
     KEEPS_POPS = 0x08
 
 class Dispatcher(BaseConnection):
+    label: bytes
+    last_command: bytes
     session: Any
     route: MessageRoute
     wrote: bool

@@ -70,11 +70,14 @@ cdef class Dispatcher(BaseConnection):
         if self.pipeline.trailers.length > MAX_TRAILER_BYTES:
             return NOT_YET
         if command is None and arguments.count == 1 and is_option(name, "multi"):
+            self.last_command = b"multi"
             return open_queue(self)
         if command is None and arguments.count == 1 and is_option(name, "exec"):
+            self.last_command = b"exec"
             return send_queue(self)
         if command is None or not is_supported(self, command, arguments):
             return FOR_OWNER
+        self.last_command = command.name
         if self.queue.is_open:
             return add_to_queue(self, command, arguments, nbytes)
         if command is PUBLISH:
@@ -136,14 +139,17 @@ cdef class Dispatcher(BaseConnection):
     cdef int reply_last(self, Key reply) except -1:
         if self.pipeline.stage == EMPTY:
             return self.reply_first(reply)
+        count_if_error(self, reply)
         return self.pipeline.trailers.put(reply.at, reply.nbytes)
 
     cdef int reply_first(self, Key reply) except -1:
         if self.transport is None:
             return 0
+        count_if_error(self, reply)
         if reply.nbytes <= LONG_REPLY_BYTES:
             return self.out.put(reply.at, reply.nbytes)
         self.send()
+        self.activity.output_bytes += reply.nbytes
         return self.enqueue(key_bytes(reply))
 
     cdef bytes without_resend(self, bytes error):
@@ -180,7 +186,7 @@ cdef inline bint has_room(Dispatcher self, bint writes, Py_ssize_t nbytes) noexc
 
 
 cdef Request* add_request(
-    Dispatcher self, RequestKind kind, uint8_t metric, bint writes, Py_ssize_t nbytes, CommandBatch batch,
+    Dispatcher self, RequestKind kind, uint16_t metric, bint writes, Py_ssize_t nbytes, CommandBatch batch,
 ) except? NULL:
     """Add a request for which there is room, by default to the open batch. Or reply with an error, and return NULL."""
     cdef Pipeline pipeline = self.pipeline
@@ -194,6 +200,7 @@ cdef Request* add_request(
             refuse(self, metric, self.commands.refusal(writes), b"")
             return NULL
         pipeline.join(batch, self, self.client, writes)
+        pipeline.label = self.label if self.commands.has_protocol_9() else None
     pipeline.batch.member_bytes += nbytes
     self.wrote |= writes
     return pipeline.add(kind, metric, self.client.db)
@@ -246,7 +253,7 @@ cdef Verdict try_blocking(
 ) except *:
     if self.pipeline.stage == EMPTY and is_last and not self.finds_elements:
         return FOR_OWNER            # it will probably wait again, and to try would only delay that
-    if not self.commands.can_try_blocking() or self.commands.refusal(True) or self.is_gone():
+    if not self.commands.has_protocol_9() or self.commands.refusal(True) or self.is_gone():
         return FOR_OWNER
     return send_command(self, command, arguments, nbytes, MIGHT_BLOCK)
 
@@ -384,17 +391,21 @@ cdef inline bint is_within_rate(Dispatcher self) except -1:
     return not self.limited or self.begin_request()
 
 
-cdef inline int count_reply(Dispatcher self, uint8_t metric, uint16_t status, uint32_t received_us) except -1:
+cdef inline int count_if_error(Dispatcher self, Key reply) except -1:
+    return self.activity.count_error(reply) if reply.nbytes and reply.at[0] == c"-" else 0
+
+
+cdef inline int count_reply(Dispatcher self, uint16_t metric, uint16_t status, uint32_t received_us) except -1:
     record_reply(&self.stats.counts, metric, status, received_us)
     return self.end_request() if self.in_flight else 0
 
 
-cdef inline int answer(Dispatcher self, uint8_t metric, Key reply) except -1:
+cdef inline int answer(Dispatcher self, uint16_t metric, Key reply) except -1:
     count_reply(self, metric, Status.OK, self.stats.counts.now_us)
     return self.reply_last(reply)
 
 
-cdef int refuse(Dispatcher self, uint8_t metric, uint16_t status, bytes text) except -1:
+cdef int refuse(Dispatcher self, uint16_t metric, uint16_t status, bytes text) except -1:
     cdef bytes error = encode_error(self, status, text, self.queue.is_open)
     if metric == EXEC_METRIC and text:
         error = self.owner.abort_transaction(error)

@@ -1,6 +1,7 @@
 from collections.abc import Callable
 from typing import final
 
+from fastkv._core.redis.activity import Activity
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.growth import GrowthLimiter
 from fastkv._core.redis.kept_pops import KeptPops
@@ -18,6 +19,8 @@ class Engine:
     def copy_for(self, keys: Keyspace) -> Engine: ...
     @property
     def scripts(self) -> Scripts: ...
+    @property
+    def activity(self) -> Activity: ...
     @property
     def cursors(self) -> ScanCursors: ...
     def set_clock(self, clock: Callable[[], int]) -> None: ...

@@ -3,7 +3,7 @@
 
 cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
-from libc.stdint cimport uint32_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES, Status
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u32, store_u32
@@ -11,6 +11,7 @@ from fastkv._core.frontend.acl cimport decode_grants
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes, to_internal
 from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.record cimport record_type, record_value
+from fastkv._core.redis.activity cimport SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.changes cimport Change
 from fastkv._core.redis.collection cimport MAX_LIKELY_PAGES, likely_pages
@@ -19,8 +20,8 @@ from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, peek_argument, read_count,
-    read_kind, skip_request,
+    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, label_of, peek_argument,
+    read_count, read_kind, skip_request,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
@@ -45,6 +46,7 @@ log = logging.getLogger(__name__)
 cdef enum:
     MAX_KNOWN_GRANTS = 1024
     WATCH_HEADER_BYTES = 9
+    EXACT_SLOW_US = 5000            # with a lower threshold for the slow log, every request reads the clock
     EARLY_STOP = 4                  # a client that resumes is stopped at this fraction of the limit
 
 commands.load()
@@ -104,6 +106,11 @@ cdef class Engine:
         return self.context.shared.scripts
 
     @property
+    def activity(self):
+        """The counters and callbacks for diagnosis."""
+        return self.context.shared.activity
+
+    @property
     def cursors(self):
         """The positions of recent SCAN cursors."""
         return self.context.shared.cursors
@@ -147,13 +154,15 @@ cdef class Engine:
                 status = self.run_request(&after.cursor, kind)
             except BaseException as cause:      # those that `run_request` passes on, or a fiber's Cancelled
                 self.workspace.rollback_request()
-                self.reply.length = start
+                self.reply.length, self.context.called = start, None
                 if isinstance(cause, WouldBlock):
                     position.fetches += 1
                     self.read_ahead(position[0], READAHEAD_ENTRIES, True)
                 raise
             finally:
                 table.blocking = blocking
+            if self.workspace.timed_from_s:
+                report_request(self, position[0])
             if self.context.blocked is not None and after.client.flags & MAY_BLOCK:
                 self.reply.length = start
                 return False
@@ -202,6 +211,8 @@ cdef class Engine:
         cdef uint8_t status = Status.OK
         self.workspace.begin_request()
         self.is_internal = False
+        if self.context.shared.activity.slow.threshold_us < EXACT_SLOW_US:
+            self.workspace.start_timer()
         self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
         reply.limit = Limit.REPLY_SIZE if self.context.read_only else Limit.ENTRY_SIZE
         reply.limit_bytes = allowed(&self.workspace.limits, reply.limit)
@@ -318,6 +329,40 @@ cdef class Engine:
                 self.workspace.has_found_pages = False
                 prefetch_pages(self.workspace, position.client.db, arguments, found, position.cursor.end)
         return 0
+
+
+cdef int report_request(Engine engine, Position position) except -1:
+    """Pass a request that has just been timed to MONITOR and the slow log. Scripts are always timed."""
+    cdef Context c = engine.context
+    cdef int64_t took_us = engine.workspace.elapsed_us()
+    cdef bint new_client = False
+    cdef list called = c.called, words
+    c.called = None
+    if called is not None and c.shared.activity.on_script_command is not None:
+        for db, words in called:
+            c.shared.activity.on_script_command(db, words)
+    if took_us >= c.shared.activity.slow.threshold_us:
+        words = describe_request(&position.cursor, read_kind(&position.cursor, &position.client, &new_client))
+        if words:
+            c.shared.activity.slow.on_slow(label_of(&position.client), position.client.db, words, took_us)
+    return 0
+
+
+cdef list describe_request(Cursor* cursor, int kind):
+    """Abbreviate a command, or list the commands of a transaction with their first arguments. Omit internal ones."""
+    cdef Arguments arguments = Arguments()
+    cdef uint32_t _, count
+    borrow_arguments(cursor, arguments)
+    if kind == RECORD_COMMAND:
+        is_internal = find_command(arguments.at(0).at, arguments.at(0).nbytes) is None
+        return [] if is_internal else abbreviate(arguments, SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES)
+    words, count = [b"EXEC"], read_count(cursor)
+    for _ in range(min(count, <uint32_t>SLOW_ARGUMENTS)):
+        borrow_arguments(cursor, arguments)
+        words.append(b" ".join(abbreviate(arguments, 3, SLOW_ARGUMENT_BYTES)[:2]))
+    if count > SLOW_ARGUMENTS:
+        words.append(b"... (%d more commands)" % (count - SLOW_ARGUMENTS))
+    return words
 
 
 cdef inline bint is_stopped(Engine engine, const Position* position) noexcept:

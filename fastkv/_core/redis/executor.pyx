@@ -14,6 +14,7 @@ from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, store_u32, st
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.redis.engine cimport Engine, Position, SLICE_BYTES, skip_position, start_position
 from fastkv._core.redis.eviction cimport Evictor
+from fastkv._core.redis.field_expiry cimport FieldExpiry
 from fastkv._core.redis.garbage cimport GarbageCollector
 from fastkv._core.redis.overlay cimport Overlay
 from fastkv._core.redis.requests cimport Client, OUTCOME_HEADER_BYTES, read_kind, write_arguments
@@ -75,6 +76,7 @@ cdef class Executor:
     cdef Workspace workspace
     cdef GarbageCollector collector
     cdef Evictor evictor
+    cdef FieldExpiry field_expiry
     cdef object queue
     cdef object woken               # blocked jobs to retry, in order
     cdef bint has_answered_woken    # in the current entry
@@ -93,12 +95,18 @@ cdef class Executor:
         self.queue, self.woken, self.dropped = deque(), deque(), []
         self.slice_bytes, self.evictor = slice_bytes, Evictor(engine.context, engine.limiter)
         self.overlay = Overlay(engine.workspace, engine.limiter)
+        self.field_expiry = FieldExpiry(engine.context, self.collector)
         self.workspace.ready.clear()
 
     @property
     def has_jobs(self):
         """Whether any request can be executed."""
         return bool(self.queue or self.woken or self.workspace.ready)
+
+    @property
+    def field_deadline_ms(self):
+        """The cluster time from which `run` may find expired fields of hashes, or 0."""
+        return self.field_expiry.due_ms()
 
     def submit(self, Job job not None):
         """Queue a job."""
@@ -134,7 +142,7 @@ cdef class Executor:
         self.woken.extend([job for jobs in self.workspace.awaited.values() for job in jobs if not job.key_type])
 
     def run(self, uint64_t now_ms):
-        """Execute jobs for a few milliseconds, evict keys and collect garbage. Return a batch with the entry, or None.
+        """Execute jobs for a few milliseconds, and then do background work. Return a batch with the entry, or None.
 
         While no entry is in flight, call it in a fiber, so that a long request can pause. If a record is only on disk,
         the table's `fetch_queue` is not empty afterwards. Fetch it before the next call.
@@ -173,6 +181,7 @@ cdef class Executor:
             finally:
                 self.collector.note_writes()
             self.collector.collect(self.slice_bytes // 2)
+            self.field_expiry.expire(ENTRY_WORK)
         except WouldBlock as cold:
             self.workspace.table.fetch_queue.append(cold.args[0])
         except (NeedsDrain, TooLong):

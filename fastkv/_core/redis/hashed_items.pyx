@@ -3,8 +3,9 @@
 from libc.stdint cimport uint8_t
 
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.collection cimport Collection, HASH_BYTES, open_collection, with_hash
+from fastkv._core.redis.collection cimport Collection, HASH_BYTES, hashed, open_collection, with_hash
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.hash_fields cimport delete_field, is_expired
 from fastkv._core.redis.slices cimport borrow, skip
 from fastkv._core.redis.tree cimport Tree
 
@@ -27,7 +28,10 @@ cdef int delete_names(Context c, Arguments arguments, uint8_t key_type, int even
     cdef Py_ssize_t i, deleted = 0
     if found is not None:
         for i in range(2, arguments.count):
-            deleted += found.items.discard(with_hash(c, arguments.at(i)))
+            if not found.meta_len:
+                deleted += found.items.discard(with_hash(c, arguments.at(i)))
+            elif not is_expired(found, name := hashed(arguments[i])):
+                deleted += delete_field(found, name)
     if deleted:
         c.notify(found.key, event)
         found.save()

@@ -1,7 +1,7 @@
 # The requests of one connection that have no reply yet. See pipeline.pyx.
 
 cimport cython
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.replies cimport Sink
@@ -35,8 +35,8 @@ cdef struct Request:
     Py_ssize_t trailer_start        # of the replies that this node has for the commands after it
     uint64_t ticket                 # of a kept pop, or 0
     uint32_t received_us
+    uint16_t metric
     uint8_t kind
-    uint8_t metric
     uint8_t db
 
 
@@ -46,6 +46,7 @@ cdef class Pipeline(Member):
     cdef Sink sink                  # only while JOINED
     cdef CommandBatch batch         # likewise
     cdef Client client
+    cdef bytes label                # see `CommandBatch.begin`
     cdef bint writes                # it is for the leader
     cdef int ticks                  # since it has joined the batch
     cdef WriteBuffer requests       # an array, from number `first`
@@ -60,7 +61,7 @@ cdef class Pipeline(Member):
     cdef int move(self, Stage stage) except -1
     cdef int join(self, CommandBatch batch, Sink sink, Client client, bint writes) except -1
     # Add a request, whose record the caller then appends to `records`.
-    cdef Request* add(self, RequestKind kind, uint8_t metric, uint8_t db) except NULL
+    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db) except NULL
     # Note that the engine has not executed a request.
     cdef int skipped(self, uint64_t number) except -1
     # Return the arguments of the oldest request, which must be a command that can block.

@@ -8,7 +8,7 @@ batch. A connection therefore need not predict either case.
 """
 
 cimport cython
-from libc.stdint cimport uint64_t, uint8_t
+from libc.stdint cimport uint16_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport Cursor, cursor_init
@@ -44,11 +44,11 @@ cdef class Pipeline(Member):
             batch.member_bytes += self.records.length - self.request(self.head).start
         return 0
 
-    cdef Request* add(self, RequestKind kind, uint8_t metric, uint8_t db) except NULL:
+    cdef Request* add(self, RequestKind kind, uint16_t metric, uint8_t db) except NULL:
         assert self.stage == JOINED
         cdef Request* request = <Request*>self.requests.extend(sizeof(Request))
         request[0] = Request(
-            self.records.length, self.trailers.length, 0, self.sink.stats.counts.now_us, kind, metric, db)
+            self.records.length, self.trailers.length, 0, self.sink.stats.counts.now_us, metric, kind, db)
         self.end += 1
         return request
 
@@ -61,7 +61,7 @@ cdef class Pipeline(Member):
         for number in range(self.head, self.end):
             request, record = self.request(number), self.record(number)
             self.client.db = request.db
-            batch.begin(self.sink, number, request.metric, &self.client, request.received_us)
+            batch.begin(self.sink, number, self.label, &self.client, request.received_us)
             batch.requests.put(record.at, record.nbytes)
         if self.scripts:
             batch.scripts |= self.scripts

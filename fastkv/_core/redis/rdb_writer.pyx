@@ -4,12 +4,14 @@ It writes version 10, that of Redis 7.0, which all later releases of Redis and V
 sorted sets have the plain encodings, a count followed by the elements, so a collection of any size can be streamed.
 A stream exists only as a sequence of *nodes*. Each is a listpack of a few entries, whose IDs are relative to the first.
 
+Only the TTLs of hash fields need a later version, of which Redis 7.4 and Valkey 9 each have their own.
+
 Listpacks have two forms under that version. They differ for a cell of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes,
 whose size takes one byte more in Redis 7.0 than in Valkey 9.1. Each treats the other form as corrupt.
 """
 
 cimport cython
-from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint64_t, uint8_t
 from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -20,10 +22,12 @@ from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, Collection, 
 from fastkv._core.redis.commands.stream_state cimport (
     ID_BYTES, NODE_ENTRIES, Consumer, Group, Id, Pending, Span, Stream, as_stream, decode_id, unpack_fields,
 )
+from fastkv._core.redis.hash_fields cimport field_deadline
 from fastkv._core.redis.slices cimport borrow, skip
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.state.field_timers cimport first_field_deadline
 from fastkv._core.state.pages cimport store_big_endian
 
 from fastkv._core.redis.collection import open_head
@@ -35,6 +39,10 @@ cdef enum:
     UNKNOWN_CELL_COUNT = 0xFFFF
     SAME_FIELDS = 2                 # a flag of a stream entry
     VERSION = 10
+    FIELD_TTL_VERSION = 12
+    VALKEY_EXPIRING_HASH = 22
+    EXPIRING_HASH = 24
+    LIBRARY = 245
     AUX = 250
     DEADLINE_MS = 252
     DATABASE = 254
@@ -80,23 +88,35 @@ cdef class RdbWriter:
     cdef WriteBuffer out
     cdef uint64_t crc
     cdef int db
-    cdef bint new_listpacks             # the form of Valkey 9.1
+    cdef bint for_valkey                # where the two differ
+    cdef int64_t lag_ms                 # added to each deadline
     cdef readonly Py_ssize_t unportable     # the cells so far that differ between the two forms
 
-    def __init__(self, write, Pages pages not None, *, bint new_listpacks=False):
+    def __init__(self, write, Pages pages not None, *, bint for_valkey=False, lag_ms=0):
         self.write, self.pages, self.out, self.db = write, pages, WriteBuffer(), -1
-        self.new_listpacks = new_listpacks
+        self.for_valkey, self.lag_ms = for_valkey, lag_ms
 
     def write_payload(self, uint8_t key_type, bytes data not None):
         """Write the reply of DUMP for a string or the head of a collection."""
-        self.out.put_u8(RECORD_KINDS[key_type])
+        self.out.put_u8(record_kind(self, key_type, data))
         write_value(self, key_type, data)
-        self.out.put_u16(VERSION)
+        self.end_payload(FIELD_TTL_VERSION if first_field_deadline(key_type, borrow(data)) else VERSION)
+
+    def end_payload(self, int version=VERSION):
+        """Write the end of a payload."""
+        self.out.put_u16(version)
         write_checksum(self)
 
-    def begin_file(self):
+    def begin_file(self, *, bint has_field_ttls=False):
         """Write the header of a file."""
-        self.out.write(b"REDIS%04d" % <int>VERSION)
+        cdef int version = FIELD_TTL_VERSION if has_field_ttls else VERSION
+        self.out.write(b"VALKEY080" if has_field_ttls and self.for_valkey else b"REDIS%04d" % version)
+
+    def write_library(self, bytes source not None):
+        """Write a library of functions."""
+        self.out.put_u8(LIBRARY)
+        put_string(self.out, borrow(source))
+        end_element(self)
 
     def write_field(self, bytes name not None, bytes value not None):
         """Write a field that describes the file. Redis ignores those that it does not know."""
@@ -112,8 +132,8 @@ cdef class RdbWriter:
             put_length(self.out, db)
         if deadline_ms:
             self.out.put_u8(DEADLINE_MS)
-            self.out.put_u64(deadline_ms)
-        self.out.put_u8(RECORD_KINDS[key_type])
+            self.out.put_u64(deadline_ms + self.lag_ms)
+        self.out.put_u8(record_kind(self, key_type, data))
         put_string(self.out, borrow(key))
         write_value(self, key_type, data)
 
@@ -164,9 +184,17 @@ cdef int put_string(WriteBuffer out, Key text) except -1:
     return out.put(text.at, text.nbytes)
 
 
+cdef uint8_t record_kind(RdbWriter writer, uint8_t key_type, bytes data) except? 0:
+    if first_field_deadline(key_type, borrow(data)):
+        return VALKEY_EXPIRING_HASH if writer.for_valkey else EXPIRING_HASH
+    return RECORD_KINDS[key_type]
+
+
 cdef int write_value(RdbWriter writer, uint8_t key_type, bytes data) except -1:
     if key_type == KeyType.TYPE_STREAM:
         write_stream(writer, as_stream(None, open_head(data, writer.pages)))
+    elif first_field_deadline(key_type, borrow(data)):
+        write_expiring_hash(writer, open_head(data, writer.pages), first_field_deadline(key_type, borrow(data)))
     elif key_type:
         write_elements(writer, key_type, (<Collection>open_head(data, writer.pages)).items)
     else:
@@ -199,6 +227,29 @@ cdef int write_elements(RdbWriter writer, uint8_t key_type, Tree tree) except -1
             put_string(writer.out, skip(tree.key(path), HASH_BYTES))
         if key_type in (KeyType.TYPE_LIST, KeyType.TYPE_HASH):
             put_string(writer.out, tree.value(path))
+        end_element(writer)
+    return 0
+
+
+cdef int write_expiring_hash(RdbWriter writer, Collection fields, uint64_t first_ms) except -1:
+    """Redis has each deadline before its field, relative to the first. Valkey has it after the value."""
+    cdef Py_ssize_t position
+    cdef uint64_t deadline_ms
+    cdef Node path = None
+    cdef bytes name
+    if not writer.for_valkey:
+        writer.out.put_u64(first_ms + writer.lag_ms)
+    put_length(writer.out, fields.items.count)
+    for position in range(fields.items.count):
+        path = advance(fields.items, path, position)
+        name = key_bytes(fields.items.key(path))
+        deadline_ms = field_deadline(fields, name)
+        if not writer.for_valkey:
+            put_length(writer.out, deadline_ms - first_ms + 1 if deadline_ms else 0)
+        put_string(writer.out, skip(borrow(name), HASH_BYTES))
+        put_string(writer.out, fields.items.value(path))
+        if writer.for_valkey:
+            writer.out.put_u64(deadline_ms + writer.lag_ms if deadline_ms else UINT64_MAX)
         end_element(writer)
     return 0
 
@@ -246,7 +297,7 @@ cdef class Listpack:
         cdef int shift = 7 * ((nbytes >= 1 << 7) + (nbytes >= 1 << 14) + (nbytes >= 1 << 21) + (nbytes >= 1 << 28))
         if nbytes + 1 in (1 << 14, 1 << 21, 1 << 28):
             self.writer.unportable += 1
-            shift += 0 if self.writer.new_listpacks else 7
+            shift += 0 if self.writer.for_valkey else 7
         self.out.put_u8(<uint8_t>(nbytes >> shift))
         while shift:
             shift -= 7

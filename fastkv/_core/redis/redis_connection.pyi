@@ -58,6 +58,8 @@ class Rejection:
 
 @final
 class RedisConnection(Dispatcher, asyncio.BufferedProtocol):
+    on_command: Callable[[list[bytes]], None] | None
+    on_idle: Callable[[], None] | None
     on_input: Callable[[], None] | None
     received_us: int
     def __init__(
@@ -83,6 +85,8 @@ class RedisConnection(Dispatcher, asyncio.BufferedProtocol):
         unauthenticated: bool,
         db: int = 0,
     ) -> None: ...
+    @property
+    def is_busy(self) -> bool: ...
     def leave_fast_path(self) -> None: ...
     @property
     def has_requests_in_flight(self) -> bool: ...

@@ -128,6 +128,8 @@ cdef class RedisConnection(Dispatcher):
     cdef bint eof                       # the client has shut down its sending side
     cdef uint64_t dispatched
     cdef public object on_input         # None, or called when further commands may have been received
+    cdef public object on_command       # None, or called with the arguments of each command as it starts
+    cdef public object on_idle          # None, or called when all commands have their replies, before those are sent
     cdef readonly uint32_t received_us  # when the last input arrived
     cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
     cdef Py_ssize_t pipeline_limit_bytes
@@ -139,7 +141,7 @@ cdef class RedisConnection(Dispatcher):
         global last_client_id
         BaseConnection.__init__(self, outbox, output_limit_bytes)
         self.reader, self.commands, self.owner = RequestReader(request_limit_bytes), commands, owner
-        self.pipeline_limit_bytes = pipeline_limit_bytes
+        self.pipeline_limit_bytes, self.activity = pipeline_limit_bytes, commands.engine.activity
         self.queue_limit_bytes = min(request_limit_bytes, <Py_ssize_t>MAX_QUEUE_BYTES)
         last_client_id += 1
         self.client = Client(last_client_id, NULL, 0, 0, 2, RESUMES)
@@ -160,6 +162,11 @@ cdef class RedisConnection(Dispatcher):
     cdef bint is_idle(self) noexcept:
         """Return whether every command that has started has its reply."""
         return self.pipeline.stage == EMPTY and self.waits_for == NOTHING
+
+    @property
+    def is_busy(self):
+        """Whether a command has started, and has no reply yet."""
+        return not self.is_idle()
 
     @property
     def oversized_bytes(self):
@@ -190,9 +197,10 @@ cdef class RedisConnection(Dispatcher):
             self.burst.is_pipelined = self.is_long_burst()
             self.burst.nbytes = 0
         self.burst.nbytes += nbytes
+        self.activity.input_bytes += nbytes
         self.reader.received(nbytes)
         self.process_commands()
-        self.received_us = self.stats.counts.now_us
+        self.received_us, self.active_s = self.stats.counts.now_us, self.stats.counts.now_s
 
     cdef bint is_long_burst(self) noexcept:
         """Return whether the latest input is long enough to be only the first part of a pipeline."""
@@ -300,6 +308,8 @@ cdef class RedisConnection(Dispatcher):
                 arguments.add(Key(reader.data + reader.start + reader.arguments[i].at, reader.arguments[i].nbytes))
             verdict = self.dispatch(arguments, reader.parsed_bytes, is_last)
         if verdict == DISPATCHED:
+            if self.on_command is not None:
+                self.on_command(reader.argument_list())
             reader.advance()
         elif verdict == NOT_YET or not self.is_idle():
             return False
@@ -324,6 +334,9 @@ cdef class RedisConnection(Dispatcher):
         arguments = self.reader.argument_list()
         self.reader.advance()
         self.wait(NOTHING, OWNER)
+        self.active_s = self.stats.counts.now_s
+        if self.on_command is not None and status == Status.OK:
+            self.on_command(arguments)
         reply = self.owner.command(self, arguments, status)
         return self.report_eof() if reply is None else self.accept_reply(reply)
 
@@ -419,6 +432,8 @@ cdef class RedisConnection(Dispatcher):
 
     cdef int flush(self) except -1:
         """Send the buffered replies, then dispatch the commands that waited for them."""
+        if self.on_idle is not None and self.is_idle():
+            self.on_idle()
         self.send()
         if self.transport is not None and self.waits_for == NOTHING and self.pipeline.stage in (EMPTY, STOPPED):
             self.process_commands()
@@ -427,6 +442,7 @@ cdef class RedisConnection(Dispatcher):
     cdef int send(self) except -1:
         if self.phase == CLOSING and self.transport is not None and self.transport.is_closing():
             self.out.clear()        # a reply before these may be missing
+        self.activity.output_bytes += self.out.length
         return BaseConnection.send(self)
 
     cdef int send_and_maybe_close(self) except -1:

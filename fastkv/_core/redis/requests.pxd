@@ -21,6 +21,7 @@ cdef enum:
 cpdef enum ClientFlag:
     MAY_BLOCK = 0x01                # only for a batch of one command
     RESUMES = 0x02                  # the client sends the rest again if the engine stops it; see `pipeline.pyx`
+    LABELLED = 0x04                 # the record ends with a label; protocol version 9
 
 
 # The connection that sent the requests that follow.
@@ -48,9 +49,9 @@ cdef class CommandBatch:
     cdef Sink sink                  # of the last request, if the next one may share its RECORD_CLIENT
     cdef Client client
 
-    # Begin a request, and add its waiter. `metric` is passed to the sink as the opcode.
+    # Begin a request, and add its waiter. `label` names the client in the slow log, and may be None.
     cdef int begin(
-        self, Sink sink, uint64_t request_id, uint8_t metric, const Client* client, uint32_t received_us,
+        self, Sink sink, uint64_t request_id, bytes label, const Client* client, uint32_t received_us,
     ) except -1
     cdef int close(self) except -1
 
@@ -64,6 +65,8 @@ cdef uint32_t read_count(Cursor* cursor) except? 0
 # Read any RECORD_CLIENT into `client`, and return the kind of the request after it, which is read next.
 # `new_client` is set unless the record only changes the database or the flags of the same connection.
 cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1
+# Return the label of a client that `read_kind` has read. It may be empty.
+cdef bytes label_of(const Client* client)
 cdef int skip_request(Cursor* cursor, int kind) except -1
 # Return the first argument of the RECORD_COMMAND at the cursor, and its length. Return NULL if it has none.
 cdef const uint8_t* peek_argument(Cursor cursor, uint32_t* nbytes) noexcept

@@ -7,6 +7,7 @@ from fastkv._core.frontend.replies import Sink, Waiters
 class ClientFlag(IntEnum):
     MAY_BLOCK = 0x01
     RESUMES = 0x02
+    LABELLED = 0x04
 
 class Member: ...
 
@@ -27,6 +28,7 @@ class CommandBatch:
         protocol: int = 2,
         flags: int = 0,
         client_id: int = 0,
+        label: bytes | None = None,
         watches: Iterable[tuple[int, bytes, int]] | None = None,
     ) -> None: ...
     def split(self) -> list[CommandBatch]: ...

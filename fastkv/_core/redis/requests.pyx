@@ -2,7 +2,8 @@
 
 A batch is a sequence of records, each starting with its kind:
 
-    RECORD_CLIENT       u8 database | u8 RESP version | u8 ClientFlag | u64 client ID | u32 length | permissions
+    RECORD_CLIENT       u8 database | u8 RESP version | u8 ClientFlag | u64 client ID | u32 length | permissions |
+                        if LABELLED: u8 length | label
     RECORD_COMMAND      list of arguments
     RECORD_TRANSACTION  list of watches | u32 number of commands | a list of arguments for each
 
@@ -72,7 +73,7 @@ cdef class CommandBatch:
         return bytes(self.requests)
 
     cdef int begin(
-        self, Sink sink, uint64_t request_id, uint8_t metric, const Client* client, uint32_t received_us,
+        self, Sink sink, uint64_t request_id, bytes label, const Client* client, uint32_t received_us,
     ) except -1:
         cdef bytes grants
         cdef uint8_t* at
@@ -81,11 +82,15 @@ cdef class CommandBatch:
             self.sink, self.client = sink, client[0]
             grants = b"" if sink.grants is None else sink.grants.encoded
             at = self.requests.extend(1 + CLIENT_BYTES)
-            at[0], at[1], at[2], at[3] = RECORD_CLIENT, client.db, client.protocol, client.flags
+            at[0], at[1], at[2], at[3] = RECORD_CLIENT, client.db, client.protocol, client.flags & ~<int>LABELLED
+            at[3] |= <int>LABELLED if label else 0
             store_u64(at + 4, client.client_id)
             store_u32(at + 12, len(grants))
             self.requests.put(grants, len(grants))
-        return self.waiters.add(sink, request_id, metric, received_us)
+            if label:
+                self.requests.put_u8(min(len(label), 255))
+                self.requests.put(label, min(len(label), 255))
+        return self.waiters.add(sink, request_id, 0, received_us)
 
     cdef int close(self) except -1:
         cdef Member member
@@ -111,7 +116,7 @@ cdef class CommandBatch:
             part, kind = CommandBatch(), read_kind(&cursor, &client, &new_client)
             start = cursor.at - 1
             skip_request(&cursor, kind)
-            part.begin(<Sink>waiter.sink, waiter.request_id, waiter.opcode, &client, waiter.received_us)
+            part.begin(<Sink>waiter.sink, waiter.request_id, label_of(&client), &client, waiter.received_us)
             part.requests.put(start, cursor.at - start)
             part.scripts = self.scripts
             parts.append(part)
@@ -125,7 +130,7 @@ cdef class CommandBatch:
 
     def add(
         self, Sink sink not None, uint64_t request_id, list commands not None, *, uint8_t db=0, uint8_t protocol=2,
-        uint8_t flags=0, uint64_t client_id=0, watches=None,
+        uint8_t flags=0, uint64_t client_id=0, bytes label=None, watches=None,
     ):
         """Add a request from Python: one command, or a transaction if `watches` is given.
 
@@ -136,7 +141,7 @@ cdef class CommandBatch:
         cdef Command command
         cdef Client client = Client(client_id, NULL, 0, db, protocol, flags)
         self.sink = None
-        self.begin(sink, request_id, 0, &client, sink.stats.counts.now_us)
+        self.begin(sink, request_id, label, &client, sink.stats.counts.now_us)
         self.sink = None
         self.requests.put_u8(RECORD_COMMAND if watches is None else RECORD_TRANSACTION)
         if watches is not None:
@@ -271,10 +276,17 @@ cdef int read_kind(Cursor* cursor, Client* client, bint* new_client) except -1:
         nbytes = load_u32(at + 11)
         new_client[0] |= not client.client_id or client.client_id != load_u64(at + 3)
         client[0] = Client(load_u64(at + 3), read_bytes(cursor, nbytes), nbytes, at[0], at[1], at[2])
+        if client.flags & LABELLED:
+            read_bytes(cursor, read_bytes(cursor, 1)[0])
         read_u8(cursor, &kind)
     if kind != RECORD_COMMAND and kind != RECORD_TRANSACTION:
         raise ValueError(f"invalid Redis requests: unexpected record of kind {kind}")
     return kind
+
+
+cdef bytes label_of(const Client* client):
+    cdef const uint8_t* at = client.grants + client.grants_len
+    return key_bytes(Key(at + 1, at[0])) if client.flags & LABELLED else b""
 
 
 cdef int skip_request(Cursor* cursor, int kind) except -1:

@@ -86,6 +86,7 @@ cdef class Workspace(Pages):
     cdef Py_ssize_t charged_work    # the part of `work` that the table has counted
     cdef double began_s             # when the request first checked its time, or 0
     cdef double began_cpu_s
+    cdef double timed_from_s        # for the slow log: the same, or earlier after `start_timer`
     cdef WriteBuffer page_effects   # prepared for the end of the entry
     cdef WriteBuffer events         # of the request, as effects
     cdef WriteBuffer messages       # likewise
@@ -110,10 +111,13 @@ cdef class Workspace(Pages):
     cdef int add(self, Change* change) except -1
     cdef int drop_pages(self, Key head) except -1
     cdef int notify(self, Key key, int event) except -1
-    cdef int publish(self, Key channel, Key message) except -1
+    cdef int publish(self, Key channel, Key message, bint sharded) except -1
     cdef int hold(self, Py_ssize_t nbytes) except -1
     # Raise Abort if the request's changes and a reply of this size are too large.
     cdef int check_size(self, Py_ssize_t reply_bytes) except -1
+    # Start to time the request now. Otherwise only one that has done about 0.4 ms of work reads the clock.
+    cdef void start_timer(self) noexcept
+    cdef int64_t elapsed_us(self) noexcept
     # Add the work so far to that of the table.
     cdef void charge(self) noexcept
 

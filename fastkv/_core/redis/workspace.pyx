@@ -272,16 +272,16 @@ cdef class Workspace(Pages):
         log_effect(self.events, effect_of(EFFECT_EVENT, key, event), empty())
         return self.hold(key.nbytes + OVERHEAD_BYTES)
 
-    cdef int publish(self, Key channel, Key message) except -1:
+    cdef int publish(self, Key channel, Key message, bint sharded) except -1:
         self.hold(channel.nbytes + message.nbytes + OVERHEAD_BYTES)
-        log_effect(self.messages, effect_of(EFFECT_PUBLISH, channel, 0), message)
+        log_effect(self.messages, Effect(channel, NULL, 0, 0, EFFECT_PUBLISH, 0, sharded, 0), message)
         return 0
 
     cdef int check_time(self) except -1:
         cdef double cpu_s = self.cpu_time(), now_s = read_clock()
         cdef int64_t used_ms
         if not self.began_s:
-            self.began_s, self.began_cpu_s = now_s, cpu_s
+            self.began_s, self.began_cpu_s, self.timed_from_s = now_s, cpu_s, self.timed_from_s or now_s
         used_ms = <int64_t>(1000 * max(cpu_s - self.began_cpu_s, (now_s - self.began_s) / <double>MAX_SLOWDOWN))
         self.check(Limit.REQUEST_DURATION, used_ms)
         self.next_check = self.work + CHECK_INTERVAL
@@ -295,6 +295,12 @@ cdef class Workspace(Pages):
 
     cdef double cpu_time(self) noexcept:
         return fiber_cpu_time(None if self.table is None else self.table.fiber)
+
+    cdef void start_timer(self) noexcept:
+        self.timed_from_s = self.timed_from_s or read_clock()
+
+    cdef int64_t elapsed_us(self) noexcept:
+        return <int64_t>(1e6 * (read_clock() - self.timed_from_s))
 
     cdef void charge(self) noexcept:
         self.table.work += (self.work - self.charged_work) * TABLE_WORK
@@ -316,7 +322,7 @@ cdef class Workspace(Pages):
 
     cdef void begin_request(self) noexcept:
         self.request_bytes = self.command_bytes = self.held_bytes
-        self.command_events, self.request_keys, self.began_s = 0, self.changes.count, 0
+        self.command_events, self.request_keys, self.began_s, self.timed_from_s = 0, self.changes.count, 0, 0
         self.next_check = self.work + min(<Py_ssize_t>CHECK_INTERVAL, self.table.slice_work // TABLE_WORK)
         self.charge()
         self.table.begin_slice()

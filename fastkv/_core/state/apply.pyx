@@ -30,6 +30,7 @@ from fastkv._core.operations cimport Argument, Command, Operation, has_key, oper
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY, Quotas
 from fastkv._core.state.capacity.recency cimport Recency
+from fastkv._core.state.field_timers cimport timers_from
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader
@@ -113,7 +114,7 @@ cdef class Table(Keyspace):
         self.borrowed = None
         self.revision = revision
         self.key_count = key_count
-        self.has_garbage = True
+        self.has_garbage, self.changed_timers, self.first_timer = True, [], timers_from(0)
         self.history = History(revision)
         self.system_state = load_system_state(system_records)
         (self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions, self.key_counts,

@@ -7,6 +7,7 @@ from fastkv._core.fiber cimport Fiber
 from fastkv._core.internal_key cimport Key, KeyBuffer, to_internal
 from fastkv._core.limits cimport Limit, Limits
 from fastkv._core.operations cimport Change, Command, Operation
+from fastkv._core.state.capacity.hot_keys cimport KeyCounter
 from fastkv._core.state.capacity.key_counts cimport KeyCounts
 from fastkv._core.state.capacity.quotas cimport Quotas
 from fastkv._core.state.capacity.recency cimport Recency
@@ -54,6 +55,8 @@ cdef class Keyspace:
     cdef readonly Quotas quotas
     cdef readonly bytes logins       # the value of LOGINS_KEY; see `_core/redis/renew_logins.pyx`
     cdef readonly Recency recency
+    cdef public KeyCounter read_keys     # both are None unless an operator is looking for hot keys
+    cdef public KeyCounter written_keys
     cdef KeyBuffer key_buffer        # for `internal`
     cdef uint64_t data_hash          # contribution of keys and records to the state hash
     cdef readonly History history
@@ -67,6 +70,8 @@ cdef class Keyspace:
     cdef WriteBuffer dropped         # the collections that the current entry has deleted or overwritten
     cdef bint applying_effects       # the leader has already marked such collections
     cdef public bint has_garbage     # whether a garbage marker may exist; see `pages.pxd`
+    cdef list changed_timers         # by the current entry: (timer, its key or None); see `field_timers.pxd`
+    cdef bytes first_timer           # no timer is lower; None if there is none
     # Long work (docs/adr/0074).
     cdef public Py_ssize_t work      # of this iteration, in bytes copied or hashed; the node resets it
     cdef readonly Py_ssize_t slice_work     # the `work` after which the event loop should run

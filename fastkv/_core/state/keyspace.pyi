@@ -3,6 +3,7 @@ from typing import Any
 
 from fastkv._core.fiber import Fiber
 from fastkv._core.limits import RequestLimits
+from fastkv._core.state.capacity.hot_keys import KeyCounter
 from fastkv._core.state.capacity.quotas import Quotas
 from fastkv._core.state.capacity.recency import Recency
 from fastkv._core.state.capacity.usage import Usage
@@ -19,6 +20,8 @@ class Keyspace:
     revision: int
     key_count: int
     has_garbage: bool
+    read_keys: KeyCounter | None
+    written_keys: KeyCounter | None
     work: int
     slice_work: int
     is_applying: bool

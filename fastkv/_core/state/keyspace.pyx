@@ -26,18 +26,21 @@ from fastkv._core.lease_field cimport ABSOLUTE_FLAG, TTL_FLAG
 from fastkv._core.limits cimport KEY_WORK, Limit, Limits, allowed, change_memory, dirty_memory
 from fastkv._core.operations cimport Change, Command, Found, KeyAccess, Mutation, Operation
 from fastkv._core.record cimport (
-    record_create_revision, record_lease, record_mod_revision, record_type, record_version, store_record_header,
-    visible_bytes,
+    record_create_revision, record_lease, record_mod_revision, record_type, record_value, record_version,
+    store_record_header, visible_bytes,
 )
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY
 from fastkv._core.state.changes.history cimport Cause, Event, HistoryPosition
 from fastkv._core.state.digest cimport digest_record
 from fastkv._core.state.leases cimport Lease
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH, Record, Slot, record_bytes
+from fastkv._core.state.field_timers cimport first_field_deadline, timers_from
 from fastkv._core.state.pages cimport HEAD_BYTES, collection_id, garbage_key
 from fastkv._core.state.result cimport Result
 from fastkv._core.state.store.store_lookup cimport ON_DISK
 from fastkv._core.state.views.read_view cimport TableView
+
+from hashlib import blake2b
 
 from fastkv._core.state.store.store_lookup import Span, TooLong, WouldBlock
 
@@ -72,6 +75,20 @@ cdef inline uint64_t kept_revision(Keyspace keys, bint omitted) noexcept:
     """Return the newest revision that a write must leave in the memtable: for views, and to roll back without a copy.
     """
     return UINT64_MAX if omitted else keys.newest_view
+
+
+cdef inline int move_timer(Keyspace keys, Key key, const KeyState* old, uint64_t deadline_ms) except -1:
+    """Remember the new timer of a key, or 0, for `finish_entry`."""
+    cdef uint64_t old_ms = 0
+    if old.record != NULL:
+        old_ms = first_field_deadline(record_type(old.record), record_value(old.record, old.nbytes))
+    if old_ms != deadline_ms:
+        digest = blake2b(key_bytes(key), digest_size=16).digest()
+        if old_ms:
+            keys.changed_timers.append((timers_from(old_ms) + digest, None))
+        if deadline_ms:
+            keys.changed_timers.append((timers_from(deadline_ms) + digest, key_bytes(key)))
+    return 0
 
 
 def scan_span(bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only):
@@ -402,8 +419,11 @@ cdef class Keyspace:
         self.work += KEY_WORK
         self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0, omitted)
         self.deletions.add_pending(key, key_len)
+        if self.written_keys is not None:
+            self.written_keys.add(Key(key, key_len))
         if record_type(old.record):
             self.note_dropped(old)
+            move_timer(self, Key(key, key_len), old, 0)
         self.data_hash -= old.digest
         self.count_key(key, key_len, -1)
         self.usage.add(key, key_len, old.record, old.nbytes, -1)
@@ -437,6 +457,10 @@ cdef class Keyspace:
             self.usage.add(key.at, key.nbytes, old.record, old.nbytes, -1)
         else:
             self.count_key(key.at, key.nbytes, 1)
+        if self.written_keys is not None:
+            self.written_keys.add(key)
+        if key_type or old.record != NULL and record_type(old.record):
+            move_timer(self, key, old, first_field_deadline(key_type, Key(change.value, change.value_len)))
         # Copy the old record into the history first, because it may be overwritten in place. Only a rollback would
         # read a collection's head there, and effects are never rolled back.
         cdef Py_ssize_t prev_bytes = visible_bytes(old.record, old.nbytes) if self.applying_effects else old.nbytes
@@ -560,6 +584,7 @@ cdef class Keyspace:
         self.history.truncate(begin, self.revision)
         self.deletions.rollback()
         self.dropped.length = 0
+        self.changed_timers.clear()
         return 0
 
     cdef int finish_entry(self, bint changed) except -1:
@@ -569,6 +594,8 @@ cdef class Keyspace:
             self.deletions.commit(self.revision)
         if self.dropped.length:
             mark_garbage(self)
+        if self.changed_timers:
+            store_timers(self)
         return 0
 
     cdef int restore(self, const Event* event) except -1:
@@ -630,6 +657,24 @@ cdef int mark_garbage(Keyspace keys) except -1:
         keys.spend(KEY_WORK)
     keys.blocking, keys.has_garbage = blocking, True
     keys.dropped.clear()
+    return 0
+
+
+cdef int store_timers(Keyspace keys) except -1:
+    cdef bytes timer, key
+    cdef KeyState old
+    cdef bint blocking = keys.blocking
+    keys.blocking = True            # the entry cannot be rolled back any more
+    for timer, key in keys.changed_timers:
+        keys.load_key_state(timer, len(timer), &old)
+        if key is None:
+            keys.store_private(Key(timer, len(timer)), &old, NULL, 0)
+        else:
+            keys.store_private(Key(timer, len(timer)), &old, key, len(key))
+            keys.first_timer = min(keys.first_timer or timer, timer)
+        keys.spend(KEY_WORK)
+    keys.blocking = blocking
+    keys.changed_timers.clear()
     return 0
 
 

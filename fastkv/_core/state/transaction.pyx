@@ -257,6 +257,8 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
     if step.opcode == Opcode.GET:
         read_get_step(step, &key, &key_len)
         internal = keys.internal(step.db, key, key_len)
+        if keys.read_keys is not None and keys.may_restart:     # otherwise every node would count it
+            keys.read_keys.add(internal)
         if keys.lookup(internal.at, internal.nbytes, &result.payload, &nbytes):
             result.payload_len = <uint32_t>visible_bytes(result.payload, nbytes)
         else:

@@ -93,6 +93,10 @@ class JsonCall(Call):
 
     # -- called by the handler -----------------------------------------------------------------------------------------
 
+    def get_extra_info(self, name: str) -> object:
+        """Return a property of the connection's transport."""
+        return self._request.connection.get_extra_info(name)
+
     def write_message(self, message: bytes) -> int:
         """Queue a message for the client."""
         self._messages.append(message)

@@ -32,7 +32,7 @@ class EtcdRequestMetrics:
 
     def __init__(self, stats: RequestStats, handlers: Mapping[bytes, Handler]) -> None:
         self._stats = stats
-        self._ops = {handler.number: op_of(path.decode()) for path, handler in handlers.items()} | {0: OTHER}
+        self.ops = {handler.number: op_of(path.decode()) for path, handler in handlers.items()} | {0: OTHER}
         self._streams = {handler.number for handler in handlers.values() if handler.streams_responses} | {UNCOUNTED}
 
     @property
@@ -41,11 +41,11 @@ class EtcdRequestMetrics:
         totals = Counter({(op, code): 0 for op in WRITE_OPS for code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED")})
         for (number, code), count in self._stats.totals().items():
             if number != UNCOUNTED:
-                totals[self._ops[number], _CODES.get(code, "UNKNOWN")] += count
+                totals[self.ops[number], _CODES.get(code, "UNKNOWN")] += count
         return totals
 
     @property
     def durations(self) -> dict[str, Distribution]:
         """Latency histograms by operation. Streams have none, because their clients decide how long they last."""
         numbers = {number for number, _ in self._stats.totals()} - self._streams
-        return {self._ops[each]: Distribution(REQUEST_BOUNDS_S, *self._stats.latencies(each)) for each in numbers}
+        return {self.ops[each]: Distribution(REQUEST_BOUNDS_S, *self._stats.latencies(each)) for each in numbers}

@@ -145,6 +145,8 @@ class EtcdServer:
                 method = METHODS[name]
                 handler.number = list(METHODS).index(name) + 1
                 handler.streams_requests, handler.streams_responses = method.streams_requests, method.streams_responses
+                handler.is_timed = not method.streams_responses and not method.path.endswith(("/Lock", "/Campaign"))
+                handler.has_key = method.path.endswith(("KV/Range", "KV/Put", "KV/DeleteRange"))
                 self.endpoint.handlers[method.path.encode()] = handler
         self.requests = EtcdRequestMetrics(self.endpoint.stats, self.endpoint.handlers)
         service.on_revoked(self._end_streams_of)

@@ -95,7 +95,7 @@ class _PageRead:
 
     def _page(self, replies: list[bytes]) -> dict[str, Any]:
         """Return the response for the replies of the transaction."""
-        key_type = _parse(io.BytesIO(replies[0])).decode()
+        key_type = parse_reply(io.BytesIO(replies[0])).decode()
         if key_type == "none":
             raise key_not_found(self.key)
         if key_type not in self.types:
@@ -104,10 +104,11 @@ class _PageRead:
         at = 1 + 2 * self.types.index(key_type)
         if replies[at + 1].startswith(b"-"):    # an ID that is out of range
             invalid(_INVALID_CURSOR)
-        length, found = int(_parse(io.BytesIO(replies[at]))), _parse(io.BytesIO(replies[at + 1]))
+        length, found = int(parse_reply(io.BytesIO(replies[at]))), parse_reply(io.BytesIO(replies[at + 1]))
         elements, following = self._elements(key_type, length, found)
         cursor = f"{key_type}:{following}" if following else None
-        return {**_fields(key=self.key), "type": key_type, "length": length, "elements": elements, "cursor": cursor}
+        page = {"type": key_type, "length": length, "elements": elements, "cursor": cursor}
+        return json_fields(key=self.key) | page
 
     def _elements(self, key_type: str, length: int, found: list[Any]) -> tuple[list[dict[str, Any]], int | str]:
         """Return the elements in the reply of `_range_command`, and the start of the next page or 0."""
@@ -117,21 +118,23 @@ class _PageRead:
         if key_type == "hash":
             return _field_values(found[1]), int(found[0])
         if key_type == "set":
-            return [_fields(member=member) for member in found[1]], int(found[0])
+            return [json_fields(member=member) for member in found[1]], int(found[0])
         if key_type == "list":
-            items = [_fields(value=value) for value in found]
+            items = [json_fields(value=value) for value in found]
         else:
-            items = [{**_fields(member=member), "score": _score(score)} for member, score in _pairs(found)]
+            items = [{**json_fields(member=member), "score": _score(score)} for member, score in _pairs(found)]
         start = int(self.start)
         end = start + len(items)
         return [{"position": at, **item} for at, item in enumerate(items, start)], end if end < length else 0
 
 
-def _parse(stream: io.BytesIO) -> Any:
-    """Read a RESP2 value: a list for an array, and bytes for anything else."""
+def parse_reply(stream: io.BytesIO) -> Any:
+    """Read a RESP2 value: a list for an array, None for a null string, and bytes for anything else."""
     line = stream.readline()
+    if line == b"$-1\r\n":
+        return None
     if line.startswith(b"*"):
-        return [_parse(stream) for _ in range(int(line[1:]))]
+        return [parse_reply(stream) for _ in range(int(line[1:]))]
     return stream.read(int(line[1:]) + 2)[:-2] if line.startswith(b"$") else line[1:-2]
 
 
@@ -139,7 +142,8 @@ def _pairs(flat: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
     return zip(flat[::2], flat[1::2], strict=True)
 
 
-def _fields(**named: bytes) -> dict[str, Any]:
+def json_fields(**named: bytes) -> dict[str, Any]:
+    """Return each argument as text, or in base64 if it is not UTF-8."""
     fields: dict[str, Any] = {}
     for name, data in named.items():
         set_bytes(fields, name, data)
@@ -147,7 +151,7 @@ def _fields(**named: bytes) -> dict[str, Any]:
 
 
 def _field_values(flat: list[bytes]) -> list[dict[str, Any]]:
-    return [_fields(field=field, value=value) for field, value in _pairs(flat)]
+    return [json_fields(field=field, value=value) for field, value in _pairs(flat)]
 
 
 def _score(text: bytes) -> float | str:

@@ -19,63 +19,64 @@ ACCESS_FIELDS = {
 
 def members(context: Context, request: Request) -> None:
     """Handle `GET /cluster/members`: list all members and their roles."""
-    _submit(context, request, {"do": "members"})
+    submit(context, request, {"do": "members"})
 
 
 def add(context: Context, request: Request) -> None:
     """Handle `POST /cluster/members`: add a member, initially as a learner."""
     fields = parse_json_object(request.body, {"id", "raft", "http", "vote", "replaces"})
-    _submit(context, request, {"do": "add", **fields})
+    submit(context, request, {"do": "add", **fields})
 
 
 def remove(context: Context, request: Request) -> None:
     """Handle `DELETE /cluster/members/{id}`."""
-    _submit(context, request, {"do": "remove", "id": _member_id(request)})
+    submit(context, request, {"do": "remove", "id": _member_id(request)})
 
 
 def update(context: Context, request: Request) -> None:
     """Handle `PUT /cluster/members/{id}`: update a member's address."""
     node_id = _member_id(request)
-    _submit(context, request, {"do": "update", "id": node_id, **parse_json_object(request.body, {"raft", "http"})})
+    submit(context, request, {"do": "update", "id": node_id, **parse_json_object(request.body, {"raft", "http"})})
 
 
 def promote(context: Context, request: Request) -> None:
     """Handle `POST /cluster/members/{id}/promote`: promote a learner to voter."""
-    _submit(context, request, {"do": "promote", "id": _member_id(request, PROMOTE)})
+    submit(context, request, {"do": "promote", "id": _member_id(request, PROMOTE)})
 
 
 def transfer(context: Context, request: Request) -> None:
     """Handle `POST /cluster/leader`: transfer leadership to `to`, or to the best candidate."""
-    _submit(context, request, {"do": "transfer", **(parse_json_object(request.body, {"to"}) if request.body else {})})
+    submit(context, request, {"do": "transfer", **(parse_json_object(request.body, {"to"}) if request.body else {})})
 
 
 def access(context: Context, request: Request) -> None:
     """Handle `GET /cluster/access`: list users, roles and tokens, without their secrets."""
-    _submit(context, request, {"do": "access"})
+    submit(context, request, {"do": "access"})
 
 
 def change_access(context: Context, request: Request) -> None:
     """Handle `POST /cluster/access`: set or remove a user, a role or a token."""
-    _submit(context, request, {"do": "rules", **parse_json_object(request.body, ACCESS_FIELDS)})
+    submit(context, request, {"do": "rules", **parse_json_object(request.body, ACCESS_FIELDS)})
 
 
 def quotas(context: Context, request: Request) -> None:
     """Handle `GET /cluster/quotas`: list the live bytes, quotas and eviction policies."""
-    _submit(context, request, {"do": "quotas"})
+    submit(context, request, {"do": "quotas"})
 
 
 def set_quota(context: Context, request: Request) -> None:
     """Handle `POST /cluster/quotas`: set the quota of the cluster, or the quota or policy of a database."""
-    _submit(context, request, {"do": "quota", **parse_json_object(request.body, {"db", "bytes", "policy"})})
+    submit(context, request, {"do": "quota", **parse_json_object(request.body, {"db", "bytes", "policy"})})
 
 
 def defragment(context: Context, request: Request) -> None:
     """Handle `POST /defrag`: defragment this node's store."""
-    _submit(context, request, {"do": "defrag"})
+    submit(context, request, {"do": "defrag"})
 
 
-def _submit(context: Context, request: Request, command: dict[str, Any]) -> None:
-    Params(request.query, ())
+def submit(context: Context, request: Request, command: dict[str, Any], params: tuple[str, ...] = ()) -> None:
+    """Respond with the result of an administrative request. `params` are the allowed query parameters."""
+    Params(request.query, params)
 
     def deliver(status: int, result: dict[str, Any]) -> None:
         if status == Status.OK:

@@ -38,6 +38,8 @@ LARGE_TXN_BYTES = 16 << 10
 """A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
 SERIAL_OP = "etcd"
 """The operation of the etcd gateway's requests, which take several iterations to parse, and so run one at a time."""
+LONG_LIVED_OPS = frozenset({"watch", "wait", "diagnose", "defrag"})
+"""The operations that are slow by design."""
 
 T = TypeVar("T")
 
@@ -288,7 +290,10 @@ class Request:
         for limiter in self.rate_limiters:
             limiter.release()
         server = self.connection.server
-        server.requests.observe(self.op, code, time.perf_counter() - self.started)
+        seconds = time.perf_counter() - self.started
+        server.requests.observe(self.op, code, seconds)
+        if self.op not in LONG_LIVED_OPS and server.requests.is_slow(seconds):
+            server.requests.slow.on_slow(self, int(1e6 * seconds))
         if server.tracing is not None:
             server.tracing.end(self, code)
 

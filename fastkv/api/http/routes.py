@@ -5,7 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from fastkv.api.http import cluster, console, delete_range, elements, kv, leases, members, scan, txn, watch
+from fastkv.api.http import (
+    cluster,
+    console,
+    consumer_groups,
+    delete_range,
+    diagnosis,
+    element_edits,
+    elements,
+    kv,
+    leases,
+    members,
+    scan,
+    txn,
+    watch,
+)
 from fastkv.api.http.auth import authenticate
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
@@ -30,7 +44,8 @@ def _route(**handlers: tuple[str, Handler]) -> Route:
 
 KEY_PREFIX: Final = b"/kv/"
 KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", kv.post))
-ELEMENTS = _route(GET=("elements", elements.list_elements))
+ELEMENTS = _route(GET=("elements", elements.list_elements), POST=("element_edit", element_edits.edit))
+GROUPS = _route(GET=("groups", consumer_groups.list_groups))
 LEASE = _route(
     GET=("lease_show", leases.lease),
     PUT=("lease_keep_alive", leases.keep_alive),
@@ -50,6 +65,8 @@ ROUTES: dict[bytes, Route] = {
     b"/cluster/members": _route(GET=("members", members.members), POST=("member_add", members.add)),
     b"/cluster/access": _route(GET=("access", members.access), POST=("access_change", members.change_access)),
     b"/cluster/quotas": _route(GET=("quotas", members.quotas), POST=("quota_set", members.set_quota)),
+    **{f"/cluster/{name}".encode(): _route(GET=("diagnose", diagnosis.report)) for name in diagnosis.PARAMS},
+    b"/cluster/settings": _route(GET=("diagnose", diagnosis.report), POST=("configure", diagnosis.configure)),
     b"/defrag": _route(POST=("defrag", members.defragment)),
     b"/cluster/nodes": _route(GET=("cluster_nodes", cluster.nodes)),
     b"/cluster/log": _route(GET=("log", cluster.log)),
@@ -69,6 +86,8 @@ def _find(path: bytes) -> Route | None:
         return KEY
     if path.startswith(elements.PREFIX):
         return ELEMENTS
+    if path.startswith(consumer_groups.PREFIX):
+        return GROUPS
     if path.startswith(leases.PREFIX):
         return LEASE
     if not path.startswith(members.PREFIX):

@@ -6,9 +6,18 @@ reply. While `Session.fast_path_allowed` is true, the compiled connection sends 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 
 from fastkv._core.codes import Status
+from fastkv._core.redis.activity import (
+    MONITORED_ARGUMENT_BYTES,
+    MONITORED_ARGUMENTS,
+    SLOW_ARGUMENT_BYTES,
+    SLOW_ARGUMENTS,
+    abbreviate,
+)
+from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
@@ -21,13 +30,16 @@ from fastkv.api.redis.commands import (
     config_command,
     connection_commands,
     databases,
+    diagnosis,
     info,
     multi,
     scripts,
     sentinel,
     server_commands,
     sync,
+    tracking,
 )
+from fastkv.api.redis.diagnostics.slow_commands import redact
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging import pubsub
@@ -39,11 +51,11 @@ from fastkv.service.principal import ANONYMOUS
 
 TOPICS = {
     "cluster": (cluster,),
-    "connection": (connection_commands, client_commands),
+    "connection": (connection_commands, client_commands, tracking),
     "pubsub": (pubsub,),
     "scripting": (scripts,),
     "sentinel": (sentinel,),
-    "server": (server_commands, databases, info, config_command, sync),
+    "server": (server_commands, databases, info, config_command, sync, diagnosis),
     "transactions": (multi,),
 }
 COMMANDS = ENGINE_COMMANDS | {
@@ -93,6 +105,7 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
     command = COMMANDS.get(arguments[0].lower())
     if command is None or command.group or not command.accepts_count(len(arguments)) or session.clients.pause.mode:
         return None
+    session.connection.last_command = command.name.encode()
     if session.queue is None:
         return multi.open_transaction(session) if command.name == "multi" else None
     if not command.queueable or command.no_multi:
@@ -104,6 +117,20 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
     except CommandError as error:
         session.log_if_denied(error)
         return multi.flag_transaction_error(session, arguments, error)
+
+
+def observe(session: Session, arguments: list[bytes]) -> None:
+    """Pass a command that is starting, on either path, to CLIENT TRACKING and MONITOR."""
+    try:
+        command = find(COMMANDS, arguments)
+    except CommandError:
+        return          # `dispatch` reports it. Any of its words may be a password
+    if (tracker := session.tracker) is not None:
+        tracking.on_command(session, tracker, command, arguments)
+    is_allowed = session.caller is not ANONYMOUS or not command.requires_auth
+    if session.clients.monitor.is_recording and is_allowed and command.name != "monitor":
+        words = abbreviate(Arguments(redact(arguments)), MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES)
+        session.clients.monitor.record(session.db, words, session.peer)
 
 
 def _after_failed_select(session: Session, arguments: Sequence[bytes]) -> None:
@@ -120,6 +147,7 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if over_limit is not None and arguments[0].lower() not in NEVER_LIMITED:
             raise over_limit
         command = find(COMMANDS, arguments)
+        session.connection.last_command = command.name.encode()
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
@@ -135,11 +163,20 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         raise multi.flag_transaction_error(session, arguments, error) from None
     if command.on_session is None:
         return await _execute_in_engine(session, command, arguments)
+    began_s = time.monotonic()
     reply = await command.run(session, arguments)
+    _log_if_slow(session, command, arguments, time.monotonic() - began_s)
     # Commands with side effects are bounded before they act, since this error would imply that nothing was done.
     if command.name != "exec" and not isinstance(reply, ReplySequence):
         ReplyBudget(session.service.request_limits).add(reply)
     return reply
+
+
+def _log_if_slow(session: Session, command: Command, arguments: list[bytes], seconds: float) -> None:
+    """Log a session command that does work of its own. Most others only wait, for the engine or for other nodes."""
+    if command.topic == "server" and command.name != "sync" and session.clients.stats.sessions.is_slow(seconds):
+        words = abbreviate(Arguments(redact(arguments)), SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES)
+        session.clients.stats.sessions.slow.on_slow(session.label, session.db, words, int(1e6 * seconds))
 
 
 def _is_write(session: Session, command: Command) -> bool:

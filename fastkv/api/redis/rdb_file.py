@@ -8,13 +8,18 @@ from collections.abc import Callable
 
 from fastkv._core.codes import PRIVATE_DB
 from fastkv._core.internal_key import internal_key, split_key
+from fastkv._core.log.command import prefix_end
+from fastkv._core.redis.commands.functions import SOURCE_PREFIX
 from fastkv._core.redis.rdb_writer import RdbWriter
 from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.leases import Leases
-from fastkv.rdb import SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.storage.lmdb.backup_stream import PinnedCheckpoint
 
 log = logging.getLogger(__name__)
+
+TIMER_PREFIX = internal_key(PRIVATE_DB, b"x")
+"""See `_core/state/field_timers.pxd`."""
 
 
 class _CheckpointPages(Pages):
@@ -28,21 +33,27 @@ class _CheckpointPages(Pages):
 
 
 def write_rdb(
-    checkpoint: PinnedCheckpoint, write: Callable[[bytes], object], *, time_ms: int, wall_ms: int, new_listpacks: bool
+    checkpoint: PinnedCheckpoint, write: Callable[[bytes], object], *, time_ms: int, wall_ms: int, for_valkey: bool
 ) -> None:
     """Write all keys. `time_ms` and `wall_ms` are the cluster time and the wall clock at the same moment."""
     # Deadlines count in cluster time. Correcting only whole seconds keeps them exact while the two clocks agree.
     lag_ms = int((wall_ms - time_ms) / 1000) * 1000
-    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint), new_listpacks=new_listpacks), 0, 0
-    writer.begin_file()
+    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint), for_valkey=for_valkey, lag_ms=lag_ms), 0, 0
+    has_field_ttls = any(checkpoint.records(TIMER_PREFIX, prefix_end(TIMER_PREFIX)))
+    writer.begin_file(has_field_ttls=has_field_ttls)
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
+    for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):
+        writer.write_library(library.value)
     for internal, record in checkpoint.records(b"", internal_key(PRIVATE_DB, b"")):
         deadline_ms = record.deadline_ms
         if record.lease and not deadline_ms:
             deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms), leased + 1
-        writer.write_key(*split_key(internal), record.key_type, record.value, deadline_ms and deadline_ms + lag_ms)
+        writer.write_key(*split_key(internal), record.key_type, record.value, deadline_ms)
         keys += 1
     summary = {"keys": keys, "leased": leased, "unportable": writer.unportable}
+    if has_field_ttls and not for_valkey:
+        summary["field_ttls"] = True
+        log.warning("wrote an RDB file: %s", FIELD_TTLS)
     writer.write_field(SUMMARY_FIELD, json.dumps(summary).encode())
     writer.end_file()
     if writer.unportable:       # redis-cli cannot show a warning

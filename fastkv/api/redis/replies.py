@@ -58,6 +58,12 @@ class Push(tuple["Reply", ...]):
     __slots__ = ()
 
 
+class ReplySet(tuple["Reply", ...]):
+    """A set. In RESP2 it is an ordinary array."""
+
+    __slots__ = ()
+
+
 class CommandError(Exception):
     """A Redis error reply, starting with its prefix: `ERR syntax error`. `code` is the label for the metrics."""
 
@@ -111,7 +117,8 @@ def _write(reply: Reply, protocol: int, parts: list[bytes]) -> None:
                 _write(key, protocol, parts)
                 _write(value, protocol, parts)
         case _:
-            parts.append(b"%b%d\r\n" % (b">" if protocol == 3 and isinstance(reply, Push) else b"*", len(reply)))
+            prefix = b">" if isinstance(reply, Push) else b"~" if isinstance(reply, ReplySet) else b"*"
+            parts.append(b"%b%d\r\n" % (prefix if protocol == 3 else b"*", len(reply)))
             for each in reply:
                 _write(each, protocol, parts)
 

@@ -16,7 +16,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.idle_connections import IdleConnections
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
-from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately
+from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately, observe
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit, without_retry
 from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.messaging import pubsub
@@ -29,7 +29,7 @@ from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
-from fastkv.service.request_metrics import OTHER, RequestMetrics
+from fastkv.service.request_metrics import OTHER
 from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)
@@ -74,7 +74,7 @@ class RedisServer:
         self._node = node
         self._delayed_s = 0.0
         self._service = service
-        self._clients = ClientRegistry(service)
+        self._clients = ClientRegistry(service, self._observe_all)
         self._clients.backups = backups
         self._clients.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
@@ -91,7 +91,7 @@ class RedisServer:
         self._ticking = False
         self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self.requests = RequestMetrics()
+        self.requests = self._clients.stats.sessions
         """Metrics of slow-path commands. The compiled connections count fast-path commands themselves."""
         self.connections: dict[RedisConnection, Session] = {}
 
@@ -168,6 +168,7 @@ class RedisServer:
         if self._closing:
             connection.abort()
         elif len(self.connections) + self._others() > self._config.limits.connections and not self.idle.evict():
+            self._clients.rejected_connections += 1
             self._reject(connection, MAX_CLIENTS_ERROR)
         elif self._config.tls.verify_clients and not session.certificate:
             self._reject(connection, NO_CERTIFICATE)
@@ -328,6 +329,7 @@ class RedisServer:
     def _tick(self) -> None:
         """Advance the command timeouts of all connections. The timer runs only while there are connections."""
         self._ticking = bool(self.connections)
+        self._clients.stats.sample()
         tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
         if self._ticking:
             asyncio.get_running_loop().call_later(tick_s, self._tick)
@@ -349,8 +351,18 @@ class RedisServer:
         connection.configure(
             session.caller, session.protocol, session.address, mode=mode, unauthenticated=anonymous, db=session.db
         )
+        connection.label = session.label
+        self._observe(connection, session)
         if not anonymous:
             self._cancel_auth_timer(connection)
+
+    def _observe(self, connection: RedisConnection, session: Session) -> None:
+        is_observed = self._clients.monitor.is_recording or session.tracker is not None
+        connection.on_command = partial(observe, session) if is_observed else None
+
+    def _observe_all(self) -> None:
+        for connection, session in self.connections.items():
+            self._observe(connection, session)
 
     def _reject(self, connection: RedisConnection, text: str) -> None:
         connection.push(encode(CommandError(text), 2))

@@ -9,25 +9,29 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple, Protocol
 
-from fastkv._core.codes import Status
+from fastkv._core.codes import PIPELINING_MIN_VERSION, Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.redis.client_pause import ClientPause, PauseMode
 from fastkv.api.redis.denial_log import Denial, DenialLog
+from fastkv.api.redis.diagnostics.command_stats import CommandStats
+from fastkv.api.redis.diagnostics.monitor import Monitor
+from fastkv.api.redis.diagnostics.slow_commands import log_slow_command
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, REDIS_CHANNEL_DENIED, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.messaging.invalidations import Invalidations, Tracker
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.service_call import call_service, to_reply
-from fastkv.config import HostPort
 from fastkv.net.certificates import common_name
-from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.peer_address import format_address, is_local_client, network_of
 from fastkv.node.redis.command_path import BlockingRequest
 from fastkv.service.authentication import USERS_NOT_LOADED, AuthCallback
 from fastkv.service.command_request import CommandReply, CommandRequest
@@ -67,6 +71,15 @@ class Connection(Protocol):
     """Whether the last blocking command did not have to wait."""
     on_input: Callable[[], None] | None
     """Called when `next_command` may have changed."""
+    last_command: bytes
+
+    @property
+    def active_s(self) -> int:
+        """When the last input arrived, on the monotonic clock."""
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The memory for unsent replies and for input that has not been handled."""
 
     @property
     def is_queueing(self) -> bool:
@@ -144,7 +157,7 @@ class BlockedCommand:
 class ClientRegistry:
     """All Redis sessions of a node, and their shared state."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Service, on_monitor_switched: Callable[[], None] = lambda: None) -> None:
         self.service = service
         self.sessions: dict[int, Session] = {}
         self.started_at = time.monotonic()
@@ -163,8 +176,13 @@ class ClientRegistry:
         """Fetches the scripts with these SHA-1s from other nodes; see `script_sharing`."""
         self.backups: BackupServer | None = None
         service.on_published = self._on_published
-        self.total_connections = 0
-        self.stats_at_reset: dict[str, int] = {}
+        self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor_switched)
+        self.stats = CommandStats(service.commands.stats)
+        for slow in (service.commands.activity.slow, self.stats.sessions.slow):
+            service.diagnostics.slow_log.connect(slow, partial(log_slow_command, service))
+        self.run_id = secrets.token_hex(20)
+        self.total_connections = self.rejected_connections = 0
+        self.stats_at_reset: dict[tuple[str, str], int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.script_messages = ScriptMessages(service, self.channels, self.counts)
 
@@ -196,6 +214,7 @@ class ClientRegistry:
         """Remove the session of a closed connection."""
         del self.sessions[session.id]
         session.stop_blocking(gone=True)
+        session.stop_observing()
         run_in_slices(session.unsubscribe_incrementally())
 
 
@@ -207,6 +226,7 @@ class Session:
         self.service = clients.service
         self.id = session_id
         self.connection = connection
+        self.peer = format_address(connection.get_extra_info("peername"))
         self.address = self.service.addresses.of(network_of(connection.get_extra_info))
         """The rate limiter for the client's address."""
         self.started_at = time.monotonic()
@@ -251,6 +271,7 @@ class Session:
     def reset(self) -> None:
         """Set the initial state, on connect and on RESET."""
         self.unsubscribe_all()
+        self.stop_observing()
         self.protocol = 2
         self.db = 0
         self.db_unknown = False
@@ -265,6 +286,35 @@ class Session:
         """Set by CLIENT REPLY SKIP."""
         self.reset_transaction()
         self.set_caller(ANONYMOUS if self.service.auth_required else UNRESTRICTED)
+
+    def stop_observing(self) -> None:
+        """End CLIENT TRACKING and MONITOR."""
+        self.clients.invalidations.remove(self)
+        self.clients.monitor.viewers.discard(self)
+
+    @property
+    def tracker(self) -> Tracker | None:
+        """The state of CLIENT TRACKING, or None if it is off."""
+        return self.clients.invalidations.trackers.get(self.id)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the client is still connected."""
+        return self.id in self.clients.sessions
+
+    @property
+    def is_queueing(self) -> bool:
+        """Whether the client has sent MULTI, and no EXEC yet."""
+        return self.queue is not None or self.connection.is_queueing
+
+    @property
+    def label(self) -> bytes:
+        """The client's address, user and name, for the slow log of whichever node executes a command."""
+        return f"{self.peer} {self.caller.name} ".encode() + self.name
+
+    def _labelled(self, request: CommandRequest) -> CommandRequest:
+        is_supported = self.service.protocol_version >= PIPELINING_MIN_VERSION
+        return request._replace(label=self.label) if is_supported else request
 
     @property
     def server_mode(self) -> str:
@@ -293,13 +343,13 @@ class Session:
 
     async def write(self, request: CommandRequest) -> CommandReply:
         """Execute a request that may write. Raise CommandError if the engine has no reply."""
-        self.connection.wrote = True
+        self.connection.wrote, request = True, self._labelled(request)
         async with self.timeout(Status.OUTCOME_UNKNOWN):
             return await call_service(lambda done: self.service.commands.write(self.caller, request, done))
 
     async def read(self, request: CommandRequest, *, stale: bool = False) -> CommandReply:
         """Execute a read-only request. Even a `stale` read sees this connection's writes."""
-        stale = stale and not self.connection.wrote
+        stale, request = stale and not self.connection.wrote, self._labelled(request)
         async with self.timeout(Status.TIMEOUT):
             reply: CommandReply = await call_service(
                 lambda done: self.service.commands.read(self.caller, request, done, stale=stale)
@@ -435,7 +485,7 @@ class Session:
     @property
     def may_be_writing(self) -> bool:
         """Whether a command that has started may still write. A blocked pop cannot, because no push can wake it."""
-        if self.is_blocked or self.in_exec or self.id not in self.clients.sessions:
+        if self.is_blocked or self.in_exec or not self.is_open:
             return False
         return self.runs_write or self.blocked is not None or self.connection.has_requests_in_flight
 
@@ -559,9 +609,7 @@ class Session:
 
     def log_denial(self, denial: Denial) -> None:
         """Add an entry to ACL LOG."""
-        peer = self.connection.get_extra_info("peername")
-        address = HostPort(*peer[:2]) if isinstance(peer, tuple) else "?:0"
-        self.clients.denials.add(denial, f"id={self.id} addr={address} name={self.name.decode()} db={self.db}")
+        self.clients.denials.add(denial, f"id={self.id} addr={self.peer} name={self.name.decode()} db={self.db}")
 
     def log_if_denied(self, error: CommandError) -> None:
         """Add an entry to ACL LOG if a command has failed for lack of a permission."""

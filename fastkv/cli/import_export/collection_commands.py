@@ -3,17 +3,32 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
 
 from fastkv.cli.import_export.elements import Elements, Row, parse_id
+from fastkv.rdb.values import LAST_FIELD_DEADLINE_MS
 
 ADD_COMMANDS = {"list": b"RPUSH", "set": b"SADD", "hash": b"HSET", "zset": b"ZADD"}
 
 
 def add_command(kind: str, key: bytes, rows: Iterable[Row]) -> list[bytes]:
-    """Return the command that adds rows to a list, set, hash or sorted set."""
+    """Return the command that adds rows to a list, set, hash or sorted set. They must have no deadlines."""
     return [ADD_COMMANDS[kind], key, *chain.from_iterable(map(reversed, rows) if kind == "zset" else rows)]
+
+
+def has_deadlines(rows: Sequence[Row]) -> bool:
+    """Return whether any of these rows is a field of a hash with a deadline. They must not be those of a stream."""
+    return 3 in map(len, rows)
+
+
+def add_commands(kind: str, key: bytes, rows: Sequence[Row], delay_ms: int = 0) -> list[Sequence[bytes]]:
+    """Return the commands that add rows and set their deadlines, later by `delay_ms`."""
+    if not has_deadlines(rows):
+        return [add_command(kind, key, rows)]
+    deadlines = ((row[0], min(int(row[2]) + delay_ms, LAST_FIELD_DEADLINE_MS)) for row in rows if len(row) == 3)
+    expire = [(b"HPEXPIREAT", key, b"%d" % deadline_ms, b"FIELDS", b"1", field) for field, deadline_ms in deadlines]
+    return [add_command(kind, key, (row[:2] for row in rows)), *expire]
 
 
 def stream_commands(key: bytes, elements: Elements) -> Iterator[Row]:

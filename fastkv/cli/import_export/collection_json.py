@@ -19,6 +19,7 @@ from fastkv.cli.import_export.records import (
     refused_key,
     to_base64,
 )
+from fastkv.rdb.values import LAST_FIELD_DEADLINE_MS
 
 FIELDS = frozenset({"type", "part", "more", "elements", "elements_base64"})
 WIDTHS = {"list": 1, "set": 1, "hash": 2, "zset": 2}
@@ -82,6 +83,8 @@ def parse_part(entry: Entry, named: dict[str, Any]) -> Part:
 def _is_valid(kind: str, row: Row) -> bool:
     if kind == "zset" and len(row) == 2:
         return _is_score(row[1])
+    if kind == "hash" and len(row) == 3:
+        return NUMBER.fullmatch(row[2]) is not None and 0 < int(row[2]) <= LAST_FIELD_DEADLINE_MS
     if kind != "stream":
         return len(row) == WIDTHS[kind]
     if row[:1] == (b"entry",):

@@ -11,6 +11,14 @@ from fastkv.cli.import_export.elements import Elements, Row, parse_id
 PAGE_SIZES = (1000, 10_000, 50_000)
 """The elements per request in each attempt. A collection that keeps changing can be read only in a single request."""
 MAX_SEQUENCE = (1 << 64) - 1
+NO_FIELD = -2
+SCAN_WITH_DEADLINES = """
+local page, deadlines = redis.call('HSCAN', KEYS[1], ARGV[1], 'COUNT', ARGV[2]), {}
+for i = 1, #page[2], 2 do
+    deadlines[#deadlines + 1] = redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, page[2][i])[1]
+end
+return {page[1], page[2], deadlines}
+"""
 
 Argument = bytes | str | int
 
@@ -70,14 +78,6 @@ class CollectionReader:
                 return
             start += self._page_size
 
-    def _scan(self, name: str, width: int) -> Iterator[Row]:
-        cursor = b"0"
-        while True:
-            cursor, cells = self._page(lambda size: (name, self._key, cursor, "COUNT", size))       # noqa: B023
-            yield from _rows(cells, width)
-            if cursor == b"0":
-                return
-
     def _list(self) -> Iterator[Row]:
         return self._ranks("LRANGE", 1)
 
@@ -85,10 +85,31 @@ class CollectionReader:
         return self._ranks("ZRANGE", 2, "WITHSCORES")
 
     def _hash(self) -> Iterator[Row]:
-        return self._scan("HSCAN", 2)
+        cursor = None
+        while cursor != b"0":
+            start = cursor or b"0"
+            cursor, cells = self._page(lambda size: ("HSCAN", self._key, start, "COUNT", size))     # noqa: B023
+            deadlines = self._deadlines(cells[::2])
+            if NO_FIELD in deadlines:       # expired or deleted in between. A server may forbid scripts, so only now
+                script = "EVAL_RO", SCAN_WITH_DEADLINES, 1, self._key, start, self._page_size
+                cursor, cells, deadlines = self._call(*script)
+            for row, deadline_ms in zip(_rows(cells, 2), deadlines, strict=True):
+                if deadline_ms != NO_FIELD:
+                    yield row if deadline_ms < 0 else (*row, b"%d" % deadline_ms)
+
+    def _deadlines(self, fields: list[bytes]) -> list[int]:
+        try:
+            return self._call("HPEXPIRETIME", self._key, "FIELDS", len(fields), *fields) if fields else []
+        except ReplyError as error:
+            if "unknown command" not in str(error):
+                raise
+            return [-1] * len(fields)
 
     def _set(self) -> Iterator[Row]:
-        return self._scan("SSCAN", 1)
+        cursor = None
+        while cursor != b"0":
+            cursor, cells = self._page(lambda size: ("SSCAN", self._key, cursor or 0, "COUNT", size))   # noqa: B023
+            yield from _rows(cells, 1)
 
     def _stream(self) -> Iterator[Row]:
         info = _fields(self._page(lambda size: ("XINFO", "STREAM", self._key, "FULL", "COUNT", size)))

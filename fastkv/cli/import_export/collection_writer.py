@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from itertools import chain
 
 from xxhash import xxh3_128_intdigest
 
-from fastkv.cli.import_export.collection_commands import add_command, stream_commands
+from fastkv.cli.import_export.collection_commands import add_commands, stream_commands
 from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
 from fastkv.cli.import_export.elements import CHUNK_ROWS, Elements, Row
 from fastkv.cli.import_export.records import Entry
@@ -55,6 +56,8 @@ class CollectionWriter:
         try:
             self._client.run(entry.db, lambda to: self._write(to, entry, left_s, abandoned), writes=True)
         except ReplyError as error:
+            if "field of a hash" in str(error) or "HPEXPIREAT" in str(error):
+                raise
             if "until all nodes of the cluster are upgraded" not in str(error) and "unknown command" not in str(error):
                 raise
             self._too_old = True
@@ -67,8 +70,8 @@ class CollectionWriter:
         key, elements = entry.key, entry.elements
         assert elements is not None
         if entry.type != "stream" and elements.chunk_count == 1:    # a stream's commands can fail one by one
-            add = add_command(entry.type, key, elements)
-            self._commit(connection, entry, lambda: [("DEL", key), add, _expire(key, left_s())])
+            add = add_commands(entry.type, key, list(elements))
+            self._commit(connection, entry, lambda: [("DEL", key), *add, _expire(key, left_s())])
             return
         suffix = b".importing-" + secrets.token_hex(8).encode()
         temporary = key[: MAX_KEY_BYTES - len(suffix)] + suffix       # permissions for a prefix cover it
@@ -77,14 +80,18 @@ class CollectionWriter:
         abandoned.append(temporary)
         try:
             self._build(connection, temporary, entry.type, elements)
-            self._commit(connection, entry, lambda: [_expire(temporary, left_s()), ("RENAME", temporary, key)])
+            last: list[Command] = [("HDEL", key, temporary)] if entry.type == "hash" else []
+            finish = [("RENAME", temporary, key), *last]
+            self._commit(connection, entry, lambda: [_expire(temporary, left_s()), *finish])
         except (ReplyError, PreconditionFailed):
             with suppress(ReplyError, Interrupted):     # it expires anyway
                 connection.call("DEL", temporary)
             raise
 
     def _build(self, connection: Connection, key: bytes, kind: str, elements: Elements) -> None:
-        requests: Iterable[list[Command]] = ([add_command(kind, key, rows)] for rows in elements.chunks())
+        requests: Iterable[Sequence[Command]] = (add_commands(kind, key, rows) for rows in elements.chunks())
+        if kind == "hash":      # a field with the temporary name keeps the key alive, even if all others expire
+            requests = chain([[("HSET", key, key, b"")]], requests)
         if kind == "stream":
             requests = (list(chunk) for chunk in Elements(stream_commands(key, elements)).chunks())
         size, exists, rejections = CHUNK_ROWS, False, 0

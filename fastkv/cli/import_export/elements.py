@@ -3,7 +3,7 @@
 | Type | Rows |
 |---|---|
 | list, set | `element` |
-| hash | `field, value` |
+| hash | `field, value`, and the deadline in Unix ms if the field has one |
 | zset | `member, score` |
 | stream | `"entry", ID, field, value, …`, in order; `"state", last ID, entries added, highest deleted ID`; \
 `"group", name, last delivered ID, entries read`; `"consumer", group, name`; \

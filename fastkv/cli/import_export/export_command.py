@@ -48,8 +48,8 @@ FILE_SUFFIXES = (".csv", ".jsonl", ".rdb")
                    "Default: csv or rdb if FILE ends in .csv or .rdb, otherwise json.")  # fmt: skip
 @click.option("--raw", is_flag=True,
               help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
-@click.option("--new-listpacks", is_flag=True,
-              help="With --format rdb: encode streams as Valkey 9.1 does, instead of as Redis 7.0. "
+@click.option("--valkey", "for_valkey", is_flag=True,
+              help="With --format rdb: encode streams and the TTLs of fields as Valkey 9.1 does, instead of as Redis. "
                    "A warning appears if that makes a difference.")  # fmt: skip
 @consistency_option
 @db_option("Export only this database. [default: all]")
@@ -59,7 +59,7 @@ def export(
     file: Path | None,
     kind: str | None,
     raw: bool,
-    new_listpacks: bool,
+    for_valkey: bool,
     consistency: ConsistencyName,
     endpoints: str,
     timeout_s: float,
@@ -97,17 +97,20 @@ def export(
     if file is None:
         with exit_on_error(as_json=as_json):
             prefix, file = _resolve_single_argument(prefix, consistency, endpoints, timeout_s)
-    kind = kind or _format_for(file)
+    is_partial = bool(prefix) or selected_db() is not None or consistency == "stale"
+    if kind is None and (kind := _format_for(file)) == "rdb" and is_partial:
+        kind = "json"       # as release 0.3 did
+        click.echo(f"warning: an RDB file has all keys and is never stale; {file} gets JSON Lines", err=True)
     if as_json and str(file) == "-":
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
-    if new_listpacks and kind != "rdb":
-        raise click.UsageError("--new-listpacks requires --format rdb")
+    if for_valkey and kind != "rdb":
+        raise click.UsageError("--valkey requires --format rdb")
     if kind == "rdb":
-        if prefix or selected_db() is not None or consistency == "stale":
+        if is_partial:
             raise click.UsageError(RDB_HAS_ALL_KEYS)
-        _export_rdb(file, endpoints, timeout_s, new_listpacks=new_listpacks, as_json=as_json)
+        _export_rdb(file, endpoints, timeout_s, for_valkey=for_valkey, as_json=as_json)
         return
     count = left_out = changed = 0
     with (
@@ -168,14 +171,14 @@ def export(
         sys.exit(Exit.FAILED)
 
 
-def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, new_listpacks: bool, as_json: bool) -> None:
+def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, for_valkey: bool, as_json: bool) -> None:
     with (
         exit_on_error(as_json=as_json),
         RespClient(endpoints, timeout_s) as resp,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
-        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None), new_listpacks=new_listpacks)
+        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None), for_valkey=for_valkey)
     for warning in summary.warnings:
         click.echo(f"warning: {warning}", err=True)
     if as_json:

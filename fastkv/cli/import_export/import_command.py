@@ -11,7 +11,7 @@ import gc
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
 from functools import cache
@@ -29,6 +29,7 @@ from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.detect_format import UNSUPPORTED_SUFFIXES, Format, read_entries
 from fastkv.cli.import_export.extra_keys import ALL_DATABASES, ExtraKeys, SourceKeys
 from fastkv.cli.import_export.follow.command import follow_redis
+from fastkv.cli.import_export.libraries import load_library
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
@@ -64,6 +65,8 @@ class _Selection(NamedTuple):
     databases: Iterable[int] | None
     """The cluster's databases for which the source has every key. None for those that occur in the entries."""
     is_redis: bool
+    libraries: Sequence[bytes] = ()
+    """The source of each function library."""
 
 
 @click.command(name="import")
@@ -189,6 +192,9 @@ def import_(
 
         try:
             asyncio.run(run())
+            for library in () if dry_run else source.libraries:
+                if (refused := load_library(resp, library)) is not None:
+                    outcome.refuse(refused)
         except (FastKVError, KeyboardInterrupt):
             if outcome.total:
                 left = f"stopped after {outcome.total:,} of {source.total:,} entries"
@@ -254,16 +260,18 @@ def _read(
         if databases is None:
             notes.append("only database 0 is read, because Redis does not let this user list the others")
             databases, choice = [0], replace(choice, source=0)
-        notes += redis.library_warnings()
-        yield _from_redis(redis.count(databases), redis.entries(databases), choice)
+        if (libraries := redis.libraries()) is None:
+            notes.append("function libraries are not imported, and Redis does not let this user check for any")
+        yield _from_redis(redis.count(databases), redis.entries(databases), choice, libraries or [])
         return
     append_only.check_name(file, partial=partial)
     with _open_seekable(file) as source:
         if kind == "auto" and is_rdb(source):
-            total = choice.count(read_rdb(source, verify=True, partial=partial, notes=notes))
+            found: list[bytes] = []
+            total = choice.count(read_rdb(source, verify=True, partial=partial, notes=notes, on_library=found.append))
             if str(file) != "-" and (log := append_only.newer_log(file)):
                 notes.append(f"{file} may lack the latest writes, because {log} is newer. {append_only.REMEDY}")
-            yield _from_redis(total, read_rdb(source, verify=False, partial=partial), choice)
+            yield _from_redis(total, read_rdb(source, verify=False, partial=partial), choice, found)
             return
         strict = replace(choice, may_be_empty=False)        # only Redis' files are known to have every database
         with open_text(source, encoding) as text:
@@ -279,10 +287,12 @@ def _read(
             yield _Selection(total, entries, None if choice.only is None else [choice.only], is_redis=False)
 
 
-def _from_redis(total: int, entries: Iterable[Entry | Refused], choice: DatabaseChoice) -> _Selection:
+def _from_redis(
+    total: int, entries: Iterable[Entry | Refused], choice: DatabaseChoice, libraries: Sequence[bytes]
+) -> _Selection:
     """Select the entries of a Redis. A database that it does not list is empty, not left out."""
     databases = ALL_DATABASES if choice.only is None else [choice.only]
-    return _Selection(total, choice.apply(entries), databases, is_redis=True)
+    return _Selection(total, choice.apply(entries), databases, is_redis=True, libraries=libraries)
 
 
 def _redis_databases(redis: RedisSource, choice: DatabaseChoice) -> list[int] | None:

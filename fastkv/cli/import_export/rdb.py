@@ -20,12 +20,10 @@ from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.import_export.rdb_collections import DECODERS, PRODUCERS, UNOWNED
 from fastkv.cli.import_export.rdb_encoding import Cursor
 from fastkv.cli.import_export.records import (
-    FIELD_TTLS,
     BadImportError,
     Entry,
     Refused,
     incomplete,
-    lost_library,
     refused_key,
 )
 from fastkv.rdb.values import INVALID_DATA
@@ -36,9 +34,7 @@ FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
 STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
-SLOT_INFO, LIBRARY, MODULE_AUX, AUX = 244, 245, 247, 250
-LIBRARY_NAME = re.compile(rb"[^\n]*?\bname=[\"']?(\w+)", re.IGNORECASE)
-"""Matches the first line of a function library, such as `#!lua name=jobs`."""
+MODULE_VALUE, SLOT_INFO, LIBRARY, MODULE_AUX, AUX = 7, 244, 245, 247, 250
 MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
 IMPORT_VIA_REDIS = "load it into a Redis server and import from that server's URL"
 
@@ -57,17 +53,6 @@ def _row(*skippers: Skipper) -> Skipper:
     return lambda cursor: [skipper(cursor) for skipper in skippers]
 
 
-def _counted(*skippers: Skipper) -> Skipper:
-    """Return a skipper for a count followed by that many rows."""
-    row = _row(*skippers)
-
-    def skip(cursor: Cursor) -> None:
-        for _ in range(cursor.length()):
-            row(cursor)
-
-    return skip
-
-
 def _module(cursor: Cursor) -> str:
     """Skip a module ID and the module's fields, each of which starts with its type. Return the name in the ID."""
     fields = (_length, _length, _fixed(4), _fixed(8), _string)
@@ -79,13 +64,6 @@ def _module(cursor: Cursor) -> str:
     return "".join(MODULE_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
 
 
-UNSUPPORTED: dict[int, tuple[str, Skipper]] = {
-    7: ("the value belongs to a Redis module, which fastkv does not support", _module),
-    22: (FIELD_TTLS, _counted(_string, _string, _fixed(8))),        # Valkey's form
-    24: (FIELD_TTLS, _row(_fixed(8), _counted(_length, _string, _string))),
-    25: (FIELD_TTLS, _row(_fixed(8), _string)),
-}
-"""Why a kind of record is refused, and its skipper."""
 METADATA_RECORDS: dict[int, Skipper] = {
     248: _length,                               # the next key's idle time (LRU)
     249: _fixed(1),                             # the next key's access frequency (LFU)
@@ -107,17 +85,18 @@ def is_rdb(file: BinaryIO) -> bool:
 
 
 def read_rdb(
-    file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None, expired: bool = False
+    file: BinaryIO, *, verify: bool, partial: bool = False, notes: list[str] | None = None, expired: bool = False,
+    on_library: Callable[[bytes], object] = lambda source: None,
 ) -> Iterator[Entry | Refused]:
     """Yield every unexpired key. Raises BadImportError if the file is truncated or corrupt.
 
     `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster, and the base of an
     append-only directory. `notes` receives a warning for each record that has no key and is not imported. `expired`
-    also yields the expired keys, as a replica needs them.
+    also yields the expired keys, as a replica needs them. `on_library` receives the source of each function library.
     """
     cursor = Cursor(file)
     header = cursor.read(HEADER_BYTES)
-    yield from _entries(cursor, partial, [] if notes is None else notes, expired)
+    yield from _entries(cursor, partial, [] if notes is None else notes, expired, on_library)
     if header >= FIRST_WITH_CHECKSUM:
         computed = cursor.checksum() if verify else 0
         if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
@@ -126,7 +105,9 @@ def read_rdb(
         raise BadImportError(f"unexpected data after the last key, as in an append-only file. {append_only.REMEDY}")
 
 
-def _entries(cursor: Cursor, partial: bool, notes: list[str], expired: bool) -> Iterator[Entry | Refused]:
+def _entries(
+    cursor: Cursor, partial: bool, notes: list[str], expired: bool, on_library: Callable[[bytes], object]
+) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
     while (kind := cursor.read(1)[0]) != END:
@@ -136,8 +117,7 @@ def _entries(cursor: Cursor, partial: bool, notes: list[str], expired: bool) -> 
             if (error := _incompleteness(cursor, kind)) and not partial:
                 raise error
         elif kind == LIBRARY:
-            named = LIBRARY_NAME.match(cursor.string())
-            notes.append(lost_library(named[1] if named else b""))
+            on_library(cursor.string())
         elif kind == MODULE_AUX:
             notes.append(f"the data of the Redis module {_module(cursor)!r}, such as its indexes, is not imported")
         elif kind == DATABASE:
@@ -167,15 +147,14 @@ def _incompleteness(cursor: Cursor, kind: int) -> BadImportError | None:
 
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:
-    if kind != STRING and kind not in DECODERS and kind not in UNSUPPORTED:
+    if kind not in DECODERS and kind not in (STRING, MODULE_VALUE):
         raise BadImportError(f"unknown RDB record type {kind}. If the file is not corrupt, {IMPORT_VIA_REDIS}")
     key = cursor.string()
     if kind == STRING:
         return Entry(number, key, cursor.string(), ttl_s, db=database)
-    if kind in UNSUPPORTED:
-        cause, skipper = UNSUPPORTED[kind]
-        skipper(cursor)
-        return refused_key(number, key, cause, database)
+    if kind == MODULE_VALUE:
+        _module(cursor)
+        return refused_key(number, key, "the value belongs to a Redis module, which fastkv does not support", database)
     name, decode = DECODERS[kind]
     elements, unsupported = Elements(), set()
     try:

@@ -10,7 +10,7 @@ from typing import BinaryIO, NamedTuple
 from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespClient
 from fastkv.errors import FastKVError, PermissionDenied, Unauthenticated, Unavailable, Unsupported
-from fastkv.rdb import SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.cursor import Cursor
 
 TAIL_BYTES = 256
@@ -19,6 +19,7 @@ ERRORS: dict[str, type[FastKVError]] = {"NOPERM": PermissionDenied, "NOAUTH": Un
 WARNINGS = {
     "leased": "Redis has no leases, so the keys with a lease ({count:,}) expire when it would have",
     "unportable": UNPORTABLE,
+    "field_ttls": FIELD_TTLS,
 }
 
 
@@ -29,13 +30,13 @@ class Summary(NamedTuple):
     warnings: list[str]
 
 
-def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object], *, new_listpacks: bool) -> Summary:
+def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object], *, for_valkey: bool) -> Summary:
     """Write the file to `out`, and report the bytes so far. Another node is tried only if nothing was written."""
 
     def download(connection: Connection) -> bytes:
         nbytes, tail = 0, b""
-        if new_listpacks:
-            connection.call("REPLCONF", "capa", "fastkv-new-listpacks")
+        if for_valkey:
+            connection.call("REPLCONF", "capa", "fastkv-valkey")
         try:
             for chunk in connection.sync():
                 out.write(chunk)
@@ -62,4 +63,5 @@ def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], obje
 def _read_summary(tail: bytes) -> Summary:
     cursor = Cursor(BytesIO(tail.rpartition(SUMMARY_FIELD)[2]))
     counts = json.loads(cursor.string())
-    return Summary(counts["keys"], [text.format(count=counts[name]) for name, text in WARNINGS.items() if counts[name]])
+    warnings = [text.format(count=counts[name]) for name, text in WARNINGS.items() if counts.get(name)]
+    return Summary(counts["keys"], warnings)

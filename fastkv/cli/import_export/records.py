@@ -10,8 +10,6 @@ from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.output import escape_bytes
 from fastkv.errors import FastKVError
 
-FIELD_TTLS = "the hash has fields with their own TTL, which fastkv does not support; remove them with HPERSIST"
-
 
 class BadImportError(FastKVError):
     """The file cannot be read as keys and values."""
@@ -66,14 +64,6 @@ def name_key(key: bytes, db: int) -> str:
 def refused_key(line: int, key: bytes, why: object, db: int = 0) -> Refused:
     """Return a `Refused` that names the key."""
     return Refused(line, f"{name_key(key, db)}: {why}", db, key)
-
-
-def lost_library(name: bytes) -> str:
-    """Return the warning about a Redis function library."""
-    return (
-        f"the function library {escape_bytes(name[:60])!r} is not imported, because fastkv has no FCALL: "
-        "send its functions as scripts, with EVAL"
-    )
 
 
 class UnreadableError(ValueError):

@@ -15,12 +15,10 @@ from urllib.parse import urlsplit
 from fastkv.cli.import_export.collection_reader import PAGE_SIZES, Argument, CollectionReader, ReplyError
 from fastkv.cli.import_export.elements import TYPES, Elements
 from fastkv.cli.import_export.records import (
-    FIELD_TTLS,
     BadImportError,
     Entry,
     Refused,
     incomplete,
-    lost_library,
     refused_key,
 )
 from fastkv.cli.import_export.resp_client import Command, encode_command
@@ -100,18 +98,16 @@ class RedisSource:
                     return found if "out of range" in str(error) or "cluster mode" in str(error) else None
         return None
 
-    def library_warnings(self) -> list[str]:
-        """Return a warning for each function library."""
+    def libraries(self) -> list[bytes] | None:
+        """Return the source of each function library, or None if Redis does not let this user list them."""
         from redis import ResponseError
 
         with _redis_errors(self._url), self._open(protocol=2) as redis:
             try:
-                libraries = redis.execute_command("FUNCTION", "LIST")
+                libraries = redis.execute_command("FUNCTION", "LIST", "WITHCODE")
             except ResponseError as error:
-                if re.search("unknown (sub)?command", str(error)):      # the server has no functions
-                    return []
-                return ["function libraries are not imported, and Redis does not let this user check for any"]
-        return sorted(lost_library(fields[fields.index(b"library_name") + 1]) for fields in libraries)
+                return [] if re.search("unknown (sub)?command", str(error)) else None
+        return sorted(fields[fields.index(b"library_code") + 1] for fields in libraries)
 
     def _info(self) -> dict[str, Any]:
         from redis import ResponseError
@@ -232,7 +228,7 @@ class _Reader:
             for key, reply in zip(hashes, ttls, strict=True):
                 if isinstance(reply, Exception) and "unknown command" in str(reply):
                     self._has_field_ttls = False
-                elif isinstance(reply, Exception) or max(reply, default=-1) >= 0:
+                elif isinstance(reply, Exception) or set(reply) != {NO_DEADLINE}:
                     del found[key]
         return found
 
@@ -251,8 +247,6 @@ class _Reader:
                 elements = reader.read(kind)
                 if elements is None or (watched and not reader.was_atomic and self._has_changed()):
                     continue
-                if kind == "hash" and self._any_field_expires(key, elements):
-                    return refused_key(number, key, FIELD_TTLS, self._db)
                 unchecked = "Redis denies WATCH, so a change to the collection while it was read would go unnoticed"
                 warnings = () if watched or reader.was_atomic else (unchecked,)
                 return Entry(number, key, b"", None, expires_at, False, warnings, self._db, kind, elements)
@@ -281,18 +275,6 @@ class _Reader:
     def _has_changed(self) -> bool:
         self._call("MULTI")
         return self._call("EXEC") is None
-
-    def _any_field_expires(self, key: bytes, elements: Elements) -> bool:
-        try:
-            return self._has_field_ttls and any(
-                max(self._call("HPTTL", key, "FIELDS", len(rows), *(row[0] for row in rows)), default=-1) >= 0
-                for rows in elements.chunks()
-            )
-        except ReplyError as error:
-            if "unknown command" not in str(error):
-                raise
-            self._has_field_ttls = False
-            return False
 
 
 def _is_collection(reply_to_get: object) -> bool:

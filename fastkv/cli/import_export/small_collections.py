@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from concurrent.futures import Future
 
-from fastkv.cli.import_export.collection_commands import add_command
+from fastkv.cli.import_export.collection_commands import add_command, has_deadlines
 from fastkv.cli.import_export.records import Entry
 from fastkv.cli.import_export.resp_client import RespClient, encode_arguments
 
@@ -35,6 +35,9 @@ local function is_stored(name, key, first, last)
         else
             is_same = stored[element] == words[at + width - 1]
         end
+        if is_same and name == 'HSET' then      -- an older release replies with an error, which has no first element
+            is_same = (call('HPTTL', key, 'FIELDS', 1, element)[1] or -1) < 0
+        end
         if not is_same then return false end
         stored[element] = nil       -- a repeated element must not hide a missing one
     end
@@ -61,7 +64,9 @@ return results
 
 def is_small(entry: Entry) -> bool:
     """Return whether an entry is a collection that one command creates."""
-    return entry.elements is not None and entry.type != "stream" and entry.elements.chunk_count == 1
+    if entry.elements is None or entry.type == "stream" or entry.elements.chunk_count != 1:
+        return False
+    return not has_deadlines(*entry.elements.chunks())
 
 
 def create_missing(

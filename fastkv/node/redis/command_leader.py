@@ -115,9 +115,17 @@ class CommandLeader:
 
     @property
     def busy(self) -> bool:
-        """Whether commands, evictions or garbage wait to be processed."""
+        """Whether commands, evictions, expired fields or garbage wait to be processed."""
         has_work = self._paused is not None or self._executor.has_jobs
-        return self._term > 0 and (has_work or self._has_garbage or self._quotas.needs_eviction)
+        return self._term > 0 and (has_work or self._has_garbage or self._has_deletions)
+
+    @property
+    def _has_deletions(self) -> bool:
+        """Whether keys must be evicted or fields have expired. Unlike garbage, clients may be waiting for these."""
+        if self._quotas.needs_eviction:
+            return True
+        deadline_ms = self._executor.field_deadline_ms
+        return deadline_ms > 0 and self._writes.version >= EFFECTS_MIN_VERSION and deadline_ms <= self._time.now_ms
 
     @property
     def _has_garbage(self) -> bool:
@@ -302,7 +310,7 @@ class CommandLeader:
             return False
         # Garbage waits for a pause in the other writes, but not for ever.
         is_patient = not self._sequencer.is_drained and now - self._ran_at <= self._parameters.status_ticks
-        return self._quotas.needs_eviction or (self._has_garbage and not is_patient)
+        return self._has_deletions or (self._has_garbage and not is_patient)
 
     def _execute(self, now: int) -> None:
         self._check_permissions()

@@ -11,16 +11,21 @@ import pytest
 
 installed = pytest.mark.needs("redis-server")
 
+REDIS_8, VALKEY_9 = "redis-server-8.8", "valkey-server-9.1"
+NEWER_SERVERS = [pytest.param(name, marks=[pytest.mark.long, pytest.mark.needs(name)]) for name in (REDIS_8, VALKEY_9)]
+
 
 class RealRedis:
     """Starts Redis, sends commands to it and returns the raw replies."""
 
-    def __init__(self, directory: Path, databases: int = 1, options: Sequence[str] = ()) -> None:
+    def __init__(
+        self, directory: Path, databases: int = 1, options: Sequence[str] = (), program: str = "redis-server"
+    ) -> None:
         self.directory = directory
         path = directory / "redis.sock"
         stores = ["--save", "", "--databases", str(databases), "--dir", str(directory)]
         self._process = subprocess.Popen(
-            ["redis-server", "--port", "0", "--unixsocket", path, *stores, *options],
+            [program, "--port", "0", "--unixsocket", path, *stores, *options],
             stdout=subprocess.PIPE,
             text=True,
         )

@@ -41,7 +41,7 @@ class Source:
 
 
 @contextmanager
-def running_redis(*options: str, password: str | None = None) -> Iterator[Source]:
+def running_redis(*options: str, password: str | None = None, program: str = "redis-server") -> Iterator[Source]:
     """Start a Redis on a free port."""
     (port,) = free_ports(1)
     defaults = ["--port", str(port), "--bind", "127.0.0.1", "--repl-diskless-sync-delay", "0"]
@@ -49,7 +49,7 @@ def running_redis(*options: str, password: str | None = None) -> Iterator[Source
     with tempfile.TemporaryDirectory() as directory:        # a socket's path must be short
         socket_url = f"unix://{directory}/redis.sock"
         with (
-            closing(RealRedis(Path(directory), 16, [*defaults, *options])),
+            closing(RealRedis(Path(directory), 16, [*defaults, *options], program)),
             raw_redis(socket_url, password=password) as call,
         ):
             yield Source(port, socket_url, call)

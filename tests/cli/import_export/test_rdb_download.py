@@ -131,7 +131,7 @@ def test_a_leased_key_expires_with_a_warning(call: Any, follower: Node, tmp_path
 def test_a_stream_value_with_two_encodings_gets_a_warning(call: Any, follower: Node, tmp_path: Path) -> None:
     value = b"x" * 16_378
     call("XADD", "stream", "1-1", "f", value)
-    for name, options, size in (("dump.rdb", [], b"\0\xff\xff"), ("new.rdb", ["--new-listpacks"], b"\x7f\xff")):
+    for name, options, size in (("dump.rdb", [], b"\0\xff\xff"), ("new.rdb", ["--valkey"], b"\x7f\xff")):
         assert "streams have values (1) of a length" in export(follower, "", tmp_path / name, *options).stderr
         assert value + size in (tmp_path / name).read_bytes()
     with loaded(tmp_path) as real:

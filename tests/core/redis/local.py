@@ -85,8 +85,11 @@ class LocalEngine:
         return request
 
     def run(self) -> None:
-        """Execute and apply everything that is queued, evict, and collect all garbage."""
-        while self.executor.has_jobs or self.table.has_garbage or self.table.quotas.needs_eviction:
+        """Execute and apply everything that is queued, evict, expire fields, and collect all garbage."""
+        while (
+            self.executor.has_jobs or self.table.has_garbage or self.table.quotas.needs_eviction
+            or 0 < self.executor.field_deadline_ms <= self.now_ms
+        ):  # fmt: skip
             fiber = Fiber(self.executor.run, self.now_ms)
             while not self.table.run(fiber):
                 self.on_pause()

@@ -10,13 +10,9 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
 from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport borrow
-from fastkv._core.state.effects cimport EFFECT_PUBLISH, Effect, begin_effect, end_effect
 
 from fastkv._core.redis.errors import Abort, ReplyError
 from fastkv._core.redis.key_specs import ALL_KEYS, NO_KEYS, ONE_KEY
-
-cdef enum:
-    SHARD_CHANNEL = 1               # the key type in the EFFECT_PUBLISH of an SPUBLISH
 
 
 cdef int select(Context c, Arguments arguments) except -1:
@@ -43,37 +39,20 @@ cdef int time(Context c, Arguments arguments) except -1:
     return c.reply.bulk(format_integer(now_us % 1_000_000))
 
 
-cdef int check_publish(Context c, bytes channel, bint is_supported) except -1:
-    if c.read_only:
-        raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
-    if not is_supported:
-        raise Abort(
-            b"ERR %b in a transaction or script is not supported until all nodes of the cluster are upgraded; "
-            b"nothing was changed" % c.command.name.upper(), Status.UNSUPPORTED)
-    return c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)     # a channel may be longer than a key
-
-
-cdef int reply_receivers(Context c, bytes channel, bint sharded) except -1:
-    return c.reply.integer(0 if c.shared.count_subscribers is None else c.shared.count_subscribers(channel, sharded))
-
-
 cdef int publish(Context c, Arguments arguments) except -1:
     cdef bytes channel = arguments[1]
-    check_publish(c, channel, c.has_collections)
-    c.workspace.publish(arguments.at(1), arguments.at(2))
-    return reply_receivers(c, channel, False)
-
-
-cdef int spublish(Context c, Arguments arguments) except -1:
-    """Before protocol version 9, with which limits are agreed, a node would deliver this as an ordinary message."""
-    cdef bytes channel = arguments[1]
-    cdef Effect effect = Effect(arguments.at(1), NULL, 0, 0, EFFECT_PUBLISH, 0, SHARD_CHANNEL, 0)
-    check_publish(c, channel, c.workspace.limits.is_agreed)
-    cdef Py_ssize_t offset = begin_effect(c.workspace.messages, &effect)
-    c.workspace.messages.put(arguments.at(2).at, arguments.at(2).nbytes)
-    end_effect(c.workspace.messages, offset)
-    c.workspace.hold(c.workspace.messages.length - offset)
-    return reply_receivers(c, channel, True)
+    cdef bint sharded = c.command.name == b"spublish"
+    if c.read_only:
+        raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
+    if sharded:                     # an older node would deliver it as an ordinary message
+        c.require_protocol_9(b"SPUBLISH in a transaction or script")
+    if not c.has_collections:
+        raise Abort(
+            b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "
+            b"nothing was changed", Status.UNSUPPORTED)
+    c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)        # a channel may be longer than a key
+    c.workspace.publish(arguments.at(1), arguments.at(2), sharded)
+    return c.reply.integer(0 if c.shared.count_subscribers is None else c.shared.count_subscribers(channel, sharded))
 
 
 cdef int watch(Context c, Arguments arguments) except -1:
@@ -89,5 +68,5 @@ commands.add(ping, -1, LOCAL, NO_KEYS, "PING [message].")
 commands.add(echo, 2, LOCAL, NO_KEYS, "ECHO message.")
 commands.add(time, 1, 0, NO_KEYS, "TIME: return the cluster time in seconds and microseconds.")
 commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "PUBLISH channel message.")
-commands.add(spublish, 3, NESTED | WRITES | WRITE_ONLY, ONE_KEY, "SPUBLISH channel message.")
+commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, ONE_KEY, "SPUBLISH channel message.")
 commands.add(watch, -2, NESTED | NO_SCRIPT, ALL_KEYS, "WATCH key ….")

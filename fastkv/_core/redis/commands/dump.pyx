@@ -5,14 +5,10 @@ element as the type's own commands would, and checks what those commands guarant
 """
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport INT64_MAX, int64_t, uint64_t, uint8_t
-from libc.string cimport memcpy
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.internal_key cimport Key
-from fastkv._core.limits cimport Limit
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.collection cimport Collection, create_collection, encode_score, hashed
@@ -23,26 +19,19 @@ from fastkv._core.redis.commands.stream_state cimport (
     MIN_ID, Consumer, Group, Pending, Stream, add_consumer, as_stream, decode_id, new_pending, pack_fields, to_id,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.hash_fields cimport last_field_deadline_ms, set_field_deadline
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_RESTORE
 
-from io import BytesIO
-
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
-from fastkv._core.redis.rdb_writer import RdbWriter, crc64
-from fastkv.rdb.cursor import Cursor
+from fastkv._core.redis.payload import PayloadCursor
+from fastkv._core.redis.rdb_writer import RdbWriter
 from fastkv.rdb.values import DECODERS, INVALID_DATA
 
 cdef enum:
-    FOOTER_BYTES = 10
-    LAST_REDIS_VERSION = 14
-    VALKEY_VERSION = 80
-    FIRST_DISPUTED_KIND = 22        # from this kind on, Redis and Valkey number their encodings independently
-    SLICE_BYTES = 256 << 10         # of a checksum or a decompression, between two chances to pause
-    OBJECT_BYTES = 48               # counted for each decoded string or number
-    OBJECT_WORK = 20                # decoding one in Python takes about 2 µs
+    VALKEY_KIND = 22                # the first that is only Valkey's; the later ones are only Redis'
 
 cdef bytes BAD_DATA = b"ERR Bad data format"
 cdef dict KEY_TYPES = {
@@ -51,9 +40,7 @@ cdef dict KEY_TYPES = {
 }
 cdef dict UNSUPPORTED = {           # by the kind of the payload, or by the tag of a stream's row
     **dict.fromkeys((6, 7), b"the value of a Redis module, which fastkv does not support"),
-    **dict.fromkeys(
-        (22, 23, 24, 25), b"a hash with TTLs on fields, which fastkv does not support; remove them with HPERSIST"),
-    **dict.fromkeys((245, 246), b"functions, which fastkv does not support"),
+    245: b"functions; use FUNCTION RESTORE",
     b"unowned": b"pending entries without a consumer, which fastkv does not support; claim them first",
     b"producers": b"a stream with idempotent producers, which fastkv does not support",
 }
@@ -84,97 +71,6 @@ cdef int dump(Context c, Arguments arguments) except -1:
     payload.c, payload.chunks = c, []
     RdbWriter(payload.add, c.workspace).write_payload(value.key_type, value.data)
     return c.reply.bulk(b"".join(payload.chunks))
-
-
-# -- decoding within the limits of a request ---------------------------------------------------------------------------
-
-@cython.final
-@cython.internal
-cdef class Budget:
-    """Counts all that is decoded as if it stayed in memory. Raises Abort at a limit of the request."""
-
-    cdef Context c
-    cdef int64_t nbytes
-
-    cdef int count(self, int64_t nbytes) except -1:
-        self.nbytes += nbytes + OBJECT_BYTES
-        self.c.workspace.check(Limit.INTERMEDIATE_MEMORY, self.nbytes)
-        return self.c.workspace.spend(OBJECT_WORK + nbytes // 1024)
-
-
-class _PayloadCursor(Cursor):
-    """A cursor that charges a `Budget`."""
-
-    def __init__(self, bytes body, Budget budget):
-        Cursor.__init__(self, BytesIO(body))
-        self.budget = budget
-
-    def read(self, nbytes):
-        data = Cursor.read(self, nbytes)
-        (<Budget>self.budget).count(len(data))
-        return data
-
-    def decompress(self, bytes packed, Py_ssize_t nbytes):
-        cdef Budget budget = self.budget
-        if nbytes > 88 * len(packed):       # three bytes expand to at most 264
-            return None
-        budget.count(nbytes)
-        return decompress_lzf(budget.c, packed, nbytes)
-
-    def cells(self, unpack):
-        cdef Budget budget = self.budget
-        for cell in unpack(self.string()):
-            budget.count(0)
-            yield cell
-
-
-cdef bytes decompress_lzf(Context c, bytes packed, Py_ssize_t nbytes):
-    """Return exactly `nbytes`, or None. `rdb/cursor.py` has the same in Python, which is too slow for long values."""
-    cdef bytes result = PyBytes_FromStringAndSize(NULL, nbytes)
-    cdef uint8_t* out = <uint8_t*>PyBytes_AS_STRING(result)
-    cdef const uint8_t* data = packed
-    cdef Py_ssize_t i, count, low, distance, at = 0, written = 0, end = len(packed)
-    while at < end:
-        count, low = data[at] >> 5, data[at] & 31
-        if at + 2 + (low if count == 0 else count == 7) > end:
-            return None
-        if count == 0:
-            count = low + 1
-            if written + count > nbytes:
-                return None
-            memcpy(out + written, data + at + 1, count)
-            at += 1 + count
-        else:
-            if count == 7:
-                at += 1
-                count += data[at]
-            count, distance = count + 2, (low << 8 | data[at + 1]) + 1
-            if distance > written or written + count > nbytes:
-                return None
-            for i in range(written, written + count):       # it may overlap its own output
-                out[i] = out[i - distance]
-            at += 2
-        if (written + count) // SLICE_BYTES != written // SLICE_BYTES:
-            c.workspace.spend(SLICE_BYTES // 32)
-        written += count
-    return result if written == nbytes else None
-
-
-cdef int verify_footer(Context c, bytes payload) except -1:
-    """Check the version and the checksum, and return the version."""
-    cdef Py_ssize_t at = 0, end = len(payload) - 8
-    cdef const uint8_t* data = payload
-    cdef uint64_t crc = 0
-    cdef int version
-    if len(payload) >= FOOTER_BYTES:
-        while at < end:
-            crc = crc64(payload[at:min(at + SLICE_BYTES, end)], crc)
-            c.workspace.spend(min(<Py_ssize_t>SLICE_BYTES, end - at) // 32)
-            at += SLICE_BYTES
-        version = load_u16(data + end - 2)
-        if crc == load_u64(data + end) and (version <= LAST_REDIS_VERSION or version == VALKEY_VERSION):
-            return version
-    raise ReplyError(b"ERR DUMP payload version or checksum are wrong")
 
 
 # -- building collections ----------------------------------------------------------------------------------------------
@@ -211,6 +107,9 @@ cdef int add_element(Collection target, tuple row) except -1:
         score = encode_score(float(row[1]))
         require(target.tree(SCORES).put(hashed(element), score) is None)
         return require(target.items.put(score + element, b"") is None)
+    if len(row) > 2:
+        require(0 < int(row[2]) <= last_field_deadline_ms())
+        set_field_deadline(target, hashed(element), int(row[2]))
     return require(target.items.put(hashed(element), row[1] if target.key_type == KeyType.TYPE_HASH else b"") is None)
 
 
@@ -248,13 +147,10 @@ cdef int fill_stream(Context c, Stream stream, rows) except -1:
 
 cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except -1:
     """Replace a key with the value in a payload."""
-    cdef int version = verify_footer(c, payload)
-    cdef Budget budget = Budget()
     cdef Collection target
     cdef Stream stream
     cdef bytes text
-    budget.c = c
-    cursor = _PayloadCursor(payload[:len(payload) - FOOTER_BYTES], budget)
+    cursor = PayloadCursor(c, payload)
     kind = cursor.number(1)
     if kind in UNSUPPORTED:
         raise unsupported(kind)
@@ -262,7 +158,7 @@ cdef int store_payload(Context c, Key key, bytes payload, uint64_t lease) except
         text = cursor.string()
         c.put(key, 0, borrow(text), lease)
         return require(not cursor.left_bytes)
-    require(kind in DECODERS and (version != VALKEY_VERSION or kind < FIRST_DISPUTED_KIND))
+    require(kind in DECODERS and (kind < VALKEY_KIND or cursor.is_from_valkey == (kind == VALKEY_KIND)))
     name, decode = DECODERS[kind]
     target, rows = create_collection(c, key, KEY_TYPES[name]), _checked_rows(c, decode(cursor))
     target.lease = lease

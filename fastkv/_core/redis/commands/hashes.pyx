@@ -1,4 +1,4 @@
-"""Hash commands."""
+"""Hash commands. `hash_expiry.pyx` has those about the TTLs of fields."""
 
 from libc.math cimport isinf
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
@@ -9,39 +9,35 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport (
     format_integer, format_long_double, to_cursor, to_integer, to_long_double, wrong_arity,
 )
-from fastkv._core.redis.collection cimport Collection, hashed, open_collection, open_or_create, read_hashed, with_hash
+from fastkv._core.redis.collection cimport Collection, hashed, open_collection, open_or_create, read_hashed
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, write_names
+from fastkv._core.redis.hash_fields cimport SCHEDULE, count_expired, is_expired, live_value, put_field
+from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
-from fastkv._core.redis.slices cimport borrow, is_option
-from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HINCRBY, EVENT_HINCRBYFLOAT, EVENT_HSET
+from fastkv._core.state.field_timers cimport DEADLINE_BYTES, first_field_deadline
+
+from bisect import bisect_right
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 
 
-cdef inline Tree read_hash(Context c, Key key):
-    cdef Collection found = open_collection(c, key, KeyType.TYPE_HASH)
-    return None if found is None else found.items
+cdef inline Collection read_hash(Context c, Key key):
+    return open_collection(c, key, KeyType.TYPE_HASH)
 
 
-cdef inline bytes value_of(Tree fields, bytes field):
-    return None if fields is None else fields.get(hashed(field))
+cdef inline bytes value_of(Collection fields, bytes field):
+    return live_value(fields, hashed(field))
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
 
-cdef bint put_field(Context c, Tree fields, Key field, Key value) except -1:
-    """Set a field, and return whether it is new."""
-    c.check_length(max(field.nbytes, value.nbytes))
-    field = with_hash(c, field)
-    return fields.set(fields.seek(field), field, value)
-
-
 cdef int save_field(Context c, Collection target, Key field, Key value, int event) except -1:
-    put_field(c, target.items, field, value)
+    put_field(c, target, field, value, True)
     c.notify(target.key, event)
     return target.save()
 
@@ -53,7 +49,7 @@ cdef Py_ssize_t set_fields(Context c, Arguments arguments) except -1:
         raise wrong_arity(arguments[0])
     target = open_or_create(c, arguments.at(1), KeyType.TYPE_HASH)
     for i in range(2, arguments.count, 2):
-        added += put_field(c, target.items, arguments.at(i), arguments.at(i + 1))
+        added += put_field(c, target, arguments.at(i), arguments.at(i + 1), False)
     c.notify(target.key, EVENT_HSET)
     target.save()
     return added
@@ -70,7 +66,7 @@ cdef int hmset(Context c, Arguments arguments) except -1:
 
 cdef int hsetnx(Context c, Arguments arguments) except -1:
     cdef Collection target = open_or_create(c, arguments.at(1), KeyType.TYPE_HASH)
-    if target.items.find(hashed(arguments[2])) >= 0:
+    if has_field(target, arguments[2]):
         return c.reply.integer(0)
     save_field(c, target, arguments.at(2), arguments.at(3), EVENT_HSET)
     return c.reply.integer(1)
@@ -79,7 +75,7 @@ cdef int hsetnx(Context c, Arguments arguments) except -1:
 cdef int hincrby(Context c, Arguments arguments) except -1:
     cdef int64_t increment = to_integer(arguments.at(3))
     cdef Collection target = open_or_create(c, arguments.at(1), KeyType.TYPE_HASH)
-    cdef bytes old = value_of(target.items, arguments[2])
+    cdef bytes old = value_of(target, arguments[2])
     cdef int64_t number = 0 if old is None else to_integer(borrow(old), b"ERR hash value is not an integer")
     if number > INT64_MAX - increment if increment > 0 else number < INT64_MIN - increment:
         raise ReplyError(b"ERR increment or decrement would overflow")
@@ -95,7 +91,7 @@ cdef int hincrbyfloat(Context c, Arguments arguments) except -1:
     if isinf(number):
         raise ReplyError(b"ERR value is NaN or Infinity")
     target = open_or_create(c, arguments.at(1), KeyType.TYPE_HASH)
-    value = value_of(target.items, arguments[2])
+    value = value_of(target, arguments[2])
     if value is not None:
         number += to_long_double(value, b"ERR hash value is not a float")
     value = format_long_double(number)
@@ -109,12 +105,26 @@ cdef int hdel(Context c, Arguments arguments) except -1:
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 
+cdef bint has_field(Collection fields, bytes field) except -1:
+    cdef bytes name = hashed(field)
+    return fields is not None and fields.items.find(name) >= 0 and not is_expired(fields, name)
+
+
+cdef Key read_field(Context c, Arguments arguments) except *:
+    """Return the value that HGET names, like `read_hashed`."""
+    cdef Value value = c.inspect_typed(arguments.at(1), KeyType.TYPE_HASH)
+    if value is None or not first_field_deadline(value.key_type, value.stored):
+        return read_hashed(c, arguments.at(1), value, 0, arguments.at(2))
+    c.workspace.borrowed = value_of(read_hash(c, arguments.at(1)), arguments[2])
+    return nothing() if c.workspace.borrowed is None else borrow(c.workspace.borrowed)
+
+
 cdef int hget(Context c, Arguments arguments) except -1:
-    return c.reply.string(read_hashed(c, arguments.at(1), KeyType.TYPE_HASH, 0, arguments.at(2)))
+    return c.reply.string(read_field(c, arguments))
 
 
 cdef int hmget(Context c, Arguments arguments) except -1:
-    cdef Tree fields = read_hash(c, arguments.at(1))
+    cdef Collection fields = read_hash(c, arguments.at(1))
     cdef Py_ssize_t i
     c.reply.array(arguments.count - 2)
     for i in range(2, arguments.count):
@@ -123,79 +133,97 @@ cdef int hmget(Context c, Arguments arguments) except -1:
 
 
 cdef int hexists(Context c, Arguments arguments) except -1:
-    cdef Tree fields = read_hash(c, arguments.at(1))
-    return c.reply.integer(fields is not None and fields.find(hashed(arguments[2])) >= 0)
+    return c.reply.integer(has_field(read_hash(c, arguments.at(1)), arguments[2]))
 
 
 cdef int hstrlen(Context c, Arguments arguments) except -1:
-    return c.reply.integer(read_hashed(c, arguments.at(1), KeyType.TYPE_HASH, 0, arguments.at(2)).nbytes)
+    return c.reply.integer(read_field(c, arguments).nbytes)
 
 
-cdef inline Py_ssize_t length_of(Tree fields) noexcept:
-    return 0 if fields is None else fields.count
+cdef inline Py_ssize_t length_of(Collection fields) except -1:
+    return 0 if fields is None else fields.items.count - count_expired(fields)
 
 
 cdef int hlen(Context c, Arguments arguments) except -1:
     return c.reply.integer(length_of(read_hash(c, arguments.at(1))))
 
 
+cdef int write_fields(Context c, Key key, bint with_names, bint with_values) except -1:
+    cdef Collection fields = read_hash(c, key)
+    cdef Py_ssize_t i, start, stop, length = length_of(fields), stored = fields.items.count if length else 0
+    cdef list part
+    if with_names and with_values:
+        c.reply.map(length)
+    else:
+        c.reply.array(length)
+    for start in range(0, stored, PART):
+        stop = min(start + PART, stored)
+        part = fields.items.items(start, stop) if with_values else fields.items.keys(start, stop)
+        for i in range(stop - start):
+            name = part[2 * i if with_values else i]
+            if length < stored and is_expired(fields, name):
+                continue
+            if with_names:
+                write_name(c, name)
+            if with_values:
+                c.reply.bulk(part[2 * i + 1])
+    return 0
+
+
 cdef int hkeys(Context c, Arguments arguments) except -1:
-    cdef Tree fields = read_hash(c, arguments.at(1))
-    c.reply.array(length_of(fields))
-    return 0 if fields is None else write_names(c, fields)
+    return write_fields(c, arguments.at(1), True, False)
 
 
 cdef int hvals(Context c, Arguments arguments) except -1:
-    cdef Tree fields = read_hash(c, arguments.at(1))
-    cdef Py_ssize_t start, length = length_of(fields)
-    c.reply.array(length)
-    for start in range(0, length, PART):
-        c.reply.bulks(fields.values(start, min(start + PART, length)))
-    return 0
+    return write_fields(c, arguments.at(1), False, True)
 
 
 cdef int hgetall(Context c, Arguments arguments) except -1:
-    cdef Tree fields = read_hash(c, arguments.at(1))
-    cdef Py_ssize_t i, start, length = length_of(fields)
-    cdef list part
-    c.reply.map(length)
-    for start in range(0, length, PART):
-        part = fields.items(start, min(start + PART, length))
-        for i in range(0, len(part), 2):
-            write_name(c, part[i])
-            c.reply.bulk(part[i + 1])
-    return 0
+    return write_fields(c, arguments.at(1), True, True)
 
 
 cdef int hscan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
-    cdef list found = scan_page(c, read_hash(c, arguments.at(1)), arguments, &cursor)
+    cdef Collection fields = read_hash(c, arguments.at(1))
+    cdef list found = scan_page(c, None if fields is None else fields.items, arguments, &cursor)
+    if count_expired(fields):
+        found = [cell for i, cell in enumerate(found) if not is_expired(fields, hashed(found[i - i % 2]))]
     begin_scan_reply(c, cursor, len(found))
     return c.reply.bulks(found)
+
+
+cdef list sample_live(Context c, Collection fields, int64_t count):
+    """Return random positions of fields that have not expired."""
+    cdef list positions = random_positions(c, length_of(fields), count)
+    cdef Py_ssize_t i
+    expired = [
+        fields.items.find(fields.tree(SCHEDULE).key_at(i)[DEADLINE_BYTES:]) for i in range(count_expired(fields))]
+    live_before = [position - i for i, position in enumerate(sorted(expired))]
+    return [position + bisect_right(live_before, position) for position in positions] if expired else positions
 
 
 cdef int hrandfield(Context c, Arguments arguments) except -1:
     cdef bint with_values = arguments.count > 3, in_pairs = with_values and c.reply.protocol == 3
     cdef int64_t count = 1 if arguments.count == 2 else to_sample_count(arguments.at(2))
     cdef Py_ssize_t position
-    cdef Tree fields
+    cdef Collection fields
     cdef list positions
     if with_values and (arguments.count > 4 or not is_option(arguments.at(3), b"withvalues")):
         raise ReplyError(SYNTAX)
     if with_values and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
         raise ReplyError(b"ERR value is out of range")
     fields = read_hash(c, arguments.at(1))
-    positions = random_positions(c, length_of(fields), count)
+    positions = sample_live(c, fields, count)
     if arguments.count > 2:
         c.reply.array(len(positions) * (2 if with_values and not in_pairs else 1))
-    elif fields is None:
+    elif not positions:
         c.reply.null()
     for position in positions:
         if in_pairs:
             c.reply.array(2)
-        write_name(c, fields.key_at(position))
+        write_name(c, fields.items.key_at(position))
         if with_values:
-            c.reply.bulk(fields.value_at(position))
+            c.reply.bulk(fields.items.value_at(position))
     return 0
 
 

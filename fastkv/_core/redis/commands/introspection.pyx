@@ -13,6 +13,7 @@ from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.field_timers cimport first_field_deadline
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import KeyRange
@@ -75,9 +76,12 @@ cdef bint fits_intset(Tree items) except -1:
 
 
 cdef bytes encoding_of(Context c, Key key, Value value):
+    cdef bint has_field_ttls = first_field_deadline(value.key_type, value.stored) != 0
     if value.key_type == KeyType.TYPE_STRING:
         return b"int" if is_integer(value.data) else b"embstr" if len(value.data) <= EMBEDDED_BYTES else b"raw"
     cdef Tree items = open_collection(c, key, value.key_type).items
+    if has_field_ttls:
+        return b"listpackex"        # whatever its size, so that a client can find such hashes
     if value.key_type == KeyType.TYPE_HASH:
         return b"listpack" if fits_listpack(items, LISTPACK_FIELDS, HASH_BYTES) else b"hashtable"
     if value.key_type == KeyType.TYPE_SORTED_SET:

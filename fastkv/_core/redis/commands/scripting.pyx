@@ -18,25 +18,18 @@ from collections import OrderedDict
 
 from fastkv._core.redis.errors import Abort, ReplyError
 from fastkv._core.redis.key_specs import CountedKeys
+from fastkv._core.redis.lua.library_loader import FLAGS
 
 MAX_SCRIPTS = 10_000
 MAX_SCRIPT_BYTES = 32 << 20
 """The limit on the total source size. Beyond either limit, the least recently used script is evicted."""
 
-cdef enum:
-    SHA_BYTES = 40
-    MAX_SHEBANG_BYTES = 1024
-
 cdef bytes NOT_CACHED = b"NOSCRIPT No matching script. Please use EVAL."
-cdef tuple FLAGS = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 
 
 @cython.final
 cdef class Script:
-    cdef bytes name
-    cdef bytes source
-    cdef Py_ssize_t code_offset     # after the shebang; 0 without one, and until it is parsed
-    cdef bint no_writes
+    """A script and its flags."""
 
     cdef int parse_shebang(self) except -1:
         cdef Py_ssize_t end = self.source.find(b"\n", 0, MAX_SHEBANG_BYTES)
@@ -59,10 +52,6 @@ cdef class Script:
 @cython.final
 cdef class Scripts:
     """The scripts that a node has received, by their SHA-1 in lower-case hexadecimal."""
-
-    cdef object cached              # the least recently used first
-    cdef Py_ssize_t nbytes
-    cdef Interpreter interpreter    # None until it is needed, and while a script is using it
 
     def __cinit__(self):
         self.cached = OrderedDict()
@@ -134,6 +123,15 @@ cdef int compile_script(Interpreter interpreter, Pages meter, Script script) exc
     return interpreter.compile(meter, script.name, script.source, script.code_offset)
 
 
+cdef int64_t to_key_count(Arguments arguments, bytes message) except -1:
+    cdef int64_t key_count = to_integer(arguments.at(2), message)
+    if key_count > arguments.count - 3:
+        raise ReplyError(b"ERR Number of keys can't be greater than number of args")
+    if key_count < 0:
+        raise ReplyError(b"ERR Number of keys can't be negative")
+    return key_count
+
+
 cdef int evaluate(Context c, Arguments arguments, bint by_name, bint read_only) except -1:
     cdef Scripts scripts = <Scripts>c.shared.scripts
     cdef bytes given = arguments[1]
@@ -144,11 +142,7 @@ cdef int evaluate(Context c, Arguments arguments, bint by_name, bint read_only) 
     cdef int function
     if by_name and len(given) != SHA_BYTES:
         raise ReplyError(NOT_CACHED)
-    key_count = to_integer(arguments.at(2))
-    if key_count > arguments.count - 3:
-        raise ReplyError(b"ERR Number of keys can't be greater than number of args")
-    if key_count < 0:
-        raise ReplyError(b"ERR Number of keys can't be negative")
+    key_count = to_key_count(arguments, None)
     c.workspace.spend(10 + len(given) // 64)
     script = scripts.find(given) if by_name else scripts.script_for(given)
     if script is None:

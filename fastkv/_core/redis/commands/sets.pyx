@@ -156,7 +156,8 @@ cdef int scard(Context c, Arguments arguments) except -1:
 
 
 cdef int sismember(Context c, Arguments arguments) except -1:
-    return c.reply.integer(read_hashed(c, arguments.at(1), KeyType.TYPE_SET, 0, arguments.at(2)).at != NULL)
+    value = c.inspect_typed(arguments.at(1), KeyType.TYPE_SET)
+    return c.reply.integer(read_hashed(c, arguments.at(1), value, 0, arguments.at(2)).at != NULL)
 
 
 cdef int smismember(Context c, Arguments arguments) except -1:

@@ -16,6 +16,7 @@ from fastkv._core.redis.collection cimport (
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, save_result
 from fastkv._core.redis.context cimport Context, WRITES
+from fastkv._core.redis.hash_fields cimport live_value
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.redis.workspace cimport Value
@@ -53,7 +54,7 @@ cdef class Pattern:
             return None
         if self.field is None:
             return value.data
-        return open_collection(c, borrow(key), KeyType.TYPE_HASH).items.get(self.field)
+        return live_value(open_collection(c, borrow(key), KeyType.TYPE_HASH), self.field)
 
 
 cdef Pattern to_pattern(bytes text):

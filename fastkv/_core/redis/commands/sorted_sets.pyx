@@ -221,7 +221,7 @@ cdef bytes find_score(Collection zset, bytes member):
 
 
 cdef int write_score(Context c, Key key, Key member) except -1:
-    cdef Key score = read_hashed(c, key, KeyType.TYPE_SORTED_SET, SCORES, member)
+    cdef Key score = read_hashed(c, key, c.inspect_typed(key, KeyType.TYPE_SORTED_SET), SCORES, member)
     return c.reply.null() if score.at == NULL else c.reply.number(decode_score(score.at))
 
 

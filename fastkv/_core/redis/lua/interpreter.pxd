@@ -19,7 +19,7 @@ cdef struct Run:
     const Key* arguments
     Py_ssize_t argument_count
     Py_ssize_t key_count
-    int function                    # its index in the registry
+    int function                    # the index in the registry of a script, or of a table with a library's functions
     int client_protocol
     int script_protocol
     int logged_lines
@@ -30,6 +30,7 @@ cdef struct Run:
 cdef class Interpreter:
     cdef Run run
     cdef dict functions             # by the script's name: its index in the registry
+    cdef dict libraries             # by the SHA-1 of the source: the result of `load_library`
     cdef size_t base_bytes          # the memory of the libraries and the compiled scripts
     cdef Context context
     cdef Arguments called           # of the command that the script calls
@@ -41,8 +42,11 @@ cdef class Interpreter:
     cdef bint is_full(self) noexcept
     # Compile a script from an offset on, unless that has been done. Raises ReplyError if it is invalid.
     cdef int compile(self, Pages meter, bytes name, bytes source, Py_ssize_t offset) except -1
-    # Run the function that `compile` returned and write its reply. Keys and arguments start at index 3.
+    # The same for a library, which is also run. Return its index, and the JSON of `library_loader.py`.
+    cdef tuple load_library(self, Pages meter, bytes digest, bytes source, Py_ssize_t offset)
+    # Run a script, or the named function of a library, and write its reply. Keys and arguments start at index 3.
     cdef int execute(self, Context c, bytes name, int function, Arguments arguments, Py_ssize_t key_count) except -1
+    cdef bytes define(self, Pages meter, Function function, bytes source, Py_ssize_t offset)
     cdef int call_limited(self, Pages meter, Function function) except -1
     cdef int charge_time(self) except -1
     cdef void clean_up(self) noexcept

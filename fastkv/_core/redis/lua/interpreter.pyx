@@ -31,6 +31,7 @@ import hashlib
 import logging
 
 from fastkv._core.redis.errors import ReplyError, over_limit
+from fastkv._core.redis.lua.library_loader import LOADER
 
 log = logging.getLogger(__name__)
 
@@ -41,12 +42,13 @@ cdef enum:
     IDLE_GARBAGE_BYTES = 4 << 20
     FIRST_KEY = 3
 
+cdef const char* LIBRARY_LOADER = <bytes>LOADER
 cdef tuple LOG_LEVELS = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
 # Commands of Redis that concern a connection or the server, and which the engine therefore does not have.
 cdef frozenset CONNECTION_COMMANDS = frozenset(b"""
-    acl auth bgrewriteaof bgsave client cluster config debug discard exec function hello monitor multi psubscribe
+    acl auth bgrewriteaof bgsave client cluster config debug discard exec hello latency monitor multi psubscribe
     punsubscribe quit replicaof reset role save script shutdown slaveof ssubscribe subscribe sunsubscribe unsubscribe
-    unwatch wait watch command info pubsub""".split())
+    slowlog unwatch wait watch command info pubsub""".split())
 
 # -- Python work; nothing here may raise a Lua error -------------------------------------------------------------------
 
@@ -110,6 +112,8 @@ cdef const char* execute_command(State L, Run* run) noexcept with gil:
         refused = refusal(c, command, arguments)
         if refused != NULL:
             return refused
+        if c.shared.activity.on_script_command is not None:
+            c.note_called(arguments)
         c.reply.protocol = run.script_protocol
         c.run_nested(command, arguments)
         c.reply.length = start
@@ -344,6 +348,8 @@ cdef void open_redis(State L) noexcept nogil:
     define_number(L, "REDIS_VERSION_NUM", 0x07000F)
     lua.pushstring(L, "7.0.15")
     lua.setfield(L, -2, "REDIS_VERSION")
+    lua.pushvalue(L, -1)
+    lua.setfield(L, GLOBALS, "server")      # Valkey's name
     lua.setfield(L, GLOBALS, "redis")
 
 
@@ -412,7 +418,43 @@ cdef int compile_script(State L) noexcept nogil:
     return 0
 
 
-cdef void define_array(State L, Run* run, const char* name, Py_ssize_t start, Py_ssize_t stop) noexcept nogil:
+cdef void use_globals(State L, int index) noexcept nogil:
+    """Let scripts see the table at an index as their globals. This allocates nothing and cannot fail."""
+    lua.getmetatable(L, GLOBALS)
+    lua.pushvalue(L, index)
+    lua.setfield(L, -2, "__index")
+    lua.settop(L, -2)
+
+
+cdef int run_library(State L) noexcept nogil:
+    cdef Run* run = <Run*>vm_of(L)
+    cdef size_t nbytes = 0
+    reset_cjson(&run.vm)
+    lua.settop(L, 0)
+    lua.rawgeti(L, REGISTRY, GLOBAL_VALUES)
+    compile_text(L, LIBRARY_LOADER, strlen(LIBRARY_LOADER), "@library_loader")
+    lua.call(L, 0, 2)
+    if compile_text(L, run.source, run.source_bytes, "@user_function"):
+        lua.pushfstring(L, "ERR Error compiling function: %s", lua.tolstring(L, -1, NULL))
+        fail_with_top(L, run)
+        return 0
+    use_globals(L, 2)
+    cdef int status = lua.pcall(L, 1, 2, 0)
+    use_globals(L, 1)
+    check_limits(L, &run.vm)
+    if status:
+        if lua.type(L, -1) != TABLE or not push_field(L, "err", STRING):
+            lua.pushfstring(L, "ERR %s", lua.tolstring(L, -1, NULL))
+        lua.pushfstring(L, "ERR Error registering functions: %s", lua.tolstring(L, -1, NULL))
+        fail_with_top(L, run)
+        return 0
+    run.function, run.vm.text_bytes = lua.ref(L, REGISTRY), 0
+    cdef const char* described = lua.tolstring(L, -1, &nbytes)
+    put(L, &run.vm, described, nbytes)
+    return 0
+
+
+cdef void push_array(State L, Run* run, Py_ssize_t start, Py_ssize_t stop) noexcept nogil:
     cdef Py_ssize_t i
     cdef Key argument
     lua.createtable(L, <int>(stop - start), 0)
@@ -421,19 +463,25 @@ cdef void define_array(State L, Run* run, const char* name, Py_ssize_t start, Py
         spend(L, &run.vm, 1 + argument.nbytes // BYTES_PER_WORK)
         lua.pushlstring(L, <const char*>argument.at, argument.nbytes)
         lua.rawseti(L, -2, <int>(i - start + 1))
-    lua.setfield(L, -2, name)
 
 
 cdef int run_script(State L) noexcept nogil:
     cdef Run* run = <Run*>vm_of(L)
     cdef int status
     reset_cjson(&run.vm)
-    lua.rawgeti(L, REGISTRY, GLOBAL_VALUES)
-    define_array(L, run, "KEYS", FIRST_KEY, FIRST_KEY + run.key_count)
-    define_array(L, run, "ARGV", FIRST_KEY + run.key_count, run.argument_count)
+    lua.settop(L, 0)
     lua.rawgeti(L, REGISTRY, ERROR_HANDLER)
+    lua.rawgeti(L, REGISTRY, GLOBAL_VALUES)
     lua.rawgeti(L, REGISTRY, run.function)
-    status = lua.pcall(L, 0, 1, -2)
+    cdef bint is_library = lua.type(L, -1) == TABLE
+    if is_library:
+        lua.getfield(L, -1, run.name)
+    push_array(L, run, FIRST_KEY, FIRST_KEY + run.key_count)
+    push_array(L, run, FIRST_KEY + run.key_count, run.argument_count)
+    if not is_library:
+        lua.setfield(L, 2, "ARGV")
+        lua.setfield(L, 2, "KEYS")
+    status = lua.pcall(L, 2 if is_library else 0, 1, 1)
     check_limits(L, &run.vm)
     run.vm.text_bytes = 0
     if not status:
@@ -452,7 +500,7 @@ cdef class Interpreter:
     def __cinit__(self):
         self.called = Arguments()
         load_api()
-        self.functions = {}
+        self.functions, self.libraries = {}, {}
         self.run.vm.owner, self.run.vm.is_late = <void*>self, is_late
         if not open_vm(&self.run.vm) or lua.cpcall(self.run.vm.main, open_libraries, NULL):
             raise MemoryError("cannot create a Lua interpreter")
@@ -465,18 +513,29 @@ cdef class Interpreter:
         return self.base_bytes > MAX_COMPILED_BYTES
 
     cdef int compile(self, Pages meter, bytes name, bytes source, Py_ssize_t offset) except -1:
-        cdef size_t before = self.run.vm.used_bytes
         function = self.functions.get(name)
-        if function is not None:
-            return function
+        if function is None:
+            self.define(meter, compile_script, source, offset)
+            function = self.functions[name] = self.run.function
+        return function
+
+    cdef tuple load_library(self, Pages meter, bytes digest, bytes source, Py_ssize_t offset):
+        if digest not in self.libraries:
+            described = self.define(meter, run_library, source, offset)
+            self.libraries[digest] = self.run.function, described
+        return self.libraries[digest]
+
+    cdef bytes define(self, Pages meter, Function function, bytes source, Py_ssize_t offset):
+        """Call a function that adds compiled source to the registry, and return its text."""
+        cdef size_t before = self.run.vm.used_bytes
         self.run.source, self.run.source_bytes = PyBytes_AS_STRING(source) + offset, PyBytes_GET_SIZE(source) - offset
+        self.run.logged_lines = 0
         try:
-            self.call_limited(meter, compile_script)
+            self.call_limited(meter, function)
             self.base_bytes += self.run.vm.used_bytes - min(before, self.run.vm.used_bytes)
-            self.functions[name] = self.run.function
+            return self.run.vm.text[:self.run.vm.text_bytes]
         finally:
             self.clean_up()
-        return self.run.function
 
     cdef int execute(self, Context c, bytes name, int function, Arguments arguments, Py_ssize_t key_count) except -1:
         cdef Run* run = &self.run
@@ -485,6 +544,7 @@ cdef class Interpreter:
         run.arguments, run.argument_count = <const Key*>arguments.slices.data, arguments.count
         run.client_protocol, run.script_protocol, run.vm.random_state = c.reply.protocol, 2, c.random()
         self.context, run.logged_lines = c, 0
+        c.workspace.start_timer()
         try:
             self.call_limited(c.workspace, run_script)
             c.reply.check_limit(run.vm.text_bytes)
@@ -526,5 +586,7 @@ cdef class Interpreter:
 
     cdef void clean_up(self) noexcept:
         release_text(&self.run.vm)
-        if self.run.vm.used_bytes > 2 * self.base_bytes + IDLE_GARBAGE_BYTES:
+        if self.run.vm.used_bytes > 2 * self.base_bytes + IDLE_GARBAGE_BYTES or self.run.vm.outcome == OUT_OF_MEMORY:
             lua.gc(self.run.vm.main, GC_COLLECT, 0)
+            if self.libraries:      # their local variables may keep growing
+                self.base_bytes = self.run.vm.used_bytes

@@ -7,6 +7,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.capacity.key_counts cimport KeyCounts
 from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.leases cimport Leases
 from fastkv._core.state.memory.memtable cimport Record, record_bytes
 from fastkv._core.state.memory.record_cache cimport RecordCache
 from fastkv._core.state.views.read_view cimport TableView
@@ -35,6 +36,8 @@ cdef class FrozenKeyspace(Keyspace):
         self.store_lookup, self.fetch_queue, self.blocking = table.store_lookup, [], True
         self.history, self.usage, self.quotas, self.recency = table.history, table.usage, table.quotas, table.recency
         self.limits, self.slice_work = table.limits, table.slice_work // SLICE_SHARE
+        self.leases = Leases()      # only for the log's time
+        self.leases.set_time(table.leases.time_ms)
 
     def close(self):
         """Let the table drop the old records."""

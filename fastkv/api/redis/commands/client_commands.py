@@ -10,26 +10,19 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
-from typing import Any
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION, Status
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import user_name, validate_name
+from fastkv.api.redis.commands.tracking import redirect_of
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import ClientRegistry, Session
+from fastkv.net.peer_address import format_address
 from fastkv.wire.peer_requests import ClientCommand, PeerReply
 
 TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
-
-
-def address_of(name: Any) -> str:
-    """Format a socket address as Redis does."""
-    if not name or isinstance(name, (str, bytes)):
-        return "?:0"
-    host, port = name[:2]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _format_client(session: Session) -> str:
@@ -37,17 +30,21 @@ def _format_client(session: Session) -> str:
     connection = session.connection
     fields = {
         "id": session.id,
-        "addr": address_of(connection.get_extra_info("peername")),
-        "laddr": address_of(connection.get_extra_info("sockname")),
+        "addr": format_address(connection.get_extra_info("peername")),
+        "laddr": format_address(connection.get_extra_info("sockname")),
         "name": session.name.decode(),
         "age": int(time.monotonic() - session.started_at),
+        "idle": int(time.monotonic() - max(session.started_at, min(connection.active_s + 1, time.monotonic()))),
         "flags": _flags(session),
         "db": session.db,
         "sub": len(session.channels),
         "psub": len(session.patterns),
         "ssub": len(session.shard_channels),
         "omem": connection.unread,
+        "tot-mem": connection.buffered_bytes,
+        "cmd": (connection.last_command or b"NULL").decode(),
         "user": user_name(session).decode(),
+        "redir": redirect_of(session),
         "resp": session.protocol,
         "lib-name": session.library.decode(),
         "lib-ver": session.library_version.decode(),
@@ -56,8 +53,11 @@ def _format_client(session: Session) -> str:
 
 
 def _flags(session: Session) -> str:
-    is_queueing = session.queue is not None or session.connection.is_queueing
-    return "P" * bool(session.subscription_count) + "x" * is_queueing + "b" * session.is_blocked or "N"
+    flags = {
+        "O": session in session.clients.monitor.viewers, "P": session.subscription_count, "x": session.is_queueing,
+        "b": session.is_blocked, "t": session.tracker,
+    }  # fmt: skip
+    return "".join(flag for flag, is_set in flags.items() if is_set) or "N"
 
 
 def _visible(session: Session, permission: str) -> list[Session]:
@@ -263,7 +263,7 @@ def _of_user(name: bytes) -> Callable[[Session], bool]:
 
 
 def _with_address(end: str, address: bytes) -> Callable[[Session], bool]:
-    return lambda session: address_of(session.connection.get_extra_info(end)).encode() == address
+    return lambda session: format_address(session.connection.get_extra_info(end)).encode() == address
 
 
 async def unblock(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -16,16 +16,27 @@ from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
+from fastkv.service.diagnostics import live_settings
 
 NOTIFICATIONS = "notify-keyspace-events"
 EVENT_CLASSES = b"Ag$lshzxeKEtmdn"
+LIVE_SETTINGS = {
+    "loglevel": "logging.level", "slowlog-log-slower-than": "logging.slow_log_us",
+    "slowlog-max-len": "logging.slow_log_entries", "latency-monitor-threshold": "logging.latency_spike_ms",
+    **{name: name for name in live_settings.NAMES if name.startswith("limits.")},
+}  # fmt: skip
+LOG_LEVELS = {"verbose": "debug", "notice": "info"}
+"""Redis' own names for log levels."""
 MEMORY_UNITS = {b"": 1, b"b": 1, b"k": 10**3, b"kb": 1 << 10, b"m": 10**6, b"mb": 1 << 20, b"g": 10**9, b"gb": 1 << 30}
 
 
 def _values(session: Session) -> Mapping[str, object]:
     """Return the settings. Every write is synced to disk before its reply."""
     limits, (quota_bytes, policy) = session.service.config.limits, memory_settings(session)
+    live = {name: session.service.diagnostics.settings.values[own] for name, own in LIVE_SETTINGS.items()}
     return {
+        **live,
+        "loglevel": "notice" if live["loglevel"] == "info" else live["loglevel"],
         "appendfsync": "always",
         "appendonly": "yes",
         "busy-reply-threshold": limits.request_duration_ms,
@@ -52,11 +63,12 @@ async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CONFIG SET name value …: change the selected database's quota or policy. Other settings cannot change."""
+    """CONFIG SET name value …: change the selected database's quota or policy, or a live setting of all nodes."""
     if len(arguments) % 2:
         raise CommandError(SYNTAX_ERROR)
     values = _values(session)
     quota: dict[str, object] = {}
+    live: dict[str, object] = {}
     for name, value in zip(arguments[::2], arguments[1::2], strict=True):
         shown = printable(name.lower())
         if shown not in values:
@@ -65,6 +77,8 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
         if shown == NOTIFICATIONS:      # always on, so any selection of events is already in effect
             if value.translate(None, EVENT_CLASSES):
                 raise _invalid(shown, f"Invalid event class character. Use '{EVENT_CLASSES.decode()}'.")
+        elif shown in LIVE_SETTINGS:
+            live[LIVE_SETTINGS[shown]] = _parse_live(shown, printable(value.lower()))
         elif shown == "maxmemory":
             quota["bytes"] = _parse_memory(value)
         elif shown == "maxmemory-policy":
@@ -75,7 +89,18 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
             raise _invalid(shown, "can't set immutable config")
     if quota:
         await _set_quota(session, quota)
+    if live:
+        response = await _administer(session, {"do": "configure", "settings": live})
+        if silent := ", ".join(set(response["missing"]) & set(session.service.peers.linked)):
+            raise CommandError(f"UNCERTAIN {silent} did not confirm the change; repeat it", Status.OUTCOME_UNKNOWN.name)
     return OK
+
+
+def _parse_live(name: str, text: str) -> object:
+    try:
+        return live_settings.parse_setting(LIVE_SETTINGS[name], LOG_LEVELS.get(text, text))
+    except ValueError as error:
+        raise _invalid(name, str(error)) from None
 
 
 def _invalid(name: str, reason: str) -> CommandError:
@@ -95,15 +120,17 @@ async def _set_quota(session: Session, changes: Mapping[str, object]) -> None:
     await session.confirm_state()
     if db not in service.status().quotas and all(value in (0, POLICY_NAMES[0]) for value in changes.values()):
         return
+    await _administer(session, {"do": "quota", "db": db, **changes})
+
+
+async def _administer(session: Session, request: dict[str, Any]) -> dict[str, Any]:
     result: asyncio.Future[tuple[int, dict[str, Any]]] = asyncio.get_running_loop().create_future()
-    service.admin(
-        session.caller, {"do": "quota", "db": db, **changes},
-        lambda *response: None if result.done() else result.set_result(response),
-    )  # fmt: skip
+    session.service.admin(session.caller, request, lambda *reply: None if result.done() else result.set_result(reply))
     async with session.timeout(Status.OUTCOME_UNKNOWN):
         status, response = await result
     if status != Status.OK:
         raise error_for_status(status, response["error"].encode())
+    return response
 
 
 async def reset_statistics(session: Session, arguments: Sequence[bytes]) -> Reply:

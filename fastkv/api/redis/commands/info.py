@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import resource
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.commands.connection_commands import REDIS_VERSION
+from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
 from fastkv.service.maintenance import describe_quotas
@@ -18,7 +20,10 @@ from fastkv.version import __version__
 
 Fields = Mapping[str, object]
 
-EVERYTHING = frozenset({b"all", b"default", b"everything"})
+EVERYTHING = frozenset({b"all", b"everything"})
+NOT_BY_DEFAULT = frozenset({"Commandstats"})
+REJECTIONS = frozenset({"OVERLOADED", "PERMISSION_DENIED", "UNAUTHENTICATED", "NO_LEADER", "NO_SPACE"})
+"""The codes of commands that were refused, and have not failed by themselves."""
 
 
 def _server(session: Session) -> Fields:
@@ -33,6 +38,7 @@ def _server(session: Session) -> Fields:
         "os": f"{system.sysname} {system.release} {system.machine}",
         "arch_bits": 64,
         "process_id": os.getpid(),
+        "run_id": session.clients.run_id,
         "tcp_port": own_address[1] if isinstance(own_address, tuple) else 0,
         "server_time_usec": time.time_ns() // 1000,
         "uptime_in_seconds": uptime_s,
@@ -45,6 +51,7 @@ def _clients(session: Session) -> Fields:
         "connected_clients": len(session.clients.sessions),
         "maxclients": session.service.config.limits.connections,
         "blocked_clients": sum(each.is_blocked for each in session.clients.sessions.values()),
+        "tracking_clients": len(session.clients.invalidations.trackers),
         "paused_actions": session.clients.pause.mode.name.lower(),
         "paused_timeout_milliseconds": session.clients.pause.left_ms,
     }
@@ -77,6 +84,7 @@ def _memory(session: Session) -> Fields:
         "maxmemory": limit,
         "maxmemory_human": _human(limit) if limit else "0B",
         "maxmemory_policy": policy,
+        "mem_fragmentation_ratio": f"{used / max(counted, 1):.2f}",     # by Redis' definition
         "number_of_cached_scripts": len(session.service.commands.scripts),
     }
 
@@ -102,19 +110,62 @@ def _persistence(session: Session) -> Fields:
     }
 
 
-def counters(session: Session) -> dict[str, int]:
-    """Return the statistics that CONFIG RESETSTAT resets, counted since the node started."""
-    node = session.service.status()
-    return {
-        "total_connections_received": session.clients.total_connections,
+def counters(session: Session) -> dict[tuple[str, str], int]:
+    """Return what CONFIG RESETSTAT resets, counted since the node started, by field and by the part of its value."""
+    node, clients, activity = session.service.status(), session.clients, session.service.commands.activity
+    latencies = clients.stats.latencies()
+    plain = {
+        "total_connections_received": clients.total_connections,
+        "total_commands_processed": sum(sum(each.counts) for each in latencies.values()),
+        "total_net_input_bytes": activity.input_bytes,
+        "total_net_output_bytes": activity.output_bytes,
+        "rejected_connections": clients.rejected_connections,
         "expired_keys": node.keys_expired,
         "evicted_keys": sum(node.keys_evicted.values()),
+        "keyspace_hits": activity.hits,
+        "keyspace_misses": activity.misses,
+        "total_error_replies": sum(activity.errors.values()),
     }
+    found = Counter({(name, ""): count for name, count in plain.items()})
+    found.update({(f"errorstat_{code.decode()}", "count"): count for code, count in activity.errors.items()})
+    for name, each in latencies.items():
+        found[f"cmdstat_{name}", "calls"], found[f"cmdstat_{name}", "usec"] = sum(each.counts), round(1e6 * each.total)
+    for (name, code), count in clients.stats.outcomes().items():
+        if code != "OK":
+            found[f"cmdstat_{name}", "rejected" if code in REJECTIONS else "failed"] += count
+    return found
+
+
+def _since_reset(session: Session) -> Counter[tuple[str, str]]:
+    found = Counter(counters(session))
+    found.subtract(session.clients.stats_at_reset)
+    return found
 
 
 def _stats(session: Session) -> Fields:
-    before = session.clients.stats_at_reset
-    return {name: count - before.get(name, 0) for name, count in counters(session).items()}
+    clients = session.clients
+    return {
+        **{name: count for (name, part), count in _since_reset(session).items() if not part},
+        "instantaneous_ops_per_sec": clients.stats.rate(),
+        "pubsub_channels": len(clients.channels.names(CHANNEL)),
+        "pubsub_patterns": len(clients.channels.names(PATTERN)),
+        "pubsubshard_channels": len(clients.channels.names(SHARD_CHANNEL)),
+        "tracking_total_keys": len(clients.invalidations.readers),
+    }
+
+
+def _command_stats(session: Session) -> Fields:
+    counts = _since_reset(session)
+    return {
+        name: f"calls={calls},usec={counts[name, 'usec']},usec_per_call={counts[name, 'usec'] / calls:.2f},"
+        f"rejected_calls={counts[name, 'rejected']},failed_calls={counts[name, 'failed']}"
+        for (name, part), calls in counts.items()
+        if part == "calls" and calls
+    }
+
+
+def _error_stats(session: Session) -> Fields:
+    return {name: f"count={n}" for (name, part), n in _since_reset(session).items() if part == "count" and n}
 
 
 def _replication(session: Session) -> Fields:
@@ -163,6 +214,8 @@ SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
     "Stats": _stats,
     "Replication": _replication,
     "CPU": _cpu,
+    "Commandstats": _command_stats,
+    "Errorstats": _error_stats,
     "Cluster": _cluster,
     "Space": _space,
     "Keyspace": _keyspace,
@@ -171,7 +224,9 @@ SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
 
 async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """INFO [section …]."""
-    requested = {argument.lower() for argument in arguments} or EVERYTHING
+    requested = {argument.lower() for argument in arguments} or {b"default"}
+    if b"default" in requested:
+        requested |= {name.lower().encode() for name in SECTIONS.keys() - NOT_BY_DEFAULT}
     shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
     return "\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode()
 

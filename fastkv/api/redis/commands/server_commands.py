@@ -5,17 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.commands.arguments import is_flush_mode, parse_int64
+from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.cluster import other_primary
-from fastkv.api.redis.replies import OK, CommandError, Reply
+from fastkv.api.redis.replies import CommandError, Reply
 from fastkv.api.redis.session import Session
-
-
-async def flush_functions(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """FUNCTION FLUSH [ASYNC|SYNC]: do nothing, because functions are not supported."""
-    if not is_flush_mode(arguments):
-        raise CommandError("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
-    return OK
 
 
 async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -46,8 +39,6 @@ async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 COMMANDS = (
     Command("debug", -2, on_session=debug),
-    Command("function", -2, group=True),
-    Command("function|flush", -2, on_session=flush_functions),
     Command("role", 1, on_session=role),
     Command("wait", 3, on_session=wait),
 )

@@ -31,8 +31,8 @@ CHUNK_BYTES = 128 << 10
 MARK_BYTES = 40
 KEEPALIVE_S = 1.0
 POLL_S = 0.002
-NEW_LISTPACKS = b"fastkv-new-listpacks"
-CAPABILITIES = {b"eof", NEW_LISTPACKS}
+FOR_VALKEY = b"fastkv-valkey"
+CAPABILITIES = {b"eof", FOR_VALKEY}
 """As in Redis, any other is ignored."""
 NO_REPLICAS = (
     "ERR fastkv does not support Redis replicas; for a copy of the data, use `fastkv export --format rdb`, or "
@@ -77,11 +77,11 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _encoder(session: Session) -> Encoder:
     time_ms, wall_ms = session.service.time_ms, time.time_ns() // 1_000_000
-    mark, new_listpacks = secrets.token_hex(MARK_BYTES // 2).encode(), NEW_LISTPACKS in session.sync_options
+    mark, for_valkey = secrets.token_hex(MARK_BYTES // 2).encode(), FOR_VALKEY in session.sync_options
 
     def encode(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object]) -> None:
         write(b"$EOF:%b\r\n" % mark)
-        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, new_listpacks=new_listpacks)
+        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, for_valkey=for_valkey)
         write(mark)
 
     return encode

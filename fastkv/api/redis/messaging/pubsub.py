@@ -25,6 +25,7 @@ from fastkv.api.redis.commands.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.messaging import invalidations
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
@@ -138,9 +139,9 @@ async def _prepare(
                 await prepared[name].watch()
             elif by_pattern:
                 _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
-            elif kind == SHARD_CHANNEL or name not in EVENT_CHANNELS:
+            elif kind == SHARD_CHANNEL or name not in (*EVENT_CHANNELS, invalidations.CHANNEL):
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
-        if session.id not in session.clients.sessions:
+        if not session.is_open:
             raise CommandError("ERR the connection was closed while subscribing")
         undo.pop_all()
     return prepared
@@ -175,7 +176,7 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
     """
     if count <= SMALL_STEPS or session.in_exec or session.replies_off:
         return ReplySequence(changes)
-    while session.id in session.clients.sessions and (chunk := ReplySequence(islice(changes, SMALL_STEPS))):
+    while session.is_open and (chunk := ReplySequence(islice(changes, SMALL_STEPS))):
         session.connection.push(encode(await session.share_subscriptions(chunk, ends_command=False), session.protocol))
         await pause()
     return NO_REPLY

@@ -76,7 +76,7 @@ class Follower:
                         raise NeedsSnapshot("timed out")
                     for command, offset in stream.parser.feed(link.read(BATCH_BYTES, WAIT_S)):
                         change = stream.translator.translate(command, offset)
-                        if change.writes or change.flushes:
+                        if change.has_effect:
                             return True
             except Unsupported:
                 return True
@@ -98,6 +98,10 @@ class Follower:
                 # The position moves only after the last deletion, so a restart repeats nothing but the flush.
                 self._commit(stream, len(pending))
                 self._target.clear(change.flushed_db)
+            elif change.function:
+                self._commit(stream, len(pending))
+                self._target.apply([])      # fails if another follower has taken over
+                self._target.change_functions(change.function)
             pending.append(change)
         count = len(pending)
         if pending and pending[-1].offset - self._target.state.offset <= MAX_TRANSACTION_BYTES:
@@ -130,7 +134,7 @@ class Follower:
             return
         del stream.pending[:count]
         stream.link.applied_offset = self._progress.offset = last.offset
-        self._progress.commands += sum(bool(change.writes) or change.flushes for change in changes)
+        self._progress.commands += sum(change.has_effect for change in changes)
         if self.on_applied is not None:
             self.on_applied(writes)
 

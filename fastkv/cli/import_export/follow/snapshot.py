@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import BinaryIO
 
-from fastkv.cli.import_export.collection_commands import add_command, stream_commands
+from fastkv.cli.import_export.collection_commands import add_commands, stream_commands
 from fastkv.cli.import_export.database_choice import DatabaseChoice
-from fastkv.cli.import_export.follow.deadlines import held
+from fastkv.cli.import_export.follow.deadlines import FIELD_HOLD_MS, held
 from fastkv.cli.import_export.follow.errors import LOAD_AGAIN, FollowError
 from fastkv.cli.import_export.follow.progress import Progress
 from fastkv.cli.import_export.follow.target import MAX_WORDS, Target, Write, describe
@@ -24,7 +24,7 @@ def snapshot_batches(
     """Yield the writes that create the selected keys. Raises FollowError if fastkv cannot store one."""
     batch: list[Write] = []
     nbytes = progress.keys = 0
-    for entry in _entries(file, choice, progress):
+    for entry in _entries(file, choice, target, progress):
         if target.is_state_key(entry.db, entry.key):
             raise FollowError(f"Redis has the key {target.state_key_name}, which following needs: delete it there")
         for command in _commands(entry):
@@ -39,16 +39,19 @@ def snapshot_batches(
     yield batch
 
 
-def _entries(file: BinaryIO, choice: DatabaseChoice, progress: Progress) -> Iterator[Entry]:
+def _entries(file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress) -> Iterator[Entry]:
     notes: list[str] = []
     warned: set[str] = set()
+
+    def load(source: bytes) -> None:
+        target.change_functions([b"LOAD", b"REPLACE", source])
+
+    # The caller has ruled out other shards. An expired key may be renewed later in the stream.
+    entries = read_rdb(file, verify=True, partial=True, notes=notes, expired=True, on_library=load)
     try:
-        # The caller has ruled out other shards. An expired key may be renewed later in the stream.
-        for entry in choice.apply(read_rdb(file, verify=True, partial=True, notes=notes, expired=True)):
+        for entry in choice.apply(entries):
             if isinstance(entry, Refused):
                 raise FollowError(f"cannot import {entry.cause}. {LOAD_AGAIN}")
-            if notes:
-                _report(notes, progress)
             for warning in entry.warnings:
                 if warning not in warned:
                     warned.add(warning)
@@ -56,14 +59,7 @@ def _entries(file: BinaryIO, choice: DatabaseChoice, progress: Progress) -> Iter
             yield entry
     except BadImportError as error:
         raise FollowError(f"cannot read Redis' snapshot: {error}") from None
-    _report(notes, progress)
-
-
-def _report(notes: list[str], progress: Progress) -> None:
-    """Stop at a function library, without which clients would fail. Some modules save data even if they are unused."""
-    while notes:
-        if (note := notes.pop(0)).startswith("the function library"):
-            raise FollowError(f"{note}. Then remove it with FUNCTION DELETE, and run the command again")
+    for note in notes:      # some modules save data even if they are unused
         progress.warn(note)
 
 
@@ -76,6 +72,6 @@ def _commands(entry: Entry) -> Iterator[Sequence[bytes]]:
         yield from stream_commands(entry.key, entry.elements)
     else:
         for rows in entry.elements.chunks():
-            yield add_command(entry.type, entry.key, rows)
+            yield from add_commands(entry.type, entry.key, rows, FIELD_HOLD_MS)
     if deadline:
         yield b"PEXPIREAT", entry.key, deadline

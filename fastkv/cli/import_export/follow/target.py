@@ -85,7 +85,8 @@ end
 SCAN_EXPIRING = """
 local page, keys = redis.call('SCAN', ARGV[1], 'COUNT', ARGV[2]), {}
 for _, key in ipairs(page[2]) do
-    if redis.call('PEXPIRETIME', key) >= 0 then keys[#keys + 1] = key end
+    if redis.call('PEXPIRETIME', key) >= 0 or redis.call('TYPE', key).ok == 'hash'
+        and redis.call('OBJECT', 'ENCODING', key) == 'listpackex' then keys[#keys + 1] = key end
 end
 return {page[1], keys}
 """
@@ -206,6 +207,15 @@ class Target:
             self.apply_in_parts(writes[: len(writes) // 2], state)
             self.apply_in_parts(writes[len(writes) // 2 :], state)
 
+    def change_functions(self, arguments: Sequence[bytes]) -> None:
+        """Execute FUNCTION, which no script may call. It must be safe to repeat."""
+        try:
+            self._call(self._home, ("FUNCTION", *arguments), writes=True)
+        except ReplyError as error:
+            if "Library not found" not in str(error):
+                what = f"FUNCTION {escape_bytes(arguments[0])}"
+                raise FollowError(f"cannot apply {what}: {error}. Remove the cause and run the command again") from None
+
     def clear(self, only_db: int | None = None) -> None:
         """Delete the keys, in batches. FLUSHDB would delete the state too, and fails in a script if it is large."""
         for db, keys in self.scan(only_db):
@@ -221,7 +231,7 @@ class Target:
                     yield db, keys
 
     def scan_expiring(self) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield pages of the keys that have a deadline, with their database. A page may be empty."""
+        """Yield pages of the keys with a deadline, also on a field, and their database. A page may be empty."""
         for db in self._databases():
             cursor = None
             while cursor != b"0":

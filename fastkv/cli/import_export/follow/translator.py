@@ -8,25 +8,24 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from io import BytesIO
+from itertools import pairwise
 from typing import NamedTuple
 
+from fastkv.cli.import_export.collection_commands import add_commands
 from fastkv.cli.import_export.database_choice import DatabaseChoice
-from fastkv.cli.import_export.follow.deadlines import held
+from fastkv.cli.import_export.follow.deadlines import FIELD_HOLD_MS, held, held_field
 from fastkv.cli.import_export.follow.errors import Unsupported
 from fastkv.cli.import_export.follow.target import DELIVER, MAX_WORDS, Write
+from fastkv.rdb.cursor import Cursor
+from fastkv.rdb.values import DECODERS
 
 Commands = Sequence[Sequence[bytes]]
 
 IGNORED = {b"PING", b"REPLCONF", b"PUBLISH", b"SPUBLISH", b"SCRIPT"}
 """These change no key. Subscribers stay on Redis until the cutover."""
-UNSUPPORTED = {
-    b"FUNCTION": "fastkv has no functions",
-    **dict.fromkeys((b"EVAL", b"EVALSHA"), "Redis replicates scripts verbatim; set lua-replicate-commands to yes"),
-    **dict.fromkeys(
-        (b"HEXPIRE", b"HPEXPIRE", b"HEXPIREAT", b"HPEXPIREAT", b"HPERSIST", b"HSETEX", b"HGETEX"),
-        "fastkv has no TTLs on the fields of a hash",
-    ),
-}
+EXPIRING_HASHES = (22, 24, 25)
+"""The first byte of their payloads."""
 TIME_OPTIONS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """The unit in milliseconds, and whether the time is relative. Only Redis before 7.0 replicates relative times."""
 EXPIRE_COMMANDS = {b"EXPIRE": b"EX", b"PEXPIRE": b"PX", b"EXPIREAT": b"EXAT", b"PEXPIREAT": b"PXAT"}
@@ -51,6 +50,13 @@ class Change(NamedTuple):
     flushes: bool = False
     flushed_db: int | None = None
     """None if `flushes` applies to all databases that the follower writes."""
+    function: Sequence[bytes] = ()
+    """The arguments of a FUNCTION command."""
+
+    @property
+    def has_effect(self) -> bool:
+        """Whether it changes anything in fastkv."""
+        return bool(self.writes or self.flushes or self.function)
 
 
 class Translator:
@@ -77,8 +83,10 @@ class Translator:
                 raise Unsupported("fastkv cannot swap databases")
         elif name in (b"MOVE", b"COPY"):
             writes = self._move_or_copy(command, db)
-        elif name in UNSUPPORTED and (db is not None or name == b"FUNCTION"):
-            raise Unsupported(UNSUPPORTED[name])
+        elif name == b"FUNCTION":
+            return Change([], offset, self.selected_db, self._in_transaction, function=self._function(command))
+        elif name in (b"EVAL", b"EVALSHA") and db is not None:
+            raise Unsupported("Redis replicates scripts verbatim; set lua-replicate-commands to yes")
         elif db is not None and name not in IGNORED:
             for rewritten in REWRITES[name](command) if name in REWRITES else [command]:
                 writes += [(db, rewritten)] if len(rewritten) <= MAX_WORDS else [(db, c) for c in _split(rewritten)]
@@ -89,6 +97,16 @@ class Translator:
         if self._choice.source is None:
             return db
         return self._choice.only if db == self._choice.source else None
+
+    def _function(self, command: list[bytes]) -> Sequence[bytes]:
+        """Return the arguments of FUNCTION in a form that can be repeated."""
+        action = command[1].upper()
+        flushes = action == b"FLUSH" or (action == b"RESTORE" and command[-1].upper() == b"FLUSH")
+        if flushes and self._choice.only is not None:
+            raise Unsupported("it would also delete the functions of the applications in other databases")
+        if action == b"LOAD":
+            return action, b"REPLACE", command[-1]
+        return (action, command[2], b"REPLACE") if action == b"RESTORE" and not flushes else command[1:]
 
     def _move_or_copy(self, command: list[bytes], db: int | None) -> list[Write]:
         is_move, destination = command[0] == b"MOVE", self.selected_db
@@ -107,7 +125,7 @@ def key_with_deadline(write: Write) -> tuple[int, bytes] | None:
     """Return the database and the key to which a translated write may give a held deadline."""
     db, command = write
     name = command[0]
-    if name in (b"PEXPIREAT", b"RESTORE") or (name == b"SET" and len(command) == 5):
+    if name in (b"PEXPIREAT", b"HPEXPIREAT", b"RESTORE") or (name == b"SET" and len(command) == 5):
         return db, command[1]
     if name in (b"RENAME", b"RENAMENX"):
         return db, command[2]
@@ -116,9 +134,9 @@ def key_with_deadline(write: Write) -> tuple[int, bytes] | None:
     return (int(command[4]), command[2]) if name == b"COPY" else None
 
 
-def _deadline(option: bytes, number: bytes) -> bytes:
+def _deadline(option: bytes, number: bytes, hold: Callable[[int], bytes] = held) -> bytes:
     unit_ms, is_relative = TIME_OPTIONS[option]
-    return held(int(number) * unit_ms + (time.time_ns() // 1_000_000 if is_relative else 0))
+    return hold(int(number) * unit_ms + (time.time_ns() // 1_000_000 if is_relative else 0))
 
 
 def _expiry_options(options: Sequence[bytes]) -> Sequence[bytes]:
@@ -157,7 +175,35 @@ def _restore(command: list[bytes]) -> Commands:
     _, key, number, payload, *options = command
     is_absolute = any(option.upper() == b"ABSTTL" for option in options)
     deadline = _deadline(b"PXAT" if is_absolute else b"PX", number) if int(number) else b"0"
-    return [(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
+    if payload[0] not in EXPIRING_HASHES:
+        return [(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
+    rows = list(DECODERS[payload[0]][1](Cursor(BytesIO(payload[1:]))))      # to hold the deadlines of its fields
+    expire = [(b"PEXPIREAT", key, deadline)] if int(number) else []
+    return [(b"DEL", key), *add_commands("hash", key, rows, FIELD_HOLD_MS), *expire]
+
+
+def _on_fields(command: list[bytes]) -> Commands:
+    """Rewrite HSETEX, HGETEX, HPERSIST or one of the HEXPIRE family, whose options may precede or follow FIELDS."""
+    name, key, *rest = command
+    width = 2 if name == b"HSETEX" else 1
+    start = [word.upper() for word in rest].index(b"FIELDS") + 2
+    stop = start + width * int(rest[start - 1])
+    options = [word.upper() for word in (*rest[: start - 2], *rest[stop:])]
+    if name[1:] in EXPIRE_COMMANDS:
+        options.insert(0, EXPIRE_COMMANDS[name[1:]])
+    then: list[Sequence[bytes]] = [(b"HPERSIST", key)] if name == b"HPERSIST" or b"PERSIST" in options else []
+    for option, number in pairwise(options):
+        if option in TIME_OPTIONS:      # Valkey keeps the condition, which may have failed for some of the fields
+            conditions = {b"NX", b"XX", b"GT", b"LT"}.intersection(options if width == 1 else ())
+            then = [(b"HPEXPIREAT", key, _deadline(option, number, held_field), *conditions)]
+    commands: list[Sequence[bytes]] = []
+    for at in range(start, stop, PART_WORDS):
+        cells = rest[at : min(at + PART_WORDS, stop)]
+        count = b"%d" % (len(cells) // width)
+        if width == 2:
+            commands.append((name, key, *{b"KEEPTTL"}.intersection(options), b"FIELDS", count, *cells))
+        commands += [(*head, b"FIELDS", count, *cells[::width]) for head in then]
+    return commands
 
 
 def _without_limit(command: list[bytes]) -> Commands:
@@ -202,6 +248,7 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     b"RESTORE": _restore,
     b"RESTORE-ASKING": _restore,
     b"HGETDEL": lambda command: [(b"HDEL", command[1], *command[4:])],
+    **dict.fromkeys((b"HSETEX", b"HGETEX", b"HPERSIST", *(b"H" + name for name in EXPIRE_COMMANDS)), _on_fields),
     b"XADD": _without_limit,
     b"XTRIM": _without_limit,
     b"XCLAIM": _xclaim,

@@ -25,6 +25,7 @@ def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 def node(shared_node: Node) -> Node:
     with raw_redis(shared_node) as execute:
         execute("FLUSHALL")
+        execute("FUNCTION", "FLUSH")
     return shared_node
 
 

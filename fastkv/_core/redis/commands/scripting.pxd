@@ -1,0 +1,39 @@
+# The script cache, and what EVAL shares with FCALL. See scripting.pyx.
+
+cimport cython
+from libc.stdint cimport int64_t
+
+from fastkv._core.redis.argument_list cimport Arguments
+from fastkv._core.redis.lua.interpreter cimport Interpreter
+
+
+cdef enum:
+    SHA_BYTES = 40
+    MAX_SHEBANG_BYTES = 1024
+
+
+@cython.final
+cdef class Script:
+    cdef bytes name
+    cdef bytes source
+    cdef Py_ssize_t code_offset     # after the shebang; 0 without one, and until it is parsed
+    cdef bint no_writes
+
+    cdef int parse_shebang(self) except -1
+
+
+@cython.final
+cdef class Scripts:
+    cdef object cached              # the least recently used first
+    cdef Py_ssize_t nbytes
+    cdef Interpreter interpreter    # None until it is needed, and while a script is using it
+
+    cdef Script find(self, bytes name)
+    cdef Script script_for(self, bytes source)
+    cdef bytes keep(self, Script script)
+    # The caller stores it in `interpreter` afterwards.
+    cdef Interpreter take_interpreter(self)
+
+
+# Parse the number of keys, which is the second argument. `message` is the error for one that is not a number, or None.
+cdef int64_t to_key_count(Arguments arguments, bytes message) except -1

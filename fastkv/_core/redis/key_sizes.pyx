@@ -1,0 +1,46 @@
+"""Measures keys without reading the pages of their collections."""
+
+from libc.stdint cimport int64_t, uint8_t
+
+from fastkv._core.internal_key cimport Key, key_bytes, to_user
+from fastkv._core.record cimport record_type, record_value
+from fastkv._core.redis.workspace cimport id_of
+from fastkv._core.state.keyspace cimport Keyspace
+from fastkv._core.state.views.read_view cimport Merge, TableView
+
+from fastkv._core.redis.collection import tree_count
+from fastkv._core.state.store.store_lookup import Span
+
+cdef enum:
+    MAX_HEAD_RECORD_BYTES = 1100
+    MAX_VALUE_BYTES = 4 << 20       # of one call
+
+
+def measure_keys(Keyspace table not None, bytes start not None, bytes end not None, int limit, *, bint is_fetched):
+    """Return (key, KeyType, length, live bytes) for some of the first keys in a range of internal keys.
+
+    Raises WouldBlock while an entry is being applied and, unless `is_fetched`, if the range is only on disk.
+    """
+    cdef bint blocking = table.blocking
+    cdef int64_t nbytes, value_bytes = 0
+    cdef list found = []
+    cdef uint8_t key_type
+    cdef Key key, value
+    cdef Merge keys
+    table.blocking = is_fetched
+    try:
+        table.require_span(Span(start, end, False, limit, MAX_VALUE_BYTES, MAX_HEAD_RECORD_BYTES))
+    finally:
+        table.blocking = blocking
+    cdef TableView view = table.open_now()
+    try:
+        keys = Merge(view, view.revision, start, end, False)
+        while len(found) < limit and value_bytes < MAX_VALUE_BYTES and keys.advance():
+            key, key_type = to_user(keys.key, len(keys.key)), record_type(keys.record.at)
+            value = record_value(keys.record.at, keys.record.nbytes)
+            nbytes = key.nbytes + keys.record.nbytes + table.usage.page_bytes(id_of(key_type, value))
+            found.append((key_bytes(key), key_type, tree_count(key_bytes(value)) if key_type else value.nbytes, nbytes))
+            value_bytes += value.nbytes
+    finally:
+        table.close_now(view)
+    return found

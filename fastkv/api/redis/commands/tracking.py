@@ -1,0 +1,143 @@
+"""CLIENT TRACKING and its companions, for client-side caching. `messaging/invalidations.py` sends the messages."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from fastkv._core.codes import MAX_KEY_BYTES, Status
+from fastkv._core.redis.context import CommandTrait
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.arguments import parse_int64
+from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.messaging.invalidations import Tracker, TrackingMode
+from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, ReplySet, printable
+from fastkv.api.redis.session import Session
+
+MAX_PREFIXES = 256
+SWITCH = (
+    "ERR You can't switch {} before disabling tracking for this client, and then re-enabling it with a different mode."
+)
+OVERLAP = "ERR Prefix '{}' overlaps with {} prefix '{}'. Prefixes for a single client must not overlap."
+
+
+def on_command(session: Session, tracker: Tracker, command: Command, arguments: list[bytes]) -> None:
+    """Track the keys of a command that is starting."""
+    keys = (command.keys.find(arguments) or ()) if command.in_engine else ()
+    if command.writes and not tracker.no_loop:
+        session.clients.invalidations.anticipate(tracker, keys)
+    opted = {TrackingMode.OPT_IN: tracker.makes_exception, TrackingMode.OPT_OUT: not tracker.makes_exception}
+    is_tracked = opted.get(tracker.mode, tracker.mode is TrackingMode.READS)
+    if is_tracked and (not command.writes or command.has(CommandTrait.RUNS_SCRIPT)):
+        db = session.db if session.queued_db is None else session.queued_db
+        session.clients.invalidations.track(tracker, db, keys)
+    if command.name in ("exec", "discard") or not (session.is_queueing or command.name.startswith(("multi", "client"))):
+        tracker.makes_exception = False
+
+
+async def tracking(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]."""
+    flags, prefixes, redirect = _parse_options(session, arguments[1:])
+    if arguments[0].lower() == b"off":
+        session.clients.invalidations.remove(session)
+        return OK
+    if arguments[0].lower() != b"on":
+        raise CommandError(SYNTAX_ERROR)
+    if prefixes and b"bcast" not in flags:
+        raise CommandError("ERR PREFIX option requires BCAST mode to be enabled")
+    mode = _choose_mode(flags, session.tracker)
+    tracker = session.tracker or Tracker(session, mode)
+    _check_prefixes(prefixes, tracker.prefixes)
+    if mode is TrackingMode.BROADCAST:
+        tracker.prefixes = tuple(sorted({*tracker.prefixes, *(prefixes or [b""])}))
+    tracker.mode, tracker.redirect, tracker.no_loop = mode, redirect, b"noloop" in flags
+    if session.is_open and not session.clients.invalidations.add(tracker):
+        raise error_for_status(Status.TOO_MANY_WATCHES)
+    return OK
+
+
+def _parse_options(session: Session, options: Sequence[bytes]) -> tuple[set[bytes], list[bytes], Session | None]:
+    flags, prefixes, redirect, rest = set(), [], None, iter(options)
+    for option in map(bytes.lower, rest):
+        if option in (b"bcast", b"optin", b"optout", b"noloop"):
+            flags.add(option)
+        elif option not in (b"prefix", b"redirect") or (value := next(rest, None)) is None:
+            raise CommandError(SYNTAX_ERROR)
+        elif option == b"prefix":
+            prefixes.append(value)
+        elif redirect is not None:
+            raise CommandError("ERR A client can only redirect to a single other client")
+        elif (redirect := session.clients.sessions.get(parse_int64(value))) is None:
+            raise CommandError("ERR The client ID you want redirect to does not exist on this node; connect both to it")
+        elif redirect.caller.name != session.caller.name:
+            raise CommandError("NOPERM invalidations can be redirected only to a client of the same user")
+    return flags, prefixes, redirect
+
+
+def _choose_mode(flags: set[bytes], current: Tracker | None) -> TrackingMode:
+    modes, opting = flags - {b"noloop"}, {b"optin", b"optout"}
+    if current is not None and (current.mode is TrackingMode.BROADCAST) != (b"bcast" in modes):
+        raise CommandError(SWITCH.format("BCAST mode on/off"))
+    if b"bcast" in modes and modes & opting:
+        raise CommandError("ERR OPTIN and OPTOUT are not compatible with BCAST")
+    if modes == opting:
+        raise CommandError("ERR You can't specify both OPTIN mode and OPTOUT mode")
+    if current is not None and {current.mode.value, *modes} == opting:
+        raise CommandError(SWITCH.format("OPTIN/OPTOUT mode"))
+    return TrackingMode(min(modes, default=b""))
+
+
+def _check_prefixes(new: Sequence[bytes], old: Sequence[bytes]) -> None:
+    if len(new) + len(old) > MAX_PREFIXES or any(len(prefix) > MAX_KEY_BYTES for prefix in new):
+        raise CommandError(f"ERR a client can track at most {MAX_PREFIXES} prefixes of up to {MAX_KEY_BYTES} bytes")
+    for at, prefix in enumerate(new):
+        for what, others in (("an existing", old), ("another provided", new[at + 1 :])):
+            for other in others:
+                if prefix.startswith(other) or other.startswith(prefix):
+                    raise CommandError(OVERLAP.format(printable(prefix), what, printable(other)))
+
+
+async def caching(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT CACHING YES|NO: track the keys of the next command or transaction, or do not."""
+    if (tracker := session.tracker) is None:
+        raise CommandError(
+            "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode "
+            "enabled"
+        )
+    answer = printable(arguments[0]).upper()
+    if (mode := {"YES": TrackingMode.OPT_IN, "NO": TrackingMode.OPT_OUT}.get(answer)) is None:
+        raise CommandError(SYNTAX_ERROR)
+    if tracker.mode is not mode:
+        name = mode.value.decode().upper()
+        raise CommandError(f"ERR CLIENT CACHING {answer} is only valid when tracking is enabled in {name} mode.")
+    tracker.makes_exception = True
+    return OK
+
+
+def redirect_of(session: Session) -> int:
+    """Return the ID of the client that gets the invalidations: 0 for the session itself, and -1 without tracking."""
+    return -1 if session.tracker is None else session.tracker.redirect.id if session.tracker.redirect else 0
+
+
+async def get_redirect(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT GETREDIR."""
+    return redirect_of(session)
+
+
+async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT TRACKINGINFO."""
+    flags = [b"off"]
+    if (tracker := session.tracker) is not None:
+        exception = {TrackingMode.OPT_IN: b"caching-yes", TrackingMode.OPT_OUT: b"caching-no"}.get(tracker.mode, b"")
+        is_broken = tracker.redirect is not None and not tracker.redirect.is_open
+        flags = [b"on", tracker.mode.value, exception * tracker.makes_exception, b"noloop" * tracker.no_loop]
+        flags.append(b"broken_redirect" * is_broken)
+    prefixes = tracker.prefixes if tracker else ()
+    return {b"flags": ReplySet(filter(None, flags)), b"redirect": redirect_of(session), b"prefixes": prefixes}
+
+
+COMMANDS = (        # in a transaction, the first two would take effect only after its reads
+    Command("client|caching", 3, on_session=caching, no_multi=True),
+    Command("client|tracking", -3, on_session=tracking, no_multi=True),
+    Command("client|getredir", 2, on_session=get_redirect),
+    Command("client|trackinginfo", 2, on_session=describe),
+)

@@ -1,0 +1,48 @@
+"""Counts one node's Redis commands, of which the compiled connections execute some and the sessions the others."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict, deque
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.request_metrics import RequestStats
+from fastkv.service.request_metrics import REDIS_ROWS, REQUEST_BOUNDS_S, Distribution, RequestMetrics
+
+PREFIX = "redis_"
+
+
+class CommandStats:
+    """The counts since the node started."""
+
+    def __init__(self, compiled: RequestStats) -> None:
+        self._compiled = compiled
+        self.sessions = RequestMetrics()
+        self._samples = deque([(time.monotonic(), 0)], 2)
+
+    def latencies(self) -> dict[str, Distribution]:
+        """Return the time from request to reply for each command that has been used."""
+        found: defaultdict[str, Distribution] = defaultdict(lambda: Distribution(REQUEST_BOUNDS_S))
+        for row in {row for row, _ in self._compiled.totals()} & REDIS_ROWS.keys():
+            found[REDIS_ROWS[row]].add(Distribution(REQUEST_BOUNDS_S, *self._compiled.latencies(row)))
+        for op, durations in self.sessions.durations.items():
+            if op.startswith(PREFIX):
+                found[op.removeprefix(PREFIX)].add(durations)
+        return dict(sorted(found.items()))
+
+    def outcomes(self) -> Counter[tuple[str, str]]:
+        """Return the number of replies by command and code."""
+        found = Counter({(op.removeprefix(PREFIX), code): count for (op, code), count in self.sessions.totals.items()})
+        for (row, status), count in self._compiled.totals().items():
+            if row in REDIS_ROWS:
+                found[REDIS_ROWS[row], Status(status).name] += count
+        return found
+
+    def sample(self) -> None:
+        """Begin a new interval for `rate`."""
+        self._samples.append((time.monotonic(), self.outcomes().total()))
+
+    def rate(self) -> int:
+        """Return the commands per second in the current and the previous interval."""
+        since_s, before = self._samples[0]
+        return round((self.outcomes().total() - before) / max(time.monotonic() - since_s, 0.1))

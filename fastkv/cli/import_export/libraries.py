@@ -1,0 +1,17 @@
+"""Imports Redis' function libraries, which belong to no database."""
+
+from __future__ import annotations
+
+from fastkv.cli.import_export.collection_reader import ReplyError
+from fastkv.cli.import_export.records import Refused
+from fastkv.cli.import_export.resp_client import RespClient
+from fastkv.cli.output import escape_bytes
+
+
+def load_library(client: RespClient, source: bytes) -> Refused | None:
+    """Load a library, replacing one with the same name. Return the reason if the cluster refuses it."""
+    try:
+        client.run(0, lambda to: to.call("FUNCTION", "LOAD", "REPLACE", source), writes=True, what="a function library")
+    except ReplyError as error:
+        return Refused(0, f"the function library {escape_bytes(source[:80].splitlines()[0])!r}: {error}")
+    return None

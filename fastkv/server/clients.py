@@ -1,0 +1,107 @@
+"""Connects the clients of all APIs to the diagnostics: the list of clients, the slow log, and new rate limits."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from fastkv._core.frontend.base_connection import BaseConnection
+from fastkv._core.frontend.binary_connection import BinaryConnection, Role
+from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv.api.binary.server import BinaryServer
+from fastkv.api.http import HttpServer
+from fastkv.api.http.request import Request
+from fastkv.api.redis.server import RedisServer
+from fastkv.net.peer_address import format_address, network_of
+from fastkv.service.diagnostics.fields import Json
+from fastkv.service.diagnostics.slow_log import SlowClient
+from fastkv.service.interface import Service
+from fastkv.service.principal import Caller
+from fastkv.service.request_metrics import op_of
+
+if TYPE_CHECKING:
+    from fastkv.api.etcd.server import EtcdServer
+
+MAX_TARGET_BYTES = 256
+
+
+class Clients:
+    """The clients of one node. The Redis API logs its slow commands itself."""
+
+    def __init__(
+        self, service: Service, binary: BinaryServer, redis: RedisServer, http: HttpServer, etcd: EtcdServer | None
+    ) -> None:
+        self._service, self._binary, self._redis, self._http, self._etcd = service, binary, redis, http, etcd
+        self._slow_log = service.diagnostics.slow_log
+
+    def connect(self) -> None:
+        """Register the callbacks."""
+        self._service.diagnostics.list_clients = self._describe_all
+        self._service.diagnostics.settings.on_change("limits.", self._renew_rate_limiters)
+        self._slow_log.connect(self._service.commands.stats.slow, self._on_slow_frame)
+        self._slow_log.connect(self._http.requests.slow, self._on_slow_request)
+        if self._etcd is not None:
+            self._slow_log.connect(self._etcd.endpoint.stats.slow, self._on_slow_call)
+
+    def _binary_clients(self) -> list[BinaryConnection]:
+        return [each for each in self._binary.connections if each.role == Role.CLIENT]
+
+    def _describe_all(self) -> Iterator[Json]:
+        yield from (_describe("binary", each) for each in self._binary_clients())
+        for connection, session in self._redis.connections.items():
+            yield _describe("redis", connection) | {
+                "id": session.id, "name": session.name.decode(), "library": session.library.decode(), "db": session.db,
+                "command": (connection.last_command or b"").decode(),
+            }  # fmt: skip
+        yield from _describe_http("http", self._http)
+        if self._etcd is not None:
+            yield from (_describe("etcd", each) for each in self._etcd.connections)
+            yield from _describe_http("etcd", self._etcd.gateway)
+
+    def _renew_rate_limiters(self) -> None:
+        """HTTP looks its limiters up for each request, and a gRPC call takes the user's from its caller."""
+        for binary in self._binary_clients():
+            binary.set_limiters(binary.caller, self._limiter_of(binary))
+        for redis, session in self._redis.connections.items():
+            session.address = self._limiter_of(redis)
+            redis.set_limiters(session.caller, session.address)
+        for grpc in self._etcd.connections if self._etcd is not None else ():
+            grpc.address = self._limiter_of(grpc)
+
+    def _limiter_of(self, connection: BaseConnection) -> RateLimiter | None:
+        return self._service.addresses.of(network_of(connection.get_extra_info))
+
+    def _on_slow_frame(self, connection: BinaryConnection, opcode: int, key: bytes, took_us: int) -> None:
+        self._slow_log.add("binary", _client_of(connection, connection.caller), _words(op_of(opcode), key), took_us)
+
+    def _on_slow_request(self, request: Request, took_us: int) -> None:
+        target = (request.path + b"?" + request.query).removesuffix(b"?")[:MAX_TARGET_BYTES]
+        self._slow_log.add("http", _client_of(request.connection, request.caller), [request.method, target], took_us)
+
+    def _on_slow_call(self, call: Any, key: bytes, took_us: int) -> None:
+        assert self._etcd is not None
+        op = self._etcd.requests.ops[call.handler.number]
+        self._slow_log.add("etcd", _client_of(call, call.caller), _words(op, key), took_us)
+
+
+def _words(op: str, key: bytes) -> list[bytes]:
+    return [op.encode(), key] if key else [op.encode()]
+
+
+def _client_of(connection: Any, caller: Caller | None) -> SlowClient:
+    return SlowClient(format_address(connection.get_extra_info("peername")), caller.name if caller else "")
+
+
+def _describe(api: str, connection: BaseConnection) -> Json:
+    now_s = int(time.monotonic())
+    return {
+        "api": api, **_client_of(connection, connection.caller)._asdict(), "age_s": now_s - connection.opened_s,
+        "idle_s": now_s - max(connection.active_s, connection.opened_s), "buffered_bytes": connection.buffered_bytes,
+    }  # fmt: skip
+
+
+def _describe_http(api: str, server: HttpServer) -> Iterator[Json]:
+    for each in server.connections:
+        client = _client_of(each, each.caller)._asdict()
+        yield {"api": api, **client, "idle_s": int(server.now - each.since), "buffered_bytes": each.buffered_bytes}

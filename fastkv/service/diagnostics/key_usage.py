@@ -1,0 +1,78 @@
+"""Finds what fills a database: the live bytes below each prefix, and the biggest keys.
+
+A request measures a bounded number of keys in this node's current state, and the client adds up the parts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import re
+import time
+from operator import itemgetter
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.replies import status_message
+from fastkv._core.internal_key import internal_range
+from fastkv._core.redis.key_sizes import measure_keys
+from fastkv._core.state.store.store_lookup import WouldBlock
+from fastkv.codec.items import TYPE_NAMES
+from fastkv.errors import error_for
+from fastkv.kv.state_machine import StateMachine
+from fastkv.service.diagnostics.fields import Json, as_field
+from fastkv.service.slices import pause
+
+STEP_KEYS = 500
+PART_S = 0.5
+PART_PREFIXES = 500
+"""A part ends after the step that reaches either."""
+SEGMENT = re.compile(rb"[:/]*[^:/]+[:/]")
+BEFORE_ID = re.compile(rb".*?[-_.](?=[0-9a-f]{8}|[0-9])|[^0-9]+(?=[0-9]+$)", re.DOTALL)
+"""For a name without a separator, such as `celery-task-meta-5b1c…`."""
+
+Measured = tuple[bytes, int, int, int]
+
+
+def group_of(key: bytes, prefix: bytes) -> bytes:
+    """Return the next longer prefix of a key, or `prefix` itself if the key has no further parts."""
+    found = SEGMENT.match(key, len(prefix)) or BEFORE_ID.match(key, len(prefix))
+    return key[: found.end()] if found else prefix
+
+
+async def measure_part(machine: StateMachine, db: int, prefix: bytes, start: bytes, end: bytes, limit: int) -> Json:
+    """Measure the first keys of [start, end), and list the `limit` biggest. `next` is the start of the next part."""
+    groups: dict[bytes, list[int]] = {}
+    biggest: list[Measured] = []
+    deadline_s, rest = time.monotonic() + PART_S, {}
+    while keys := await _measure_step(machine, *internal_range(db, start, end)):
+        for key, _, _, nbytes in keys:
+            totals = groups.setdefault(group_of(key, prefix), [0, 0])
+            totals[0] += 1
+            totals[1] += nbytes
+        biggest, start = heapq.nlargest(limit, biggest + keys, itemgetter(3)), keys[-1][0] + b"\0"
+        if len(groups) >= PART_PREFIXES or time.monotonic() >= deadline_s:
+            rest = as_field("next", start)
+            break
+        await pause()
+    return {
+        "prefixes": [{**as_field("prefix", name), "keys": count, "bytes": n} for name, (count, n) in groups.items()],
+        "biggest": [
+            {**as_field("key", key), "type": TYPE_NAMES[key_type], "length": length, "bytes": nbytes}
+            for key, key_type, length, nbytes in biggest
+        ],
+        **rest,
+    }
+
+
+async def _measure_step(machine: StateMachine, start: bytes, end: bytes) -> list[Measured]:
+    statuses: asyncio.Queue[int] = asyncio.Queue()
+    is_fetched = False
+    while start < end:
+        try:
+            return measure_keys(machine.table, start, end, STEP_KEYS, is_fetched=is_fetched)
+        except WouldBlock as cold:
+            machine.ranges.fetch(cold.args[0], lambda: statuses.put_nowait(Status.OK), statuses.put_nowait)
+        if (status := await statuses.get()) != Status.OK:
+            raise error_for(status, status_message(status).decode())
+        is_fetched = True
+    return []

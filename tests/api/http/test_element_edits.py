@@ -1,0 +1,53 @@
+"""`POST /elements/{key}` and `GET /groups/{key}`."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.e2e.cluster import running_cluster
+from tests.e2e.redis_collections import raw_redis
+
+pytestmark = pytest.mark.e2e
+TYPES = {
+    "list": ("RPUSH k a b a", "LRANGE k 0 -1"), "hash": ("HSET k a 1", "HGETALL k"), "set": ("SADD k a", "SMEMBERS k"),
+    "zset": ("ZADD k 0.1 a inf b", "ZRANGE k 0 -1"), "stream": ("XADD k 1-1 f v", "XRANGE k - +"),
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as cluster:
+        yield cluster.leader()
+
+
+@pytest.mark.parametrize(
+    ("kind", "edit", "status", "after"),
+    [
+        ("list", {"remove": {"position": 2, "value": "a"}}, 200, "a b"),
+        ("list", {"remove": {"position": 1, "value": "b"}, "add": {"value_base64": "Yw=="}}, 200, "a c a"),
+        ("list", {"remove": {"position": 1, "value": "a"}, "add": {"value": "c"}}, 412, "a b a"),
+        ("list", {"add": {"value": "c"}}, 200, "a b a c"),
+        ("list", {"add": {"member": "c"}}, 400, "a b a"),
+        ("list", {"type": "set", "add": {"member": "c"}}, 409, "a b a"),
+        ("hash", {"remove": {"field": "a", "value": "1"}, "add": {"field": "b", "value": "2"}}, 200, "b 2"),
+        ("hash", {"add": {"field": "a", "value": "2"}}, 412, "a 1"),
+        ("set", {"remove": {"member": "a"}, "add": {"member": "b"}}, 200, "b"),
+        ("zset", {"remove": {"member": "b", "score": "inf"}, "add": {"member": "b", "score": -1}}, 200, "b a"),
+        ("zset", {"remove": {"member": "a", "score": 0.1}, "add": {"member": "c", "score": "x"}}, 400, "a b"),
+        ("stream", {"remove": {"id": "1-1"}}, 200, ""),
+    ],
+)
+def test_an_edit_applies_whole_or_not_at_all(node, kind, edit, status, after):
+    with raw_redis(node) as call:
+        for command in ("DEL k", TYPES[kind][0], "EXPIRE k 1000"):
+            call(*command.split())
+        assert node.request("POST", "/elements/k", json.dumps({"type": kind, **edit}).encode())[0] == status
+        assert call(*TYPES[kind][1].split()) == after.encode().split()
+        assert call("TTL", "k") > 0
+
+
+def test_groups_need_a_stream(node):
+    node.put("text", "v")
+    assert [node.request("GET", f"/groups/{key}")[0] for key in ("missing", "text")] == [404, 409]

@@ -1,0 +1,96 @@
+"""SLOWLOG, LATENCY, MONITOR and the statistics of INFO on one node. `tests/e2e/test_diagnosis.py` has a cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.frontend.acl import Grants
+from fastkv.service.principal import Caller
+from tests.api.redis.served import replies_to, run, serving
+from tests.reference.resp import encode
+
+
+def test_the_slow_log_names_the_client_and_abbreviates():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            await replies_to(client, "CLIENT SETNAME worker", "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3")
+            await replies_to(client, f"SET k {'v' * 200}", "MGET" + " k" * 40, "WATCH w", "AUTH secret")
+            ((_, many, long),) = await replies_to(client, "SLOWLOG GET")
+            address = "{}:{}".format(*client.writer.get_extra_info("sockname")).encode()
+            assert long[3:] == [[b"SET", b"k", b"v" * 128 + b"... (72 more bytes)"], address, b"worker"]
+            assert many[3] == [b"MGET", *[b"k"] * 30, b"... (10 more arguments)"]
+            *_, (entry,) = await replies_to(client, "MULTI", "INCR n", "HSET h f v", "EXEC", "SLOWLOG GET 1")
+            assert entry[3:] == [[b"EXEC", b"INCR n", b"HSET h"], address, b"worker"]
+            off = "CONFIG SET slowlog-log-slower-than -1"
+            assert await replies_to(client, off, "SLOWLOG RESET", "GET n", "SLOWLOG LEN") == [b"OK", b"OK", b"1", 0]
+
+    run(scenario)
+
+
+def test_monitor_shows_both_paths_and_scripts_but_no_password():
+    async def scenario():
+        async with serving() as served:
+            viewer, client = await served.connect(), await served.connect()
+            await replies_to(client, "PING")
+            assert await replies_to(viewer, "MONITOR") == [b"OK"]
+            secrets = "AUTH u secret", "HELLO 2 AUTH u secret", "secret", "MIGRATE h 1 k 0 1 AUTH secret"
+            await replies_to(client, *secrets, encode([b"SET", b"k", b'"\r\n\xff']), "EVAL redis.call('del','k') 0")
+            lines = await viewer.answers(5)
+            assert [line.partition(b"] ")[2] for line in lines] == [
+                b'"AUTH" "(redacted)" "(redacted)"', b'"HELLO" "2"' + b' "(redacted)"' * 3, rb'"SET" "k" "\"\r\n\xff"',
+                b'"EVAL" "redis.call(\'del\',\'k\')" "0"', b'"del" "k"',
+            ]  # fmt: skip
+            assert b" [0 lua] " in lines[-1]
+            (session,) = served.server._clients.monitor.viewers
+            session.set_caller(Caller("demoted", None, frozenset()))
+            assert await viewer.ended()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("caller", [Caller("u", None, frozenset({"status"})), Caller("u", Grants("u"), None)])
+@pytest.mark.parametrize("command", ["monitor", "slowlog get"])
+def test_other_clients_requests_need_the_right_and_all_keys(conn, caller, command):
+    conn.session.set_caller(caller)
+    assert str(conn(command)).startswith("NOPERM")
+
+
+def test_settings_need_a_right_and_a_valid_value(conn):
+    assert "one of debug" in str(conn("config set slowlog-max-len 5 loglevel loud"))
+    conn.session.set_caller(Caller("u", None, frozenset({"status"})))
+    assert str(conn("config set slowlog-max-len 5")).startswith("NOPERM")
+    assert conn("config get slowlog-max-len") == {b"slowlog-max-len": b"128"}
+
+
+def test_latency_keeps_the_spikes_above_the_threshold(conn):
+    conn("config set latency-monitor-threshold 100")
+    for event, seconds in (("command", 0.099), ("event-loop-stall", 0.25)):
+        conn.service.diagnostics.latency.add(event, seconds)
+    ((name, at, *durations),) = conn("latency latest")
+    assert (name, durations, conn("latency history event-loop-stall")) == (b"event-loop-stall", [250, 250], [(at, 250)])
+    assert b"250 ms" in conn("latency doctor")
+    assert b"250 ms #" in conn("latency graph event-loop-stall")
+    assert (conn("latency reset"), conn("latency latest")) == (1, [])
+
+
+def test_info_counts_what_clients_have_done():
+    async def scenario():
+        async with serving() as served:
+            client, other = await served.connect(), await served.connect()
+            await replies_to(client, "GET before", "CONFIG RESETSTAT")
+            commands = "SET a x", "SETEX b 9 x", "MGET a b c", "INCR a", "LLEN a", "GET a"
+            await replies_to(client, *commands)
+            (info,) = await replies_to(other, "INFO all")
+            fields = dict(line.split(":", 1) for line in info.decode().split("\r\n") if ":" in line)
+            sent = sum(len(encode(each.encode().split())) for each in (*commands, "INFO all"))
+            expected = {"keyspace_hits": "4", "keyspace_misses": "1", "total_commands_processed": "7"}
+            expected |= {"errorstat_ERR": "count=1", "errorstat_WRONGTYPE": "count=1", "total_error_replies": "2"}
+            assert fields.items() >= {*expected.items(), ("total_net_input_bytes", str(sent))}
+            assert {fields[f"cmdstat_{name}"][:8] for name in ("set", "setex", "get", "config")} == {"calls=1,"}
+            assert fields["cmdstat_incr"].endswith("rejected_calls=0,failed_calls=1")
+            clients, histogram = await replies_to(other, "CLIENT LIST", "LATENCY HISTOGRAM get")
+            assert [word for word in clients.split() if word.startswith(b"cmd=")] == [b"cmd=get", b"cmd=client|list"]
+            assert (histogram[0], histogram[1][1], histogram[1][3][-1]) == (b"get", 2, 2)
+
+    run(scenario)

@@ -1,0 +1,118 @@
+"""FUNCTION and FCALL."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.frontend.acl import Grants
+from fastkv.service.principal import Caller
+from tests.core.redis.differential import Comparison, Parsed, installed, kind_only, parse
+from tests.core.redis.local import LIMITS, LocalEngine
+from tests.seeds import seeds
+
+OK = b"+OK\r\n"
+BODIES = [
+    "return {keys, args}", "return redis.call('incr', keys[1])", "return redis.pcall('get', keys[1])", "return nil + 1",
+    "return cjson.encode(args)", "redis.register_function('x', 1)", "x = 1", "return redis.call('function', 'list')",
+]  # fmt: skip
+INVALID_ARGUMENTS = [
+    "()", "('f')", "({}, 1)", "('f', 1)", "('f-', function() end)", "{}", "{function_name='f'}", "{function_name={}}",
+    "{description={}}", "{callback=1}", "{flags=1}", "{flags={'x'}}", "{x=1}",
+]  # fmt: skip
+INVALID_CODE = [
+    "x", "return 1", "error('x')", "local x = nil + 1", "redis.call('get', 'x')", "math.random()", "x = 1",
+    "redis.x = 1", "for i = 1, 2 do redis.register_function('twice', function() end) end",
+    *(f"redis.register_function{arguments}" for arguments in INVALID_ARGUMENTS),
+]  # fmt: skip
+INVALID_HEADS = ["x", "#!lua", "#!lua\n", "#!lua x=1\n", "#!lua name=a name=b\n", "#!js name=a\n", "#!lua name=a-b\n"]
+
+
+def library(name="jobs", function="count", body=BODIES[1], options="", before=""):
+    named = f"function_name='{function}', callback=function(keys, args) {body} end, {options}"
+    return f"#!lua name={name}\n{before} redis.register_function{{{named}}}"
+
+
+def random_command(rng):
+    name, function = rng.choice("abB"), rng.choice("fFgh")
+    options = rng.choice(["", "flags={'no-writes'}", "flags={'allow-oom', 'no-writes'}, description='é\"'"])
+    invalid = rng.choice([*INVALID_HEADS, *(f"#!lua name={name}\n{code}" for code in INVALID_CODE)])
+    load = ["function", "load", *rng.choice([[], ["replace"], ["REPLACE"], ["other"]])]
+    call = [rng.choice(["fcall", "fcall_ro"]), function, rng.choice([1, 1, 1, 0, -1, 9, "x"]), "key", "argument"]
+    return rng.choice([
+        *[[*load, library(name, function, rng.choice(BODIES), options)], call, call] * 3, [*load, invalid],
+        ["function", "delete", name], ["function", *rng.choice([["stats"], ["kill"], ["dump"], ["flush", "sync"]])],
+        ["function", "list", *rng.choice([[], ["withcode"], ["libraryname", "b*"], ["libraryname"], ["x"]])],
+        ["function", *rng.choice([["flush", "x"], ["flush", 1, 2], ["restore", "x"], ["restore", 1, 2], ["delete"]])],
+    ])  # fmt: skip
+
+
+def by_name(reply):
+    return Parsed(reply.kind, sorted(reply.value, key=repr)) if reply.kind == b"*" else reply
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(8))
+def test_replies_are_those_of_redis(real_redis, seed):
+    comparison = Comparison(real_redis, seed, {"function list": by_name, "function dump": kind_only})
+    real_redis(b"function", b"flush")
+    comparison.run(random_command, 2000)
+    comparison.command([b"function", b"flush"])
+    comparison.finish()
+
+
+@installed
+def test_each_server_restores_the_dump_of_the_other(real_redis):
+    redis = LocalEngine()
+    redis("function", "load", library(body="return 7", before="--[[" + "compressible " * 20 + "]]"))
+    assert real_redis(b"function", b"restore", parse(redis("function dump")).value, b"flush") == OK
+    payload = parse(real_redis(b"function", b"dump")).value
+    assert redis("function", "restore", payload) == real_redis(b"function", b"restore", payload) != OK
+    assert redis("function", "restore", payload, "replace") == OK
+    assert redis("fcall count 0") == real_redis(b"fcall", b"count", b"0") == b":7\r\n"
+
+
+def test_the_next_leader_has_the_functions():
+    first = LocalEngine()
+    first("function", "load", library())
+    first.multi("flushall")
+    second = LocalEngine(tables=(first.follower, first.table))
+    assert second("fcall count 1 key") == b":1\r\n"
+    assert second("function delete jobs") == OK
+    assert second.private_records == 0
+
+
+@pytest.mark.parametrize("before", ["while true do end", "local s = 'x' while true do s = s .. s end", "x = 1"])
+def test_a_failed_replacement_changes_nothing(before):
+    redis = LocalEngine(duration_ms=100, memory_bytes=16 << 20)
+    redis("function", "load", library())
+    assert redis("function", "load", "replace", library(before=before)).startswith(b"-ERR")
+    redis.set_limits()
+    assert redis("fcall count 1 key") == b":1\r\n"
+    assert redis("eval", "return math.abs(-2)", 0) == b":2\r\n", "scripts have their globals again"
+
+
+def test_a_library_that_leaks_memory_does_not_stop_scripts():
+    redis = LocalEngine(memory_bytes=64 << 20)
+    leak = "kept[#kept + 1] = string.rep('x', 2^20 + #kept) return 1"
+    redis("function", "load", library(body=leak, before="local kept = {}"))
+    assert [redis("fcall count 0") for _ in range(100)].count(b":1\r\n") > 90
+
+
+def test_only_a_user_of_all_keys_changes_functions():
+    redis, grants = LocalEngine(), Grants("web")
+    grants.replace([(b"k", b"l")], [(b"k", b"l")])
+    web = Caller("web", grants)
+    assert redis("function flush", caller=web) == OK, "there is nothing to change"
+    redis("function", "load", library())
+    for command in (["load", "replace", library()], ["delete", "jobs"], ["flush"]):
+        assert b"permission" in redis("function", *command, caller=web)
+    assert redis("fcall count 1 key", caller=web) == b":1\r\n"
+    assert b"permission" in redis("fcall count 1 other", caller=web)
+
+
+def test_the_libraries_are_limited_and_need_an_upgraded_cluster():
+    redis = LocalEngine()
+    replies = [redis("function", "load", library(name, name, before=" " * (6 << 20))) for name in "abc"]
+    assert [b"delete some" in reply for reply in replies] == [False, False, True]
+    redis.table.set_limits(LIMITS, is_agreed=False)
+    assert b"until all nodes of the cluster are upgraded" in redis("function", "load", library())

@@ -1,0 +1,139 @@
+"""The TTLs of hash fields."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing
+
+import pytest
+
+from fastkv._core.codes import Kind
+from fastkv._core.log.command import encode_command
+from tests.api.redis.real_redis import REDIS_8, RealRedis
+from tests.core.redis.differential import DATABASES, Comparison, events_in, parse, unordered, unordered_pairs
+from tests.core.redis.local import LIMITS, LaggingEngine, LocalEngine, single_entry
+from tests.seeds import seeds
+
+FIELDS = ["a", "b", "c", "d", "long" * 100]
+
+
+def values(reply):
+    return [each.value for each in parse(reply).value]
+
+
+@pytest.fixture
+def redis():
+    """An engine whose hash `h` has the field `a`, which expires after a second, and the lasting field `b`."""
+    engine = LocalEngine()
+    engine("hset h a 1 b 2")
+    assert engine("hexpire h 1 fields 2 a missing") == b"*2\r\n:1\r\n:-2\r\n"
+    return engine
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "hget h a", "hmget h a b", "hexists h a", "hstrlen h a", "hlen h", "hkeys h", "hvals h", "hgetall h",
+        "hscan h 0", "hrandfield h -9 withvalues", "httl h fields 1 a", "hpersist h fields 1 a", "hdel h a",
+        "hexpire h 9 fields 1 a", "hgetex h persist fields 1 a", "hgetdel h fields 1 a", "hset h a 5", "hsetnx h a 5",
+        "hincrby h a 5", "hsetex h fxx fields 1 a 5", "hsetex h keepttl fields 1 a 5", "sort names by nosort get *->a",
+    ],
+)  # fmt: skip
+def test_an_expired_field_is_missing_before_it_is_deleted(redis, command):
+    without = LocalEngine()
+    without("hset h b 2")
+    for engine in (redis, without):
+        engine("rpush names h")
+        engine.now_ms += 1000
+    for each in (command, "hgetall h", "httl h fields 2 a b"):
+        assert redis(each) == without(each)
+    assert redis.table.leases.time_ms == redis.now_ms, "the next leader must not show the field again"
+    assert redis.private_records == 0
+
+
+def test_a_large_hash_expires_in_steps_and_leaves_nothing():
+    redis, events = LocalEngine(), []
+    redis("hsetex", "h", "px", 5, "fields", 3000, *(word for number in range(3000) for word in (number, "v" * 50)))
+    redis.on_entry = lambda entry: events.extend(channel for channel, _ in events_in(entry.entries()[0].body))
+    redis.now_ms += 5
+    redis.run()
+    assert events == [b"__keyevent@0__:hexpired"] * 12 + [b"__keyevent@0__:del"]
+    assert (redis.table.key_count, redis.table.usage.live_bytes) == (1, 0), "only the last collection ID remains"
+
+
+@pytest.mark.parametrize("command", ["del h", "set h text", "flushall", "hpersist h fields 1 a", "hset h a 2", None])
+def test_the_timer_ends_with_the_deadline(redis, command):
+    assert redis.private_records == 1
+    if command is None:
+        redis.apply(single_entry(Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, b"h")))
+    else:
+        redis.multi(command)
+    assert redis.private_records == 0
+
+
+def test_the_timer_follows_the_key(redis):
+    dumped = parse(redis("dump h")).value
+    redis.multi("hdel h b", "copy h copied", "rename h renamed", "move renamed 3", ["restore", "restored", 0, dumped])
+    assert redis.private_records == 3
+    redis.now_ms += 1000
+    redis.run()
+    assert redis.table.key_count == 1
+    assert values(redis("hgetall restored")) == [b"b", b"2"]
+
+
+def test_an_older_cluster_refuses_deadlines(redis):
+    redis.table.set_limits(LIMITS, is_agreed=False)
+    assert b"until all nodes of the cluster are upgraded" in redis("hsetex new ex 5 fields 1 f v")
+    assert redis("exists new") == b":0\r\n"
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_fields_expire_as_in_a_model_with_entries_in_flight(seed):
+    rng, redis, model, reads = random.Random(seed), LaggingEngine(), {}, []
+    for _ in range(500):
+        redis.now_ms += rng.randrange(3)
+        model = {name: deadline for name, deadline in model.items() if deadline > redis.now_ms}
+        key, field, ttl_ms = rng.choice("xy"), rng.choice(FIELDS), rng.randrange(1, 20)
+        if rng.random() < 0.5:
+            redis.propose(f"hsetex {key} px {ttl_ms} fields 1 {field} v")
+            model[key, field] = redis.now_ms + ttl_ms
+        else:
+            redis.propose(f"hpexpire {key} {ttl_ms} fields 1 {field}")
+            model |= {(key, field): redis.now_ms + ttl_ms} if (key, field) in model else {}
+        reads.append((redis.propose(f"hkeys {key}"), sorted(name.encode() for its, name in model if its == key)))
+        redis.drain(rng.randrange(8))
+    redis.drain()
+    assert [sorted(values(read.reply)) for read, _ in reads] == [expected for _, expected in reads]
+    redis.now_ms += 20
+    redis.run()
+    assert redis.table.key_count <= 1
+
+
+def random_command(rng):
+    key, other = rng.choices("hij", k=2)
+    names = rng.sample(FIELDS, rng.randint(1, 3))
+    count = len(names) if rng.random() < 0.9 else rng.choice([0, "x", len(names) + 1])
+    fields, pairs = ["fields", count, *names], [word for name in names for word in (name, rng.randrange(9))]
+    at_ms = rng.choice([4 * 10**12 + 700 * rng.randrange(5)] * 12 + [0, 1000, -1, 1 << 46])
+    expiry = rng.choice([[], ["pxat", at_ms], ["exat", at_ms // 1000]])
+    condition = rng.choice([[], [], ["nx"], ["XX"], ["gt"], ["lt"], ["nx", "gt"], ["other"]])
+    return rng.choice([
+        *[["hset", key, *pairs], ["hpexpireat", key, at_ms, *condition, *fields], ["hpexpiretime", key, *fields]] * 3,
+        ["hexpireat", key, at_ms // 1000, *fields, *condition], ["hexpiretime", key, *fields],
+        [rng.choice(["hexpire", "hpexpire"]), key, rng.choice([0, -1, "x", 1 << 60]), *condition, *fields],
+        ["hpersist", key, *fields], ["hgetdel", key, *fields], ["hgetex", key, *(expiry or ["persist"]), *fields],
+        ["hsetex", key, *rng.choice([[], ["fnx"], ["fxx"], ["keepttl"]]), *expiry, "fields", count, *pairs],
+        ["hincrby", key, names[0], 1], ["hdel", key, *names], ["hlen", key], ["hgetall", key], ["hkeys", key],
+        ["rename", key, other], ["copy", key, other, "replace"], rng.choice([["set", key, 1], *[["del", key]] * 5]),
+    ])  # fmt: skip
+
+
+@pytest.mark.long
+@pytest.mark.needs(REDIS_8)
+@pytest.mark.parametrize("seed", range(6))
+def test_replies_and_events_are_those_of_redis(tmp_path_factory, seed):
+    with closing(RealRedis(tmp_path_factory.mktemp("redis"), DATABASES, program=REDIS_8)) as real:
+        comparison = Comparison(real, seed, {"hgetall": unordered_pairs, "hkeys": unordered})
+        comparison.compare_events()
+        comparison.run(random_command, 2000)
+        comparison.finish()
