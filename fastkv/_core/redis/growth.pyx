@@ -24,7 +24,7 @@ from fastkv._core.redis.errors import Abort
 from fastkv._core.state.changes.key_events import KeyEvent
 
 cdef enum:
-    STARTING_CREDIT = 64 << 10      # lets a worker register; it pays for no string without a TTL
+    STARTING_CREDIT = 64 << 10      # lets a worker register; of strings without a TTL, it pays only for counters
     CREDIT_PER_REMOVAL = 16 << 10
     MAX_CREDIT = 16 << 20
     CREDIT_SHARE = 4                # credit may add this fraction of a quota
@@ -42,6 +42,8 @@ cdef uint64_t events_named(str names) except? 0:
 cdef uint64_t REMOVALS = events_named(
     "LPOP RPOP LREM SPOP SREM HDEL XDEL ZPOPMIN ZPOPMAX ZREM ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX")
 cdef uint64_t APPENDS = events_named("LPUSH RPUSH LINSERT XADD")
+# Sidekiq creates its counters when it registers, which may be before it has taken a job.
+cdef uint64_t HEARTBEAT = events_named("INCRBY EXPIRE")
 # These may lengthen a record a little, but add no data. Reading, claiming and acknowledging entries have no event.
 cdef uint64_t HARMLESS = REMOVALS | events_named(
     "DEL EXPIRE PERSIST LTRIM XTRIM XGROUP_CREATECONSUMER XGROUP_DELCONSUMER XGROUP_DESTROY XGROUP_SETID")
@@ -186,6 +188,8 @@ cdef class GrowthLimiter:
         while read_effect(&cursor, &effect):
             events |= <uint64_t>1 << effect.event
         removes = events & REMOVALS or not events
+        if events & HEARTBEAT == HEARTBEAT:
+            lasting_types &= ~<int>STRINGS
         if removes:
             credit += CREDIT_PER_REMOVAL + max(0, -growth)
         if growth > 0 and events & ~HARMLESS:

@@ -139,6 +139,12 @@ def test_workers_drain_a_full_queue_while_producers_are_refused(full):
         assert full("hdel", "unacked", number) == b":1\r\n"
 
 
+def test_a_worker_creates_its_counters_before_its_first_job(full):
+    assert full("incrby stat:processed 0").startswith(full.error)
+    heartbeat = "incrby stat:processed 0", "incrby stat:processed:today 0", "expire stat:processed:today 1000"
+    assert full.multi(*heartbeat) == [b":0\r\n", b":0\r\n", b":1\r\n"]
+
+
 def test_credit_ends(full):
     replies = [full("hset", f"hash:{number}", "field", JOB[:500]) for number in range(200)]
     assert replies[0] == b":1\r\n"
