@@ -106,6 +106,24 @@ export function elements(db, key, page, signal) {
   return readWithFallback((consistency) => request(path(consistency), { signal }));
 }
 
+/** Fetch the consumer groups of a stream. */
+export const groups = async (db, key, signal) => (
+  await request(`groups/${percent(key)}?${queryIn(db)}`, { signal })).body;
+
+/** Add, replace or remove an element. `edit` has the `type`, and `remove`, `add` or both. */
+export function editElement(db, key, edit) {
+  const headers = { 'Content-Type': 'application/json' };
+  return request(`elements/${percent(key)}?${queryIn(db)}`, { method: 'POST', headers, body: JSON.stringify(edit) });
+}
+
+/** Fetch one part of the sizes of the keys in a range, with the `limit` biggest. */
+export async function usage({ db, limit, signal, ...range }) {
+  return (await request(`cluster/usage?${queryIn(db, { limit })}${bounds(range)}`, { signal })).body;
+}
+
+/** Fetch `hotkeys`, `slowlog` or `clients`. */
+export const report = async (name, signal) => (await request(`cluster/${name}?limit=50`, { signal })).body;
+
 /**
  * Store a value if the key still matches `etag`; null requires that the key does not exist. Retries with the same
  * `idempotencyKey` are applied once. `expiryQuery` holds the `ttl` or `lease` parameter.

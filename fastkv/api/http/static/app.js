@@ -3,6 +3,7 @@
 import { ApiError, overview, user } from './api.js';
 import { Chart } from './chart.js';
 import { showBanners, showLive, showMembers, showSpace, showTiles } from './cluster.js';
+import { Diagnosis } from './diagnosis.js';
 import { $, formatMs, formatShort, setText } from './dom.js';
 import { History } from './history.js';
 import { KeyBrowser } from './keys.js';
@@ -14,6 +15,7 @@ const DENIED_POLL_MS = 5000;
 const history = new History();
 const timeline = new Timeline();
 const keys = new KeyBrowser();
+const diagnosis = new Diagnosis();
 const throughput = new Chart($('throughput'), 'Throughput', [
   { name: 'reads', label: 'Reads', tone: 'one', filled: true },
   { name: 'writes', label: 'Writes', tone: 'two', filled: true },
@@ -77,6 +79,7 @@ function show() {
   latency.show(samples, view.now_ms);
   timeline.show(view);
   keys.update(view);
+  diagnosis.update(view);
 }
 
 function showState() {

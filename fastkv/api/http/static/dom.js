@@ -25,6 +25,15 @@ function fill(element, attributes, children) {
   return element;
 }
 
+/** Create a scrolling table. `columns` maps each heading to a function that returns an item's cell. */
+export function tableOf(label, columns, items, attributes = {}) {
+  const cells = (tag, content) => Object.entries(columns).map(([name, cell]) => (
+    el(tag, { 'data-column': name, scope: tag === 'th' && 'col' }, content(name, cell))));
+  return el('div', { class: 'elements', tabindex: 0, role: 'region', 'aria-label': label, ...attributes },
+    el('table', {}, el('thead', {}, el('tr', {}, ...cells('th', (name) => name))),
+      el('tbody', {}, ...items.map((item) => el('tr', {}, ...cells('td', (_, cell) => cell(item)))))));
+}
+
 /** Set an element's text only if it differs, because a screen reader announces every update. */
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;

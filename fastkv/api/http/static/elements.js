@@ -1,8 +1,9 @@
 // The elements of a Redis collection, as a table with one page at a time.
 
-import { elements } from './api.js';
+import { elements, groups } from './api.js';
 import { bytesOf, showKey } from './bytes.js';
-import { el, formatBytes, formatInt } from './dom.js';
+import { el, formatBytes, formatDuration, formatInt, tableOf } from './dom.js';
+import { openEditor } from './element_editor.js';
 
 const PAGE_ELEMENTS = 50;
 const SHOWN_BYTES = 1024;
@@ -14,16 +15,21 @@ const COLUMNS = {
 
 export class ElementTable {
   #read;
+  #edit;
   #cursors = [''];
   #page = null;
   #error = '';
   #loading = null;
   #onChange;
 
-  /** `onChange` is called when the user has turned to another page. */
+  /** `onChange` is called when the user has turned to another page, or has changed an element. */
   constructor(db, key, type, onChange) {
     this.type = type;
-    this.#read = (cursor, signal) => elements(db, key, { cursor, limit: PAGE_ELEMENTS }, signal);
+    this.#read = async (cursor, signal) => {
+      const { body, isStale } = await elements(db, key, { cursor, limit: PAGE_ELEMENTS }, signal);
+      return body.type === 'stream' && !isStale ? { ...body, ...(await groups(db, key, signal)) } : body;
+    };
+    this.#edit = (item) => openEditor(db, key, type, item, async () => (await this.load()) && onChange());
     this.#onChange = onChange;
   }
 
@@ -34,7 +40,7 @@ export class ElementTable {
     const { signal } = this.#loading;
     this.#cursors = cursors;
     try {
-      [this.#page, this.#error] = [(await this.#read(cursors.at(-1), signal)).body, ''];
+      [this.#page, this.#error] = [await this.#read(cursors.at(-1), signal), ''];
     } catch (error) {
       if (!signal.aborted) [this.#page, this.#error] = [null, error.message];
     }
@@ -47,28 +53,43 @@ export class ElementTable {
     return [this.type, ...(this.#page ? [`${formatInt(length)} element${length === 1 ? '' : 's'}`] : [])];
   }
 
-  /** Create the buttons that turn the page. */
-  pager() {
+  /** Create the buttons that turn the page and, with `writes`, the one that adds an element. */
+  pager(writes) {
     const [before, next] = [this.#cursors.slice(0, -1), this.#page?.cursor];
     const button = (name, cursors) => el('button', {
       type: 'button', 'data-role': name, disabled: !cursors,
       click: async () => (await this.load(cursors)) && this.#onChange(),
     }, name);
     return el('div', { class: 'actions' },
-      button('Previous', before.length > 0 && before), button('Next', next && [...this.#cursors, next]));
+      button('Previous', before.length > 0 && before), button('Next', next && [...this.#cursors, next]),
+      writes ? el('button', { type: 'button', 'data-role': 'add', click: () => this.#edit() }, 'Add') : null);
   }
 
   /** Create the table of the current page. */
-  table() {
+  table(writes) {
     if (!this.#page?.elements.length) {
       return el('p', { class: `nothing ${this.#error && 'bad'}` }, this.#error || 'This page has no elements.');
     }
-    const columns = COLUMNS[this.#page.type];
-    const row = (item) => el('tr', {},
-      ...columns.map((name) => el('td', { 'data-column': name }, cell(item, name))));
-    return el('div', { class: 'elements', tabindex: 0, role: 'region', 'aria-label': 'Elements', 'data-role': 'table' },
-      el('table', {}, el('thead', {}, el('tr', {}, ...columns.map((name) => el('th', { scope: 'col' }, name)))),
-        el('tbody', {}, ...this.#page.elements.map(row))));
+    const columns = Object.fromEntries(COLUMNS[this.#page.type].map((name) => [name, (item) => cell(item, name)]));
+    const edit = (item) => el('button', { type: 'button', class: 'link', click: () => this.#edit(item) }, 'Edit');
+    return tableOf('Elements', writes ? { ...columns, edit } : columns, this.#page.elements, { 'data-role': 'table' });
+  }
+
+  /** Create the tables of a stream's consumer groups, and of their oldest pending entries. */
+  groupTables() {
+    const shown = this.#page?.groups ?? [];
+    const pending = shown.flatMap((each) => each.oldest_pending.map((entry) => ({ ...each, ...entry })));
+    const group = (item) => cell(item, 'name');
+    return [
+      shown.length && tableOf('Consumer groups', {
+        group, consumers: (item) => item.consumers, lag: (item) => (item.lag === null ? '?' : formatInt(item.lag)),
+        pending: (item) => formatInt(item.pending), delivered: (item) => item.last_delivered_id,
+      }, shown, { 'data-role': 'groups' }),
+      pending.length && tableOf('Oldest pending entries', {
+        'oldest pending': (item) => item.id, group, consumer: (item) => cell(item, 'consumer'),
+        idle: (item) => formatDuration(item.idle_ms), deliveries: (item) => item.deliveries,
+      }, pending, { 'data-role': 'pending' }),
+    ];
   }
 }
 

@@ -8,6 +8,7 @@ import { abbreviate, parseKey, toBase64 } from './bytes.js';
 import { DatabaseSelector } from './databases.js';
 import { $, el, formatInt, formatRemaining, reconcile, setText } from './dom.js';
 import { KeyList, keyOf } from './key_list.js';
+import { KeySizes } from './key_sizes.js';
 import { ValuePane } from './value.js';
 
 const PAGE = 100;
@@ -26,6 +27,7 @@ const LEASES_MS = 3000;
 
 export class KeyBrowser {
   #keys = new KeyList();
+  #sizes = new KeySizes(() => this.#showSoon());
   #hasMore = false;
   #prefix = new Uint8Array();
   #chosen = null;
@@ -98,6 +100,7 @@ export class KeyBrowser {
     this.#revision = view.health.revision;
     if (hasChanged && this.#chosen && !this.#keys.has(this.#chosen.id)) this.#pane.refresh();
     if (now - this.#leasesAt >= LEASES_MS) this.#fetchLeases(now);
+    this.#sizes.update(this.#databases.db, this.#keys.shown);
     if (this.#listedAt) this.#show();
   }
 
@@ -251,7 +254,8 @@ export class KeyBrowser {
     $('more').hidden = !this.#hasMore;
     const focused = [...$('list').children].indexOf(document.activeElement.parentElement);
     reconcile($('list'), this.#keys.shown, (key) => key.id, (key) => this.#row(key), (row, key) => {
-      const [, expiry, revision] = row.firstChild.children;
+      const [, expiry, size, revision] = row.firstChild.children;
+      setText(size, key.gone ? '' : this.#sizes.label(this.#databases.db, key));
       row.className = key.gone ? 'gone' : key.markedUntil > now ? 'changed' : '';
       row.firstChild.toggleAttribute('aria-current', this.#chosen?.id === key.id);
       setText(expiry, key.gone ? '' : this.#expiryLabel(key, now));
@@ -277,7 +281,7 @@ export class KeyBrowser {
       ? el('span', { class: 'key long' }, ...parts.map((part) => el('span', {}, part.join(''))))
       : el('span', { class: 'key' }, key.text);
     return el('li', {}, el('button', { type: 'button', title: abbreviate(key.text), click: () => this.#open(key) },
-      name, el('small', { class: 'expiry' }), el('small')));
+      name, el('small', { class: 'expiry' }), el('small', { class: 'size' }), el('small')));
   }
 
   /** Move the focus to `target` and select its key. */

@@ -140,11 +140,12 @@ export class ValuePane {
     const top = [
       el('h3', { class: 'key' }, showKey(this.#key)),
       el('p', { class: 'note' }, facts.join(' · ')),
-      el('div', { class: 'bar' }, table?.pager() ?? this.#choice(view, isText), this.#writes ? this.#actions() : null),
+      el('div', { class: 'bar' },
+        table?.pager(this.#writes) ?? this.#choice(view, isText), this.#writes ? this.#actions() : null),
     ];
     if (table) {
       const scrolled = this.#host.querySelector('.elements')?.scrollTop ?? 0;     // a busy key is redrawn often
-      this.#fill(...top, table.table());
+      this.#fill(...top, table.table(this.#writes), ...table.groupTables());
       if (table === this.#drawnTable) this.#host.querySelector('.elements')?.scrollTo(0, scrolled);
       this.#drawnTable = table;
       return;
