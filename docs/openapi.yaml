@@ -283,9 +283,80 @@ paths:
                   - $ref: "#/components/schemas/Error"
                   - $ref: "#/components/schemas/Deleted"
         "507": {$ref: "#/components/responses/NoSpace"}
+  /groups/{key}:
+    parameters:
+      - $ref: "#/components/parameters/Key"
+    get:
+      tags: [keys]
+      operationId: groups
+      summary: List the consumer groups of a Redis stream
+      parameters:
+        - $ref: "#/components/parameters/Db"
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 10}}
+      responses:
+        "200":
+          description: Up to 100 groups, each with at most limit pending entries
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [count, groups]
+                properties:
+                  count: {type: integer, minimum: 0}
+                  groups: {type: array, items: {type: object, required: [consumers, lag, pending, oldest_pending]}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/KeyNotFound"}
+        "409": {$ref: "#/components/responses/WrongType"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /elements/{key}:
     parameters:
       - $ref: "#/components/parameters/Key"
+    post:
+      tags: [keys]
+      operationId: element_edit
+      summary: Add, replace or remove one element of a Redis collection
+      parameters:
+        - $ref: "#/components/parameters/Db"
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [type]
+              minProperties: 2
+              additionalProperties: false
+              properties:
+                type: {enum: [list, hash, set, zset, stream]}
+                remove: {type: object, description: An element as GET has listed it}
+                add: {type: object, description: The new element}
+      responses:
+        "200":
+          description: The collection was changed
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [removed, added]
+                properties:
+                  removed: {type: boolean}
+                  added: {type: boolean}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "404": {$ref: "#/components/responses/KeyNotFound"}
+        "409": {$ref: "#/components/responses/WrongType"}
+        "412":
+          description: The element to remove has changed, or the one to add exists
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "501": {$ref: "#/components/responses/Unsupported"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        "507": {$ref: "#/components/responses/NoSpace"}
     get:
       tags: [keys]
       operationId: elements
@@ -794,6 +865,144 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
         "507": {$ref: "#/components/responses/NoSpace"}
+  /cluster/usage:
+    get:
+      tags: [cluster]
+      operationId: usage
+      summary: Measure the live bytes by prefix, and find the biggest keys
+      parameters:
+        - $ref: "#/components/parameters/Db"
+        - {name: prefix, in: query, description: Measure only the keys with this prefix, schema: {type: string}}
+        - {name: start, in: query, description: The first key, schema: {type: string}}
+        - {name: end, in: query, description: The key after the last, schema: {type: string}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 20}}
+      responses:
+        "200":
+          description: One part. Pass next as start for the following one
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [prefixes, biggest]
+                properties:
+                  prefixes: {type: array, items: {type: object, required: [keys, bytes]}}
+                  biggest: {type: array, items: {type: object, required: [type, length, bytes]}}
+                  next: {type: string}
+                  next_base64: {type: string}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /cluster/hotkeys:
+    get:
+      tags: [cluster]
+      operationId: hotkeys
+      summary: Count the reads and writes of each key for some seconds
+      parameters:
+        - {name: seconds, in: query, schema: {type: integer, minimum: 1, maximum: 60, default: 2}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 100, default: 20}}
+      responses:
+        "200":
+          description: The keys with the highest rates
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [keys, missing]
+                properties:
+                  keys: {type: array, items: {type: object, required: [db, reads_per_s, writes_per_s]}}
+                  missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /cluster/slowlog:
+    get:
+      tags: [cluster]
+      operationId: slowlog
+      summary: List the slowest recent requests of all nodes and APIs
+      parameters:
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 20}}
+      responses:
+        "200":
+          description: The slowest first
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [entries, count, missing]
+                properties:
+                  entries: {type: array, items: {type: object, required: [node, time, duration_us, api, words, address]}}
+                  count: {type: integer, minimum: 0}
+                  missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /cluster/clients:
+    get:
+      tags: [cluster]
+      operationId: clients
+      summary: List the connections of all nodes and APIs
+      parameters:
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 20}}
+      responses:
+        "200":
+          description: First those that buffer the most, then the most recently active
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [clients, count, missing]
+                properties:
+                  clients: {type: array, items: {type: object, required: [node, api, address, idle_s, buffered_bytes]}}
+                  count: {type: integer, minimum: 0}
+                  missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /cluster/settings:
+    get:
+      tags: [cluster]
+      operationId: settings
+      summary: List the settings that can change without a restart
+      responses:
+        "200":
+          description: The values by node
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [settings, missing]
+                properties:
+                  settings: {type: object, additionalProperties: {type: object}}
+                  missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      tags: [cluster]
+      operationId: configure
+      summary: Change settings on all reachable nodes, until they restart
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              description: Some of the settings that GET lists
+              additionalProperties: {type: [integer, string]}
+      responses:
+        "200":
+          description: The new values by node
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [settings, missing]
+                properties:
+                  settings: {type: object, additionalProperties: {type: object}}
+                  missing: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /defrag:
     post:
       tags: [node]
