@@ -42,7 +42,7 @@ def node_stats() -> NodeStats:
         state_hash=7, store_keeps_up=True, store_away="", views_open=0, proposals_pending=4, proposals_failed=1,
         refuses_writes=False, snapshots_installed=0, snapshot_bytes_sent=0, snapshot_bytes_received=0,
         fetch_progress=None, alarm="", refusal="", identity_warnings=(), fetch_problem="", time_known=True, leases=2,
-        keys_expiring_by_db={0: 3},
+        keys_expiring_by_db={0: 3}, history_disk_bytes=1 << 20,
         keys_expiring=3, keys_expired=4, watchers=5, watchers_dropped=0, history_bytes=1 << 20, oldest_revision=1,
         databases={0: 100}, database_limit=16,
     )  # fmt: skip

@@ -87,7 +87,7 @@ class Round:
         self.send_redis(b"SET", self.lock, b"rival", b"NX")
         lab.pass_time(lab.rng.random() / 4)
         renewals = self.send(Opcode.LEASE, encode_lease_argument(LeaseOp.KEEP_ALIVE, self.lease))
-        lab.wait(lambda: bool(renewals) and self.rival.idle, "both responses")
+        lab.wait(lambda: bool(renewals) and self.rival.idle, "both responses", elections=1000)
         if renewals == [Status.OK] and self.rival.requests[-1].payload == b"+OK\r\n":
             raise Violation("the lock has two holders")
         lab.heal()
