@@ -132,7 +132,7 @@ def test_decision_logic_never_blocks(path: Path) -> None:
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
 AT_WORK = {
     f"self._node.machine.{name}"
-    for name in ("checkpoint_soon", "disk_reader", "history", "ranges", "scan")
+    for name in ("checkpoint_soon", "disk_reader", "history", "ranges", "scan", "table")
 }
 """What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
 

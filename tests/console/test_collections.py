@@ -33,7 +33,7 @@ def test_collections_are_shown_paged_and_deleted(cluster: Cluster, page: Page) -
         }.items():
             choose(page, f"typed/{name}")
             page.until_text("#value .note", f"· {name} ·")
-            assert page.texts("#value td") == cells
+            assert page.texts("#value td:not(:has(button))") == cells
             assert page.js(FITS)
 
         choose(page, "typed/list")

@@ -35,15 +35,29 @@ REDIS_ADMIN = {
     "acl|users": ("users",),
 }
 """The right that each command needs, and its arguments."""
+REDIS_REPORTS = {
+    "latency|doctor": ("status",),
+    "latency|graph": ("status", "command"),
+    "latency|histogram": ("status",),
+    "latency|history": ("status", "command"),
+    "latency|latest": ("status",),
+    "latency|reset": ("members",),
+    "monitor": ("log",),
+    "slowlog|get": ("log",),
+    "slowlog|len": ("status",),
+    "slowlog|reset": ("members",),
+    "sync": ("backup",),
+}
+"""The same for commands whose reply may be empty, or a stream."""
 REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
-    "replconf select sunsubscribe unsubscribe unwatch wait",
+    "replconf select sunsubscribe unsubscribe unwatch wait client|caching client|getredir client|trackinginfo",
     "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
-    "pubsub|shardchannels pubsub|shardnumsub spublish ssubscribe subscribe watch",
+    "pubsub|shardchannels pubsub|shardnumsub spublish ssubscribe subscribe watch client|tracking",
     "covers only the user's connections": "client|kill client|list client|unblock",
     "changes nothing": "acl|cat acl|deluser acl|genpass acl|help acl|load acl|save acl|setuser asking debug "
-    "function|flush psync script|kill swapdb",
+    "latency|help slowlog|help psync script|kill swapdb",
     "needs the right only for another user": "acl|getuser",
     "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
@@ -60,6 +74,7 @@ HTTP_BODIES = {
     "member_add": b'{"id": "node-9", "raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',
     "member_update": b'{"raft": "127.0.0.1:1", "http": "127.0.0.1:2"}',
     "quota_set": b'{"bytes": 1}',
+    "configure": b'{"logging.level": "debug"}',
     "access_change": b'{"set": "role", "name": "other"}',
 }
 ETCD_KEYS = ("KV/", "Lease/", "Watch/", "Lock/", "Election/", "Health/")
@@ -69,7 +84,7 @@ BINARY_KEYS = "GET PUT DELETE SCAN INCR TXN WATCH LEASE LEASES SESSION APPEND_VA
 BINARY_KEYS += "DELETE_RANGE COMPACT"
 BINARY_OPEN = "HELLO PING STATUS"
 ADMIN_ACTIONS = ("add", "promote", "remove", "update", "transfer", "rules", "access", "unknown")
-ADMIN_ACTIONS += ("quotas", "quota", "defrag")
+ADMIN_ACTIONS += ("quotas", "quota", "defrag", "usage", "hotkeys", "slowlog", "clients", "settings", "configure")
 
 
 @pytest.fixture(scope="module")
@@ -101,13 +116,16 @@ def as_redis(node: Node, user: str) -> redis.Redis:
 
 def test_every_redis_session_command_is_classified() -> None:
     on_session = {command.name: command for command in COMMANDS.values() if command.on_session}
-    assert set(on_session) == REDIS_ADMIN.keys() | {"sync"} | set(" ".join(REDIS_OPEN.values()).split())
-    assert {name for name, command in on_session.items() if command.permission} == REDIS_ADMIN.keys() | {"sync"}
+    restricted = {*REDIS_ADMIN, *REDIS_REPORTS}
+    assert set(on_session) == restricted | set(" ".join(REDIS_OPEN.values()).split())
+    assert {name for name, command in on_session.items() if command.permission} == restricted
 
 
-def test_access_to_all_keys_does_not_allow_an_rdb_file(node: Node) -> None:
-    with as_redis(node, "app") as app, pytest.raises(redis.exceptions.NoPermissionError, match="backup"):
-        app.execute_command("SYNC")
+@pytest.mark.parametrize("name", sorted(REDIS_REPORTS))
+def test_access_to_all_keys_does_not_allow_a_report(node: Node, name: str) -> None:
+    right, *arguments = REDIS_REPORTS[name]
+    with as_redis(node, "app") as app, pytest.raises(redis.exceptions.NoPermissionError, match=right):
+        app.execute_command(*name.split("|"), *arguments)
 
 
 @pytest.mark.parametrize("name", sorted(REDIS_ADMIN))

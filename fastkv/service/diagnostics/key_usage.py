@@ -15,10 +15,11 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import status_message
 from fastkv._core.internal_key import internal_range
 from fastkv._core.redis.key_sizes import measure_keys
+from fastkv._core.state.keyspace import Keyspace
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv.codec.items import TYPE_NAMES
 from fastkv.errors import error_for
-from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.range_reads import RangeReaders
 from fastkv.service.diagnostics.fields import Json, as_field
 from fastkv.service.slices import pause
 
@@ -39,12 +40,14 @@ def group_of(key: bytes, prefix: bytes) -> bytes:
     return key[: found.end()] if found else prefix
 
 
-async def measure_part(machine: StateMachine, db: int, prefix: bytes, start: bytes, end: bytes, limit: int) -> Json:
+async def measure_part(
+    table: Keyspace, ranges: RangeReaders, db: int, prefix: bytes, start: bytes, end: bytes, limit: int
+) -> Json:
     """Measure the first keys of [start, end), and list the `limit` biggest. `next` is the start of the next part."""
     groups: dict[bytes, list[int]] = {}
     biggest: list[Measured] = []
     deadline_s, rest = time.monotonic() + PART_S, {}
-    while keys := await _measure_step(machine, *internal_range(db, start, end)):
+    while keys := await _measure_step(table, ranges, *internal_range(db, start, end)):
         for key, _, _, nbytes in keys:
             totals = groups.setdefault(group_of(key, prefix), [0, 0])
             totals[0] += 1
@@ -64,14 +67,14 @@ async def measure_part(machine: StateMachine, db: int, prefix: bytes, start: byt
     }
 
 
-async def _measure_step(machine: StateMachine, start: bytes, end: bytes) -> list[Measured]:
+async def _measure_step(table: Keyspace, ranges: RangeReaders, start: bytes, end: bytes) -> list[Measured]:
     statuses: asyncio.Queue[int] = asyncio.Queue()
     is_fetched = False
     while start < end:
         try:
-            return measure_keys(machine.table, start, end, STEP_KEYS, is_fetched=is_fetched)
+            return measure_keys(table, start, end, STEP_KEYS, is_fetched=is_fetched)
         except WouldBlock as cold:
-            machine.ranges.fetch(cold.args[0], lambda: statuses.put_nowait(Status.OK), statuses.put_nowait)
+            ranges.fetch(cold.args[0], lambda: statuses.put_nowait(Status.OK), statuses.put_nowait)
         if (status := await statuses.get()) != Status.OK:
             raise error_for(status, status_message(status).decode())
         is_fetched = True

@@ -58,7 +58,7 @@ class Diagnostics:
         self._config, self._node, self._peers = config, node, peers
         self.settings, self.slow_log, self.latency = LiveSettings(config), SlowLog(), LatencyMonitor()
         self.list_clients: Callable[[], Iterable[Json]] = tuple
-        hot = hot_keys.HotKeys(node.machine.table)
+        hot = hot_keys.HotKeys(self._node.machine.table)
         self.sources: dict[str, Callable[[Json], Json]] = {
             "slowlog": self.slow_log.report,
             "slowlog-reset": self.slow_log.reset,
@@ -138,7 +138,8 @@ class Diagnostics:
         end = min(filter(None, (prefix_end(prefix), key_field(request, "end"))), default=b"")
         if caller.grants is not None and not caller.grants.covers(KeyAccess.READS, start, end, db):
             raise error_for(Status.PERMISSION_DENIED, range_denied(caller, KeyAccess.READS, start, end, db=db).decode())
-        return await measure_part(self._node.machine, db, prefix, start, end, _limit_of(request))
+        table, ranges = self._node.machine.table, self._node.machine.ranges
+        return await measure_part(table, ranges, db, prefix, start, end, _limit_of(request))
 
     async def _hot_keys(self, request: Json) -> Json:
         seconds, limit = integer_field(request, "seconds", 2, 1, MAX_SECONDS), _limit_of(request, hot_keys.MAX_KEYS)

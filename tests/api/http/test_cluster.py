@@ -7,7 +7,7 @@ import copy
 import pytest
 
 from fastkv.api.http.cluster import ENDPOINTS
-from fastkv.api.http.routes import ELEMENTS, KEY, LEASE, MEMBER, PROMOTION, ROUTES
+from fastkv.api.http.routes import ELEMENTS, GROUPS, KEY, LEASE, MEMBER, PROMOTION, ROUTES
 from fastkv.version import __version__
 from tests.api.http.harness import NODES, HttpApi
 
@@ -82,6 +82,7 @@ def test_root_names_every_route(api: HttpApi) -> None:
     routes = {f"{method.decode()} {path.decode()}" for path, route in ROUTES.items() for method in route.methods}
     routes |= {f"{method.decode()} /kv/{{key}}" for method in KEY.methods}
     routes |= {f"{method.decode()} /elements/{{key}}" for method in ELEMENTS.methods}
+    routes |= {f"{method.decode()} /groups/{{key}}" for method in GROUPS.methods}
     routes |= {f"{method.decode()} /lease/{{id}}" for method in LEASE.methods}
     routes |= {f"{method.decode()} /cluster/members/{{id}}" for method in MEMBER.methods}
     routes |= {f"{method.decode()} /cluster/members/{{id}}/promote" for method in PROMOTION.methods}

@@ -17,8 +17,8 @@ from fastkv.config.settings import ConsoleSettings
 from tests.api.http.harness import HttpApi
 
 ROOT = Path(__file__).parents[3]
-LIMIT_BYTES = 110_000
-GZIPPED_LIMIT_BYTES = 40_000
+LIMIT_BYTES = 120_000
+GZIPPED_LIMIT_BYTES = 44_000
 
 
 def switched(**settings: bool) -> NodeConfig:

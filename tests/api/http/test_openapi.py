@@ -49,7 +49,7 @@ def test_the_document_has_the_routes_of_the_node() -> None:
 
 
 def test_operation_names_match_the_metrics() -> None:
-    every = [*routes.ROUTES.values(), routes.KEY, routes.ELEMENTS, routes.LEASE, routes.MEMBER, routes.PROMOTION]
+    every = [*routes.ROUTES.values(), *(each for each in vars(routes).values() if isinstance(each, routes.Route))]
     counted = {name for route in every for name, _ in route.methods.values()}
     assert {operation["operationId"] for _, _, operation in operations()} == counted
 

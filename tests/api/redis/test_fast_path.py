@@ -9,11 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis.session import Session
 from fastkv.config import Limits
 from fastkv.service.principal import Caller
+from fastkv.service.request_metrics import BinaryRequestMetrics
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.served import Conversation, Served, run, run_loop, serving
 
@@ -75,8 +76,8 @@ def test_the_integer_that_cannot_be_negated():
     run(scenario)
 
 
-def counted(served: Served, opcode: int) -> int:
-    return served.bench.node.outbox.stats.totals().get((opcode, Status.OK), 0)
+def counted(served: Served, op: str) -> int:
+    return BinaryRequestMetrics(served.bench.node.outbox.stats).totals[op, "OK"]
 
 
 @pytest.mark.parametrize("version", [3, 4])
@@ -91,7 +92,7 @@ def test_only_canonical_integers_are_accepted(version):
                 assert (str(refused), kept) == ("ERR value is not an integer or out of range", stored.encode())
             client.send("SET k 0", "INCR k")
             assert await client.answers(2) == [b"OK", 1]
-            assert counted(served, Opcode.INCR) == 1
+            assert counted(served, "incr") == 1
 
     run(scenario)
 
@@ -103,7 +104,7 @@ def test_mset_is_one_request_at_one_revision():
             client.send("MSET a 1 b 2 c 3", "MSET a 4 d 5", "MSET b 6 b 7", "MGET a b c d")
             assert await client.answers(4) == [b"OK"] * 3 + [[b"4", b"7", b"3", b"5"]]
             assert served.bench.machine.revision == 3
-            assert counted(served, Opcode.TXN) == 3
+            assert counted(served, "txn") == 3
 
     run(scenario)
 
@@ -119,7 +120,7 @@ def test_pipelined_reads_and_writes_keep_their_order():
                 assert await client.answers(8) == [
                     b"OK", b"%d" % n, n + 1, n + 2, b"%d" % (n + 2), b"PONG", 1, None
                 ]  # fmt: skip
-            assert counted(served, Opcode.GET) == 150       # the compiled connection has done them
+            assert counted(served, "get") == 150       # the compiled connection has done them
 
     run(scenario)
 
@@ -130,7 +131,7 @@ def test_a_time_to_live_needs_no_transaction():
             client = await served.connect()
             client.send("SET a v EX 100", "SET b v PX 100000", "SETEX c 100 v", "PSETEX d 100000 v")
             assert await client.answers(4) == [b"OK"] * 4
-            assert counted(served, Opcode.PUT) == 4
+            assert counted(served, "put") == 4
             client.send(*(f"TTL {key}" for key in "abcd"))
             assert await client.answers(4) == [100] * 4
 

@@ -21,6 +21,7 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.cli.in_process import run
 from tests.e2e.cluster import Node, eventually, running_cluster
+from tests.e2e.redis_collections import raw_redis
 from tests.fixtures.features import PASSWORD, wait_for_version
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("complete imports")]
@@ -119,12 +120,12 @@ def test_another_directory_is_a_usage_error(tmp_path: Path, node: Node) -> None:
 
 
 @pytest.mark.parametrize("form", ["url", "rdb"])
-def test_a_function_library_is_named(redis: RealRedis, node: Node, form: str) -> None:
-    assert load(node, source_of(redis, form)).stderr == ""
+def test_a_function_library_is_imported(redis: RealRedis, node: Node, form: str) -> None:
     redis(b"function", b"load", LIBRARY)
-    assert load(node, source_of(redis, form)).stderr.count("the function library 'billing' is not imported") == 1
-    (warning,) = json.loads(load(node, source_of(redis, form), "--json").stdout)["warnings"]
-    assert "'billing'" in warning["warning"]
+    assert load(node, source_of(redis, form)).stderr == ""
+    with raw_redis(node) as call:
+        assert call("FUNCTION", "LIST", "WITHCODE")[0][-1] == LIBRARY
+        call("FUNCTION", "FLUSH")
 
 
 def test_a_user_who_may_not_list_libraries_is_warned(redis: RealRedis, node: Node) -> None:
@@ -133,8 +134,9 @@ def test_a_user_who_may_not_list_libraries_is_warned(redis: RealRedis, node: Nod
     assert (result.exit_code, "function libraries are not imported" in result.stderr) == (0, True)
 
 
-def test_a_server_without_functions_causes_no_warning(node: Node) -> None:
-    assert RedisSource(f"redis://{node.endpoint}", 30).library_warnings() == []
+def test_a_server_without_functions_has_no_libraries(tmp_path: Path) -> None:
+    with closing(RealRedis(tmp_path, options=["--rename-command", "FUNCTION", "hidden"])):
+        assert RedisSource(f"unix://{tmp_path}/redis.sock", 30).libraries() == []
 
 
 def test_a_restart_of_redis_fails_the_import(tmp_path: Path) -> None:

@@ -11,10 +11,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from redis import ResponseError
 
-from fastkv.cli.import_export.collection_reader import CollectionReader
+from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
 from fastkv.cli.import_export.rdb import read_rdb
-from fastkv.cli.import_export.records import FIELD_TTLS, BadImportError, Entry, Refused
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.e2e.cluster import eventually
 from tests.e2e.redis_collections import raw_redis
@@ -125,7 +126,14 @@ def test_older_encodings_are_read_as_redis_reads_them(tmp_path: Path, name: str)
     data = file_with(OLD_RECORDS[name])
     (tmp_path / "dump.rdb").write_bytes(data)
     entry = read(data)[0][b"k"]
-    with closing(RealRedis(tmp_path)) as redis, raw_redis(f"unix://{tmp_path}/redis.sock") as call:
+    with closing(RealRedis(tmp_path)) as redis, raw_redis(f"unix://{tmp_path}/redis.sock") as execute:
+
+        def call(*words):
+            try:
+                return execute(*words)
+            except ResponseError as error:
+                raise ReplyError(str(error)) from error
+
         eventually(lambda: redis(b"exists", b"k") == b":1\r\n", within_s=60, what="Redis to load the file")
         expected = list(CollectionReader(call, b"k").read(entry.type) or ())
     if entry.type == "zset":
@@ -145,10 +153,14 @@ def test_the_encodings_of_redis_7_2_are_read() -> None:
 
 
 @pytest.mark.parametrize(
-    "record", [b"\x16\1\1f\1v" + bytes(8), b"\x18" + bytes(8) + b"\1\1\1f\1v", b"\x19" + bytes(8) + listpack(b"f")]
+    "record",
+    [
+        b"\x18" + struct.pack("<Q", 2**45) + b"\1\1\1f\1v",
+        b"\x19" + struct.pack("<Q", 2**45) + listpack(b"f", b"v", b"%d" % 2**45),
+    ],
 )
-def test_a_hash_with_field_ttls_is_refused(record: bytes) -> None:
-    assert read(file_with(record)) == ({}, [f"'k': {FIELD_TTLS}"])
+def test_the_field_ttls_of_redis_7_4_are_read(record: bytes) -> None:
+    assert list(read(file_with(record))[0][b"k"].elements or ()) == [(b"f", b"v", b"%d" % 2**45)]
 
 
 def test_any_corruption_is_detected(redis: RealRedis) -> None:

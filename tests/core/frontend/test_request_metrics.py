@@ -16,7 +16,7 @@ from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
 from fastkv._core.log.command import encode_command
 from tests.core.tcp import run, serving
 
-OPCODES, STATUSES = 256, 64
+OPCODES, STATUSES = 320, 64
 """Beyond them nothing is counted by itself."""
 WORK_S = 0.02
 """How long an answer takes here."""

@@ -46,7 +46,7 @@ cdef class Interpreter:
     cdef tuple load_library(self, Pages meter, bytes digest, bytes source, Py_ssize_t offset)
     # Run a script, or the named function of a library, and write its reply. Keys and arguments start at index 3.
     cdef int execute(self, Context c, bytes name, int function, Arguments arguments, Py_ssize_t key_count) except -1
-    cdef bytes define(self, Pages meter, Function function, bytes source, Py_ssize_t offset)
+    cdef bytes load_text(self, Pages meter, Function function, bytes source, Py_ssize_t offset)
     cdef int call_limited(self, Pages meter, Function function) except -1
     cdef int charge_time(self) except -1
     cdef void clean_up(self) noexcept

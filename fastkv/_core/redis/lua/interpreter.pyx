@@ -515,17 +515,17 @@ cdef class Interpreter:
     cdef int compile(self, Pages meter, bytes name, bytes source, Py_ssize_t offset) except -1:
         function = self.functions.get(name)
         if function is None:
-            self.define(meter, compile_script, source, offset)
+            self.load_text(meter, compile_script, source, offset)
             function = self.functions[name] = self.run.function
         return function
 
     cdef tuple load_library(self, Pages meter, bytes digest, bytes source, Py_ssize_t offset):
         if digest not in self.libraries:
-            described = self.define(meter, run_library, source, offset)
+            described = self.load_text(meter, run_library, source, offset)
             self.libraries[digest] = self.run.function, described
         return self.libraries[digest]
 
-    cdef bytes define(self, Pages meter, Function function, bytes source, Py_ssize_t offset):
+    cdef bytes load_text(self, Pages meter, Function function, bytes source, Py_ssize_t offset):
         """Call a function that adds compiled source to the registry, and return its text."""
         cdef size_t before = self.run.vm.used_bytes
         self.run.source, self.run.source_bytes = PyBytes_AS_STRING(source) + offset, PyBytes_GET_SIZE(source) - offset

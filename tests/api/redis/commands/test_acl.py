@@ -54,7 +54,8 @@ def test_replies_and_categories_match_redis(conn: Client, tmp_path: Path) -> Non
         assert [encode(conn(each), 2) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
         ours = {name: top_level(conn("acl", "cat", name)) for name in conn("acl cat") if name != b"admin"}
         real = {name: top_level(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
-    assert {name: extra for name in ours if (extra := ours[name] - real[name])} == {
+    newer = ours[b"hash"] - real[b"hash"]       # Redis 7.0 has no TTLs on fields
+    assert {name: extra for name in ours if (extra := ours[name] - real[name] - newer)} == {
         b"connection": {b"time"},
         b"keyspace": {b"memory", b"sort", b"sort_ro"},
     }

@@ -105,7 +105,8 @@ def test_clients_are_listed_and_killed(conn: Client) -> None:
     lines = [dict(field.split("=") for field in line.split()) for line in conn("client list").decode().splitlines()]
     assert [line["name"] for line in lines] == ["", "other"]
     assert lines[1]["lib-name"] == "redis-py"
-    assert conn("client", "list", "id", other("client id")) == other("client info")
+    identifier = other("client id")
+    assert other("client info") == conn("client", "list", "id", identifier)
     assert conn("client kill type normal") == 1
     assert other.connection.closed
     assert not conn.session.close_after_reply

@@ -51,7 +51,7 @@ def test_a_subscriber_receives_what_redis_sends(conn: Client, tmp_path: Path) ->
                 assert ours == theirs, command
             seen += ours
     unseen = {name for name in EVENT_NAMES.values() if b"__:%b\r\n" % name not in seen}
-    assert unseen == {b"evicted", b"expired", b"restore"}
+    assert unseen == {b"evicted", b"expired", b"restore", b"hexpire", b"hexpired", b"hpersist"}
 
 
 def test_a_woken_pop_and_an_expiry_are_reported_once(conn: Client) -> None:

@@ -186,18 +186,14 @@ def test_following_continues_on_a_promoted_replica(node: Node, source: Source) -
 
 
 @pytest.mark.parametrize(
-    ("command", "message", "remedy"),
+    ("command", "message"),
     [
-        (("APPEND", "list in fastkv", "x"), "cannot apply APPEND 'list in fastkv': WRONGTYPE", ("PING",)),
-        pytest.param(("SWAPDB", 0, 1), "cannot apply SWAPDB '0': fastkv cannot swap databases", ("PING",), marks=long),
-        pytest.param(
-            ("FUNCTION", "LOAD", "#!lua name=jobs\nredis.register_function('f', function() end)"),
-            "cannot apply FUNCTION 'LOAD': fastkv has no functions", ("FUNCTION", "FLUSH"), marks=long,
-        ),
+        (("APPEND", "list in fastkv", "x"), "cannot apply APPEND 'list in fastkv': WRONGTYPE"),
+        pytest.param(("SWAPDB", 0, 1), "cannot apply SWAPDB '0': fastkv cannot swap databases", marks=long),
     ],
-)  # fmt: skip
+)
 def test_a_change_that_cannot_be_applied_stops_it(
-    node: Node, source: Source, call: Any, command: tuple[Any, ...], message: str, remedy: tuple[str, ...]
+    node: Node, source: Source, call: Any, command: tuple[Any, ...], message: str
 ) -> None:
     source.call("SET", "k", "v")
     with Import(node.endpoint, source.url, "--follow") as follower:
@@ -207,9 +203,6 @@ def test_a_change_that_cannot_be_applied_stops_it(
         status, output = follower.wait()
     assert (status, message in output) == (1, True), output
     assert "fastkv has no complete copy" in finish(node.endpoint, source.url, "--detach")[1]
-    if command[0] == "FUNCTION":
-        assert "error: the function library 'jobs'" in finish(node.endpoint, source.url, "--follow")[1]
-    source.call(*remedy)
     assert finish(node.endpoint, source.url, "--cutover")[0] == 0
     assert everything(node) == everything(source.url)
 

@@ -41,7 +41,6 @@ def test_rewrites(command: str, expected: str, monkeypatch: pytest.MonkeyPatch) 
 @pytest.mark.parametrize(
     ("command", "cause"),
     [
-        ("HPEXPIREAT k 7 FIELDS 1 f", "no TTLs on the fields"),
         ("EVAL return 0", "lua-replicate-commands"),
         pytest.param("SUNIONSTORE" + " k" * 7000, "over 7,000 arguments", id="long"),
     ],

@@ -120,7 +120,8 @@ def test_random_commands_are_answered_as_by_redis(compare, comparison, seed):
         ttl = rng.choice([0, moment(rng, in_ms=True, absolute=is_absolute)])
         restore = [rng.choice(["restore"] * 4 + ["RESTORE-ASKING"]), key, 0 if ttl == 2**63 - 1 else ttl]
         restore += [rng.choice(valid * 2 + invalid), *["ABSTTL"] * is_absolute, *chosen]
-        reads = [["get"], ["lrange", 0, -1], ["hgetall"], ["smembers"], ["zrange", 0, -1], ["xpending", "g"], ["ttl"]]
+        reads = [["get"], ["lrange", 0, -1], ["hgetall"], ["smembers"], ["zrange", 0, -1], ["ttl"]]
+        reads += [["xpending", "g"]] * (b"\0" not in key)       # Redis' error truncates the key there
         name, *rest = rng.choice(reads)
         others = [["dump", key], ["del", key], expiry_command(rng, key), other_type(rng, key)]
         return rng.choice([restore, restore, [name, key, *rest], rng.choice(others)])
@@ -187,8 +188,6 @@ def test_the_payloads_of_later_releases_are_read(local, body, version, command, 
 @pytest.mark.parametrize(
     ("body", "named"),
     [
-        (b"\x16\1\1f\1v" + bytes(8), b"HPERSIST"),
-        (b"\x19" + bytes(8) + listpack("f", "v", 0), b"HPERSIST"),
         (b"\7\1", b"module"),
         (b"\xf5\1x", b"functions"),
         (stream(groups=[group(consumers=())]), b"without a consumer"),
