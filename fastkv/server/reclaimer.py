@@ -129,10 +129,10 @@ class Reclaimer:
         store, before, budget = self._store, self._store.bytes_on_disk, self._node.disk_budget
         await self._wait_for_garbage()
         self._wal.minimize()
-        await self._checkpoint()
+        stored_bytes = await self._store_deletions()
         store.remove_snapshot(before=self._machine.applied_index + 1)
         record_bytes = self._record_bytes
-        needed, free = min(self.needed_bytes, store.used_bytes) + SPARE_BYTES, budget.room_for_copy_bytes
+        needed, free = min(stored_bytes, store.used_bytes) + SPARE_BYTES, budget.room_for_copy_bytes
         if needed > free:
             raise NoSpace(
                 f"cannot defragment: a copy of the store needs about {-(-needed // MIB)} MiB, but the disk has "
@@ -163,6 +163,17 @@ class Reclaimer:
             await asyncio.sleep(POLL_S)
             if (garbage_bytes := self._machine.table.usage.garbage_bytes) < lowest:
                 lowest, since = garbage_bytes, time.monotonic()
+
+    async def _store_deletions(self) -> int:
+        """Checkpoint until the data has stopped shrinking quickly, and return the estimated size of a copy.
+
+        The copy is made from the store, which still has what was deleted during the last checkpoint.
+        """
+        while True:
+            before = self.needed_bytes
+            await self._checkpoint()
+            if before - self.needed_bytes <= max(before // 8, SPARE_BYTES):
+                return max(before, self.needed_bytes)
 
     async def _checkpoint(self) -> None:
         stored: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()

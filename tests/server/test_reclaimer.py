@@ -44,6 +44,14 @@ def emptied(monkeypatch):
     return space, failures
 
 
+async def until_defragmented(space):
+    space.start()
+    async with asyncio.timeout(30):
+        while not space.count:  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+    await space.close()
+
+
 def test_a_small_copy_gets_its_space(emptied):
     async def defragment():
         await emptied[0].defragment()
@@ -55,13 +63,24 @@ def test_a_small_copy_gets_its_space(emptied):
 def test_a_failed_attempt_is_repeated_soon(emptied):
     space, failures = emptied
     failures += [True, True]        # the log has taken the space
-
-    async def run():
-        space.start()
-        async with asyncio.timeout(30):
-            while not space.count:  # noqa: ASYNC110
-                await asyncio.sleep(0.001)
-        await space.close()
-
-    asyncio.run(run())
+    asyncio.run(until_defragmented(space))
     assert not failures
+
+
+@pytest.mark.parametrize("sizes_mib", [(60, 0), (60, 30, 5), (11.5, 10.5)])
+def test_data_that_is_deleted_during_the_checkpoint_is_not_copied_into_the_reserve(emptied, sizes_mib):
+    space, sizes, copied = emptied[0], (int(size * MIB) for size in sizes_mib), []
+    store, usage = space._store, space._machine.table.usage
+    store.bytes_on_disk, usage.live_bytes = 200 * MIB, next(sizes)
+
+    def checkpoint(done):
+        store.used_bytes, usage.live_bytes = usage.live_bytes, next(sizes, usage.live_bytes)
+        done(None)
+
+    def start_copy():
+        copied.append(store.used_bytes)
+        return SimpleNamespace(failure=None, is_verified=True)
+
+    space._machine.checkpoint_soon, store.start_copy = checkpoint, start_copy
+    asyncio.run(until_defragmented(space))
+    assert copied[0] == sizes_mib[-1] * MIB
