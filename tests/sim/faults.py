@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 
 HOUR_MS = 3_600_000
+REPORT_LIFE_US = 3000 * MS
+"""Nodes may use a peer's report of its wall clock for this long."""
 
 
 class Faults:
@@ -32,7 +34,7 @@ class Faults:
         self._skip = skip
         self._number = 0
         self._rng = random.Random(f"faults {world.seed}")
-        self._partition = 0
+        self._partition = self._reported_ahead_until = 0
         self._names = [name for name, _ in world.plan.faults]
         self._weights = [weight for _, weight in world.plan.faults]
 
@@ -154,11 +156,13 @@ class Faults:
         self._note("clocks run at other rates")
 
     def _wrong_wall_clock(self) -> None:
-        """Skew one wall clock and reset the others, so that a majority is never wrong."""
-        machine = self._rng.choice(list(self.world.machines.values()))
+        """Skew one wall clock and reset the others, so that no node sees a majority that is ahead."""
+        machine, now = self._rng.choice(list(self.world.machines.values())), self.world.events.now
         for other in self.world.machines.values():
+            if other.wall_ahead_ms == HOUR_MS:
+                self._reported_ahead_until = now + REPORT_LIFE_US
             other.set_wall_clock()
-        machine.wall_ahead_ms = self._rng.choice([-1, 1]) * HOUR_MS
+        machine.wall_ahead_ms = self._rng.choice([-1, 1 if now >= self._reported_ahead_until else -1]) * HOUR_MS
         self._note(f"{machine.node_id}'s wall clock is {machine.wall_ahead_ms} ms ahead")
 
     # -- the network ---------------------------------------------------------------------------------------------------
