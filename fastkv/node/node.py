@@ -250,7 +250,7 @@ class Node:
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
-        self._installer.trim(self.disk_budget.limit_bytes, is_full=self.disk_full)
+        self._installer.trim(self.disk_budget.limit_bytes, awaits_follower=self._admission.awaits_follower(self.now))
         if raft.log.nbytes_in_memory > self.parameters.log_memory_bytes:
             raft.log.evict(raft.commit_index if raft.apply_paused else raft.applied_index)
         self._admission.update(self.now)

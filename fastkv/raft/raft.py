@@ -251,12 +251,12 @@ class Raft:
         return state is not None and leader.quorum_match_index(self, state, self.log.last_index) > self.commit_index
 
     @property
-    def has_lagging_follower(self) -> bool:
-        """Whether an active member has not caught up with this leader, and so may need the whole log."""
+    def lagging_followers(self) -> list[str]:
+        """The active members that have not caught up with this leader, and so may need the whole log."""
         state = self.leader_state
-        return state is not None and any(
-            leader.is_active(self, state, peer) and not leader.caught_up(state, peer) for peer in state.progress
-        )
+        return [] if state is None else [
+            peer for peer in state.progress if leader.is_active(self, state, peer) and not leader.caught_up(state, peer)
+        ]
 
     def is_replicating(self, index: int) -> bool:
         """Return whether this node leads, and an active member has yet to acknowledge the entry at `index`."""

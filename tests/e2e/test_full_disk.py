@@ -77,6 +77,9 @@ def crowd_out(*nodes: Node) -> None:
 
 
 def resumes(cluster: Cluster) -> None:
+    """Check that writes work again. A follower's small disk may count as full while it receives a backlog."""
+    revision = max(metric(node, "revision") for node in cluster)
+    eventually(lambda: all(metric(node, "revision") >= revision for node in cluster), within_s=60, what="no backlog")
     eventually(lambda: not any(problems(node) for node in cluster), within_s=60, what="room on the disks")
     for node in cluster:
         assert node.put("resumed", "yes")[0] in (200, 201)
@@ -180,6 +183,23 @@ def test_another_program_fills_the_disk(tmp_path: Path, nodes: int, kind: str) -
                 assert all(connection.lpop("queue") == JOB for _ in range(500))
         for each in cluster:
             (each.data_path / "other").unlink()
+        resumes(cluster)
+
+
+@pytest.mark.long
+def test_a_follower_without_room_for_a_snapshot_does_not_stop_deletions(tmp_path: Path) -> None:
+    with on_small_disks(tmp_path, [DISK_BYTES] * 3) as cluster:
+        stays_full(cluster, partial(fill_queue, cluster.leader()))
+        away, other = cluster.followers()
+        assert away.stop() == 0
+        with client(other) as connection:
+            for _ in range(connection.llen("queue") // 20):
+                connection.lpop("queue", 10)
+            away.start()
+            cluster.leader()
+            eventually(lambda: "cannot write the snapshot" in problems(away), within_s=60, what="a failed transfer")
+            while connection.lpop("queue", 10):
+                pass
         resumes(cluster)
 
 

@@ -120,13 +120,13 @@ def test_5_3_it_is_notified_again_if_the_log_was_compacted_meanwhile() -> None:
 def test_5_3_the_log_is_kept_for_a_live_member_until_it_has_caught_up() -> None:
     member = cut_leader()
     member.act()
-    assert member.raft.has_lagging_follower
+    assert member.raft.lagging_followers
     member.tick(21)
-    assert not member.raft.has_lagging_follower, "it is gone"
+    assert not member.raft.lagging_followers, "it is gone"
     member.receive(HEARTBEAT_REPLY, "c", 1, index=1)
-    assert member.raft.has_lagging_follower
+    assert member.raft.lagging_followers
     member.acknowledge("c", 6)
-    assert not member.raft.has_lagging_follower
+    assert not member.raft.lagging_followers
 
 
 def test_5_3_a_leader_whose_log_begins_with_a_snapshot_notifies_shorter_followers() -> None:

@@ -56,7 +56,7 @@ class DiskBudget:
         self.usage = UNLIMITED
         self.reserve_bytes = 0
         self.is_log_long = False
-        """Whether the log takes more of a short disk than it should."""
+        """Whether the log takes more of a short or full disk than it should."""
         self.lent_bytes = 0
         """The part of the allocation that a copy of the store may use."""
         self.limit_bytes = UNLIMITED.free_bytes
@@ -109,7 +109,7 @@ class DiskBudget:
         # A change takes space in the log and in the store. Free pages may be fragmented or pinned, so it must fit
         # without them.
         self.limit_bytes = max(min(usage.available_bytes // 4, max((left - reserve) // 2, reserve // 4)), MIB)
-        self.is_log_long = self.state == DiskState.DISK_SHORT and log_bytes > self.limit_bytes
+        self.is_log_long = self.state != DiskState.DISK_FREE and log_bytes > self.limit_bytes
         machine.table.disk_room_bytes = max(usage.available_bytes * 3 // 4 + usage.reusable_bytes // 2, MIN_ROOM_BYTES)
         machine.limit_disk(self.limit_bytes, usage.store_bytes, is_short=self.state != DiskState.DISK_FREE)
         if self.state >= DiskState.DISK_FULL or self.is_log_long:

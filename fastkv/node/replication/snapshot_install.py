@@ -98,7 +98,7 @@ class SnapshotInstaller:
         self.count += 1
         self._on_installed()
 
-    def trim(self, limit_bytes: int, *, is_full: bool) -> None:
+    def trim(self, limit_bytes: int, *, awaits_follower: bool) -> None:
         """Evict and compact the entries that no member needs. `limit_bytes` is what the disk can keep for them."""
         if self.restarting:
             return
@@ -108,7 +108,7 @@ class SnapshotInstaller:
             return
         if raft.low_water < durable:
             kept = min(self._keep_bytes, limit_bytes)
-            if raft.has_lagging_follower and not is_full:       # on a short disk, the writers wait instead
+            if awaits_follower:       # on a short disk, the writers wait instead
                 kept = max(LAGGING_MEMBER_FACTOR * self._keep_bytes, STORE_FACTOR * self._store.bytes_on_disk)
             durable = min(durable, max(raft.low_water, log.retention_index(kept)))
         log.compact(durable)

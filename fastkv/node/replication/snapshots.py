@@ -34,6 +34,8 @@ KEEP_OPEN_TIMEOUTS = 30
 
 FIRST_CHUNK_TIMEOUTS = 10
 """How long a member may take to send the first chunk, in multiples of `snapshot_timeout_ticks`."""
+MIN_FULL_TIMEOUTS, MAX_FULL_TIMEOUTS = 8, 256
+"""How long a snapshot may fail to fit the disk before a newer one is tried, in the same unit. It doubles each time."""
 
 
 class SnapshotServer:
@@ -137,6 +139,10 @@ class SnapshotFetcher:
         self._silent_ticks = 0
         self._retried = False
         self._finishing = False
+        self._full_ticks, self._full_timeouts = 0, MIN_FULL_TIMEOUTS
+        self._is_full = False
+        self._newer_index = 0
+        """The index that is preferred to `_min_index`, after a snapshot did not fit."""
         self.received_bytes = 0
         self.problem = ""
         """A human-readable description of the last error; empty if there is none."""
@@ -176,6 +182,7 @@ class SnapshotFetcher:
         if self._incoming is not None:
             self._incoming.close()
         self._sources.clear()
+        self._is_full, self._newer_index = False, 0
         self._info = self._incoming = None
         self._out_of_order.clear()
         self._finishing = False
@@ -193,7 +200,14 @@ class SnapshotFetcher:
 
     def _check_timeout(self) -> None:
         self._silent_ticks += 1
-        if self._info is None:
+        self._full_ticks = self._full_ticks + 1 if self._is_full else 0
+        if self._info is not None and self._full_ticks >= self._full_timeouts * self._timeout_ticks:
+            # Data may have been deleted since. The source would keep this snapshot for as long as it is requested.
+            self._is_full, self._newer_index = False, self._info.applied_index + 1
+            self._full_timeouts = min(2 * self._full_timeouts, MAX_FULL_TIMEOUTS)
+            self._reset()
+            self._restart_requests()
+        elif self._info is None:
             # The source may need time to create a snapshot, but the request may also have been lost.
             if self._silent_ticks >= FIRST_CHUNK_TIMEOUTS * self._timeout_ticks:
                 self._next_source()
@@ -211,7 +225,10 @@ class SnapshotFetcher:
         chunk = decode_snapshot_chunk(body) if status == Status.OK else None
         if not self.active or node_id != self._sources[0] or self._finishing:
             return
-        if chunk is None:
+        if chunk is None and self._newer_index:
+            self._newer_index = 0
+            self._restart_requests()
+        elif chunk is None:
             self.problem = f"{node_id} has no snapshot of entry {self._min_index} or later"
             if self._info is not None:
                 self._reset()          # the source no longer has this snapshot, but may have a newer one
@@ -235,7 +252,7 @@ class SnapshotFetcher:
             self._fill_window()
 
     def _request_first_chunk(self) -> None:
-        request = SnapshotRequest(self._min_index, 0, 0, 0, self._chunk_bytes)
+        request = SnapshotRequest(max(self._min_index, self._newer_index), 0, 0, 0, self._chunk_bytes)
         if not self._send(self._sources[0], encode_snapshot_request(request)):
             self._silent_ticks = FIRST_CHUNK_TIMEOUTS * self._timeout_ticks      # try the next source on the next tick
 
@@ -269,6 +286,8 @@ class SnapshotFetcher:
         info = SnapshotInfo(chunk.index, chunk.term, chunk.total_bytes, chunk.checksum, chunk.kind)
         if self._info is not None:
             return info == self._info
+        if info.applied_index < self._newer_index:      # a late chunk of the snapshot that did not fit
+            return False
         if info.applied_index < self._min_index:
             self._next_source()
             return False
@@ -297,7 +316,7 @@ class SnapshotFetcher:
             while data := self._out_of_order.pop(incoming.offset, b""):
                 incoming.write(data)
                 self.received_bytes += len(data)
-                self._silent_ticks, self._retried = 0, False
+                self._silent_ticks, self._retried, self._is_full = 0, False, False
         except OSError as error:
             self._handle_write_error(error)
             return
@@ -312,7 +331,7 @@ class SnapshotFetcher:
         """Record a full disk, so that `tick` resumes later. Re-raise any other error, which stops the node."""
         if not is_disk_full(error):
             raise error
-        self._silent_ticks = 0
+        self._silent_ticks, self._is_full = 0, True
         self.problem = f"cannot write the snapshot: {error}"
 
     def _finished(self, error: BaseException | None) -> None:
@@ -321,7 +340,7 @@ class SnapshotFetcher:
             return                      # the fetch was cancelled meanwhile
         self._finishing = False
         if error is None:
-            self.problem = ""
+            self.problem, self._full_timeouts = "", MIN_FULL_TIMEOUTS
             self.cancel()
             self._on_ready(info)
             return

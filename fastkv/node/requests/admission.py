@@ -105,12 +105,24 @@ class AdmissionControl:
         if own_state != self.disk_state and max(own_state, self.disk_state) >= FULL:
             self._gossip.broadcast_soon()
         self.disk_state = own_state
-        raft = self._raft
-        has_backlog = machine.writing or machine.applied_index < raft.commit_index or raft.has_lagging_follower
-        if self.needs_pause != (budget.is_log_long and has_backlog):
-            self.needs_pause = not self.needs_pause
+        needs_pause = budget.is_log_long and own_state != EXHAUSTED and self._has_backlog(now)
+        if self.needs_pause != needs_pause:
+            self.needs_pause = needs_pause
             self._gossip.broadcast_soon()
         self._limit_growth(max(own_state, self._cluster_state(now)))
+
+    def awaits_follower(self, now: int) -> bool:
+        """Return whether this leader keeps its log for a member that is catching up.
+
+        It does not for a member with a full disk, which may be unable to catch up until more data is deleted.
+        """
+        statuses = [self._gossip.status_of(peer, now) for peer in self._raft.lagging_followers]
+        return not self.disk_full and any(status is None or status.disk_state < FULL for status in statuses)
+
+    def _has_backlog(self, now: int) -> bool:
+        """Return whether work is in progress that will shorten the log."""
+        machine = self._machine
+        return machine.writing or machine.applied_index < self._raft.commit_index or self.awaits_follower(now)
 
     def _cluster_state(self, now: int) -> int:
         """Return the worst state among the leader, the best majority, and the voters that the data has outgrown."""

@@ -292,6 +292,26 @@ def test_a_full_disk_is_reported_and_recoverable(monkeypatch: pytest.MonkeyPatch
     assert links.fetch.problem == ""
 
 
+@pytest.mark.parametrize("newest", [7, 9])
+def test_a_snapshot_that_never_fits_gives_way_to_any_newer_one(monkeypatch: pytest.MonkeyPatch, newest: int) -> None:
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(2)
+    if newest > 7:
+        links.stores["b"].checkpoint(Changes(list), StoreMeta(newest, 1), lambda error: None)
+        links.stores["b"].complete()
+
+    def refuse(incoming: MemoryIncoming, data: bytes) -> None:
+        raise OSError(28, "No space left on device")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(MemoryIncoming, "write", refuse)
+        with pytest.raises(AssertionError, match="cannot write the snapshot"):
+            links.run()
+    links.run()
+    assert links.installed() == newest
+
+
 @pytest.mark.parametrize("status", [Status.KEY_NOT_FOUND, Status.NO_SPACE])
 def test_late_responses_and_those_of_other_nodes_are_ignored(status: Status) -> None:
     links = Links(b=7, c=7)
