@@ -20,7 +20,7 @@ class RateLimiterRegistry:
         self._refused = 0
 
     def configure(self, per_s: int, in_flight: int) -> None:
-        """Change the limits. Whoever keeps a limiter must then call `of` again."""
+        """Change the limits. A caller that keeps a limiter must then call `of` again."""
         self._per_s, self._in_flight, self._refused, self._limiters = per_s, in_flight, self.refused, {}
 
     def of(self, name: str) -> RateLimiter | None:

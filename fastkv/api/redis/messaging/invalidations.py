@@ -3,7 +3,7 @@
 A key is tracked from the moment that its read is dispatched, so no later change can be missed. But a client may ignore
 an invalidation that precedes the reply. So it waits for the replies in flight, or is repeated after them.
 
-Changes come from a watch on this node. While that may be missing some, clients are told to drop their whole cache.
+Changes come from a watch on this node. While that may be missing some, each client must drop its whole cache.
 """
 
 from __future__ import annotations
