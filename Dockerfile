@@ -106,7 +106,8 @@ ENV PATH=/usr/local/bin:/usr/local/lib/fastkv/bin:$PATH \
 USER fastkv
 WORKDIR /var/lib/fastkv
 VOLUME /var/lib/fastkv
-EXPOSE 8081 9001
+# HTTP, the binary protocol, Redis, Sentinel, the Redis Cluster protocol and etcd.
+EXPOSE 8081 9001 6379 26379 7000 2379
 STOPSIGNAL SIGTERM
 
 # Check liveness, not readiness: orchestrators restart unhealthy containers, and restarting a node that is waiting for

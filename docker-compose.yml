@@ -6,6 +6,7 @@
 #
 # Ports are published on 127.0.0.1, or on KVSTORE_BIND. Swarm mode ignores this and publishes on every interface.
 # KVSTORE_IMAGE sets the image; KVSTORE_HTTP_PORT_1 and similar variables set the host ports.
+# docker-compose.ports.yml also publishes the ports for Redis and etcd clients.
 version: "3.8"
 
 x-node: &node

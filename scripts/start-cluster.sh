@@ -8,7 +8,7 @@
 #   --clean             delete the previous cluster's data first
 #   --nodes N           number of nodes (3)
 #   --data-dir D        data directory (data/cluster in the project)
-#   --base-etcd-port B  node-i serves etcd clients on B + i - 1 (off)
+#   --base-etcd-port B  node-i serves etcd clients on B + i - 1 (2379, or 0 for none; none with --base-raft-port)
 #   --base-http-port B  node-i serves HTTP on B + i - 1 (8081)
 #   --base-raft-port B  node-i serves the binary protocol on B + i - 1 (9001)
 #   --postgres DSN      mirror the stores to this PostgreSQL database, one schema per node

@@ -9,6 +9,10 @@ cluster:
     node-3: {raft: "kvstore-node-3:9003", http: "kvstore-node-3:8083"}
 server:
   host: "0.0.0.0"        # 127.0.0.1 would be unreachable from outside the container
+  redis_port: 6379
+  sentinel_port: 26379
+  redis_cluster_port: 7000
+  etcd_port: 2379
 # These files are in a shared volume. The image's `fastkv` wrapper generates them when the first node starts.
 tls:
   ca: /var/lib/fastkv/certs/ca.crt

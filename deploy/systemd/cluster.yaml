@@ -9,6 +9,11 @@ cluster:
     node-1: {raft: "10.0.0.11:9001", http: "10.0.0.11:8081"}
     node-2: {raft: "10.0.0.12:9001", http: "10.0.0.12:8081"}
     node-3: {raft: "10.0.0.13:9001", http: "10.0.0.13:8081"}
+server:                           # remove the ports that you do not need
+  redis_port: 6379
+  sentinel_port: 26379
+  redis_cluster_port: 7000
+  etcd_port: 2379
 raft:
   # For one region. Across regions, set the heartbeat above the slowest typical round trip, and the election timeout to
   # ten times that.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from itertools import count
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,7 @@ from fastkv.cli.local_cluster.plan import (
     clean,
     clean_postgres,
     create_credentials,
+    default_etcd_ports,
     make_plan,
 )
 from fastkv.cli.local_cluster.processes import running_nodes
@@ -42,6 +43,7 @@ from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
 
 DEFAULT_DATA_DIR = str(DEFAULT_CLUSTER["cluster"]["data_dir"])
+MAX_NODES = 99
 
 
 @click.group()
@@ -58,11 +60,14 @@ def cluster() -> None:
 
 @cluster.command(context_settings={"allow_extra_args": True})
 @config_option
-@click.option("--nodes", type=click.IntRange(1, 99), help="Number of nodes. [default: from the configuration]")
+@click.option("--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes. [default: from the configuration]")
 @data_dir_option
 @click.option("--base-http-port", type=int, help="The HTTP port of node-1. Other nodes use the following ports.")
 @click.option("--base-raft-port", type=int, help="The binary protocol port of node-1. Others use the following ports.")
-@click.option("--base-etcd-port", type=int, help="Serve etcd clients: node-1 on this port, others on the following.")
+@click.option(
+    "--base-etcd-port", type=int,
+    help="The etcd port of node-1. Others use the following ports. 0: none. [default: 2379 if node-1 is on port 9001]",
+)
 @click.option(
     "--base-redis-cluster-port", type=int,
     help="Serve Redis Cluster clients: node-1 on this port, others on the following.",
@@ -121,21 +126,27 @@ def up(
     levels = (("--log-level", log_level), ("--log-format", log_format))
     serve_options = tuple(part for option, value in levels if value is not None for part in (option, value))
     with exit_on_error(as_json=as_json):
-        plan = make_plan(
+        plan_with = partial(
+            make_plan,
             os.environ,
             config=config,
             nodes=nodes,
             data_dir=data_dir,
             base_http_port=base_http_port,
-            etcd_ports=() if base_etcd_port is None else count(base_etcd_port),
-            redis_cluster_ports=() if base_redis_cluster_port is None else count(base_redis_cluster_port),
+            redis_cluster_ports=_ports_from(base_redis_cluster_port),
             base_raft_port=base_raft_port,
             postgres=postgres,
             secure=secure,
             serve_options=serve_options,
         )
+        plan = plan_with(etcd_ports=_ports_from(base_etcd_port))
         detached.check_not_running(plan.data_dir)
         check_ports(plan)
+        if base_etcd_port is None:
+            try:
+                plan = plan_with(etcd_ports=default_etcd_ports(plan))
+            except OSError as error:
+                click.echo(f"warning: not serving etcd clients: {error}", err=True)
         if clean_first:
             for removed in (*clean_postgres(plan), *clean(plan)):
                 if not as_json:
@@ -312,6 +323,10 @@ def _announce(line: str) -> None:
 
 def _endpoints(plan: ClusterPlan) -> str:
     return ",".join(str(node.cluster.nodes[name].raft) for name, node in plan.nodes.items())
+
+
+def _ports_from(base: int | None) -> range:
+    return range(base, base + MAX_NODES) if base else range(0)
 
 
 def _print_addresses(plan: ClusterPlan, leader: str) -> None:

@@ -73,6 +73,7 @@ SERVER_VARIABLES = {
     "KV_REDIS_POP_RECOVERY": "redis_pop_recovery",
     "KV_REDIS_ADVERTISE_ADDRESS": "redis_advertise_address",
     "KV_REDIS_CLUSTER_ADVERTISE_ADDRESS": "redis_cluster_advertise_address",
+    "KV_ETCD_ADVERTISE_URL": "etcd_advertise_url",
 }
 """Environment variables that override a key of the `server` section and have no flag."""
 
@@ -381,6 +382,8 @@ def _own_server(
     for key in overrides.keys() & {"etcd_port", "redis_cluster_port"}:
         origins.locations[f"server.{key}"] = overrides[key].origin
         base = dataclasses.replace(base, **{key: overrides[key].checked(rules(ServerSettings)[key])})
+    if base.redis_port == ports["raft_port"]:       # which serves Redis clients anyway
+        base = dataclasses.replace(base, redis_port=0)
     return dataclasses.replace(base, host=host, raft_port=ports["raft_port"], http_port=ports["http_port"])
 
 

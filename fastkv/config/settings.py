@@ -426,7 +426,8 @@ class Limits:
     )
     http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 512 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
-        16_384, "connections", 8, 1_000_000, "The maximum number of open connections on each of the two ports."
+        16_384, "connections", 8, 1_000_000,
+        "The maximum number of open connections. HTTP, etcd and all other ports together each have this many.",
     )
     output_bytes: int = integer(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,

@@ -11,6 +11,7 @@ import pytest
 import redis
 
 import fastkv
+from fastkv.chaos.ports import free_ports
 from fastkv.version import __version__
 from tests.deploy.compose import PASSWORD, ROOT, SERVICES, WITHIN_S, Composed, composed
 from tests.deploy.engine import Engine
@@ -55,7 +56,7 @@ def test_the_image_has_identifying_metadata(engine: Engine, image: str) -> None:
     config = json.loads(engine.docker("image", "inspect", "--format", "{{json .Config}}", image))
     assert (config["User"], config["StopSignal"]) == ("fastkv", "SIGTERM")
     assert config["Healthcheck"]["Test"] == ["CMD", "fastkv-healthcheck"]
-    assert config["ExposedPorts"].keys() == {"8081/tcp", "9001/tcp"}
+    assert config["ExposedPorts"].keys() == {f"{port}/tcp" for port in (8081, 9001, 6379, 26379, 7000, 2379)}
 
 
 def test_bad_settings_stop_a_container_with_an_error_message(engine: Engine, image: str) -> None:
@@ -192,3 +193,18 @@ def test_the_volumes_of_an_open_cluster(engine: Engine, image: str, tmp_path: Pa
         signed_in = {"tls": up.ca_file, "user": "admin", "password": PASSWORD}
         assert keys_of(up.nodes["node-1"], **signed_in) == content("cluster", "9a73eff")["keys"]
         put(up, "node-2", "after/the/upgrade")
+
+
+def test_clients_on_the_host_reach_the_addresses_that_the_nodes_announce(engine, image, directory):
+    names = [f"KVSTORE_{api}_PORT_{n}" for api in ("REDIS", "SENTINEL", "CLUSTER", "ETCD") for n in (1, 2, 3)]
+    ports = dict(zip(names, free_ports(len(names)), strict=True))
+    environment = {name: str(port) for name, port in ports.items()}
+    with composed(engine, image, directory, ROOT / "docker-compose.ports.yml", **environment) as cluster:
+        cluster.leader()
+        login = {"username": "admin", "password": PASSWORD, "ssl": True, "ssl_ca_certs": str(cluster.ca_file)}
+        sentinel = redis.Sentinel([("localhost", ports["KVSTORE_SENTINEL_PORT_1"])], sentinel_kwargs=login, **login)
+        assert sentinel.master_for("fastkv-compose").set("greeting", "hello")
+        assert redis.RedisCluster("localhost", ports["KVSTORE_CLUSTER_PORT_2"], **login).get("greeting") == b"hello"
+        url = f"https://localhost:{ports['KVSTORE_ETCD_PORT_3']}"
+        members = engine.run("etcdctl", f"--cacert={cluster.ca_file}", f"--endpoints={url}", "member", "list")
+        assert url in members.stdout
