@@ -1,28 +1,30 @@
+# Generated from deploy/helm/fastkv by scripts/manifests.py. See docs/kubernetes.md#without-helm.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: kvstore
-  labels: {app.kubernetes.io/name: kvstore}
+  labels:
+    app.kubernetes.io/name: kvstore
 spec:
   serviceName: kvstore-peers
   replicas: 3
-  # Start all pods together: a node is ready only once a majority is running, so waiting for the first pod would never
-  # end. Rolling updates still proceed one pod at a time.
+  # Start all pods together, because none is ready without a majority. Updates still proceed one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  # Keep the volumes when the StatefulSet is deleted or scaled down. They must be deleted explicitly.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
-    matchLabels: {app.kubernetes.io/name: kvstore}
+    matchLabels:
+      app.kubernetes.io/name: kvstore
   template:
     metadata:
-      labels: {app.kubernetes.io/name: kvstore}
+      labels:
+        app.kubernetes.io/name: kvstore
+      annotations:
+        checksum/config: a2ddeb1a017be1d62de478c7406f33710e8883bdebc6f3103fe356503a91e9cf
     spec:
       automountServiceAccountToken: false
-      # Do not inject variables for Services: a Service named kv-http would set KV_HTTP_PORT.
+      # A Service named kv-http would otherwise set KV_HTTP_PORT.
       enableServiceLinks: false
-      # Longer than preStop plus the request timeout.
-      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -30,34 +32,92 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # Never schedule two nodes on the same machine.
+      # Longer than preStop plus the request timeout.
+      terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app.kubernetes.io/name: kvstore}
-      containers:
-        - name: fastkv
+                matchLabels:
+                  app.kubernetes.io/name: kvstore
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: kvstore
+      initContainers:
+        # An init container does not run again when a removed node exits, so that node cannot add itself back.
+        - name: prepare
           image: fastkv:0.4.0.dev0
           imagePullPolicy: IfNotPresent
-          # kvstore-0 is node-1: ordinals count from 0, nodes from 1.
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           command: ["/bin/bash", "-ec"]
           args:
             - |
               ((node = ${POD_NAME##*-} + 1))
+              if ((node > 3)); then
+                  python /etc/kvstore/members.py join "${POD_NAME##*-}"
+              fi
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: FASTKV_CA, value: /etc/kvstore-tls/ca.crt}
+            - {name: FASTKV_USER, value: admin}
+            - {name: FASTKV_PASSWORD_FILE, value: /etc/kvstore-admin/password}
+            - {name: RELEASE_NAME, value: "kvstore"}
+            - name: FASTKV_ENDPOINTS
+              value: kvstore-0.kvstore-peers:9001,kvstore-1.kvstore-peers:9001,kvstore-2.kvstore-peers:9001
+          resources:
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 1Gi
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/fastkv}
+            - {name: config, mountPath: /etc/kvstore, readOnly: true}
+            - {name: tls, mountPath: /etc/kvstore-tls, readOnly: true}
+            - {name: admin, mountPath: /etc/kvstore-admin, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      containers:
+        - name: fastkv
+          image: fastkv:0.4.0.dev0
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          command: ["/bin/bash", "-ec"]
+          # Ordinals count from 0, and nodes from 1.
+          args:
+            - |
+              (umask 077 && { printf admin: && cat "$FASTKV_PASSWORD_FILE"; } > /dev/shm/first-user)
+              ((node = ${POD_NAME##*-} + 1))
+              ((node <= 3)) || exec fastkv serve --config /etc/kvstore/join.yaml --node-id "node-$node" --join
               exec fastkv serve --config /etc/kvstore/cluster.yaml --node-id "node-$node"
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # Make the fastkv command in the pod connect to the local node as the first user.
-            - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
             - {name: FASTKV_CA, value: /etc/kvstore-tls/ca.crt}
             - {name: FASTKV_USER, value: admin}
             - {name: FASTKV_PASSWORD_FILE, value: /etc/kvstore-admin/password}
+            - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
+            - {name: KV_REDIS_ADVERTISE_ADDRESS, value: "$(POD_NAME).kvstore-peers:6379"}
+            - {name: KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "$(POD_NAME).kvstore-peers:7000"}
+            - {name: KV_ETCD_ADVERTISE_URL, value: "https://$(POD_NAME).kvstore-peers:2379"}
           ports:
-            - {name: raft, containerPort: 9001}
+            - {name: etcd, containerPort: 2379}
             - {name: http, containerPort: 8081}
+            - {name: raft, containerPort: 9001}
+            - {name: redis, containerPort: 6379}
+            - {name: redis-cluster, containerPort: 7000}
+            - {name: sentinel, containerPort: 26379}
           # Allow ten minutes for reading a long log before the liveness probe starts.
           startupProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
@@ -70,7 +130,6 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Controls whether the pod receives requests.
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
@@ -89,14 +148,11 @@ spec:
                     fastkv leader transfer --from "node-$node" --timeout 10
                     sleep 5
           resources:
-            requests: {cpu: "1", memory: 1Gi}
-            # The node sizes its buffers from the memory limit (docs/capacity.md#memory).
-            # No CPU limit: a throttled node appears to be down.
-            limits: {memory: 2Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 1Gi
           volumeMounts:
             - {name: data, mountPath: /var/lib/fastkv}
             - {name: config, mountPath: /etc/kvstore, readOnly: true}
@@ -111,13 +167,13 @@ spec:
         - name: admin
           secret: {secretName: kvstore-admin, defaultMode: 0440}
         - name: tmp
-          emptyDir: {sizeLimit: 16Mi}
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data
-        labels: {app.kubernetes.io/name: kvstore}
+        labels:
+          app.kubernetes.io/name: kvstore
       spec:
         accessModes: [ReadWriteOnce]
-        # storageClassName: choose a class with fast, reliable fsync (docs/deployment.md).
         resources:
           requests: {storage: 10Gi}

@@ -103,38 +103,45 @@ provide_etcd() {
     rm -rf "$lists"
 }
 
+# from_conda PREFIX PACKAGE...: install programs that Debian lacks.
+from_conda() {
+    command -v micromamba >/dev/null || die "missing: ${*:2}. Install micromamba, or see CONTRIBUTING.md#test-tiers"
+    say "installing ${*:2} into $1"
+    rm -rf "$1" # an interrupted installation
+    micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}" >&2 ||
+        die "cannot install ${*:2}; see CONTRIBUTING.md#test-tiers"
+}
+
 has_kubernetes() { [[ -x $1/kube-apiserver && -x $1/kube-controller-manager && -x $1/kubectl ]]; }
 
-# Debian has no Kubernetes server, so it comes from conda-forge.
 provide_kubernetes() {
-    local names="kube-apiserver, kube-controller-manager and kubectl $kubernetes_version"
     ! has_kubernetes "${FASTKV_KUBERNETES_BIN:-$kubernetes_cache/bin}" || return 0
-    [[ -z ${FASTKV_KUBERNETES_BIN:-} ]] || die "FASTKV_KUBERNETES_BIN ($FASTKV_KUBERNETES_BIN) must contain $names"
-    command -v micromamba >/dev/null ||
-        die "missing: $names. Install micromamba, or set FASTKV_KUBERNETES_BIN to a directory that has them"
-    say "installing $names into $kubernetes_cache"
-    rm -rf "$kubernetes_cache" # an interrupted installation
-    micromamba create --yes --quiet --prefix "$kubernetes_cache" --override-channels --channel conda-forge \
-        "kubernetes-server=$kubernetes_version" "kubernetes-client=$kubernetes_version" >&2 ||
-        die "cannot install $names; install them manually and set FASTKV_KUBERNETES_BIN"
+    [[ -z ${FASTKV_KUBERNETES_BIN:-} ]] || die "FASTKV_KUBERNETES_BIN ($FASTKV_KUBERNETES_BIN) must contain" \
+        "kube-apiserver, kube-controller-manager and kubectl $kubernetes_version"
+    from_conda "$kubernetes_cache" "kubernetes-server=$kubernetes_version" "kubernetes-client=$kubernetes_version"
 }
 
-# Redis 7.0 is the reference, except for the TTLs of hash fields. Redis 8 and Valkey 9 each have their own form of those.
-provide_newer_redis() {
-    local name=$1 version=$2 prefix=$cache/$1-$2
-    [[ ! -x $cache/bin/$name-server-$version ]] || return 0
-    command -v micromamba >/dev/null || die "missing: $name $version. Install micromamba"
-    say "installing $name $version into $prefix"
-    rm -rf "$prefix" # an interrupted installation
-    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge \
-        "$name-server=$version" >&2 || die "cannot install $name $version"
+# provide_program NAME PACKAGE [PROGRAM]: put the package's PROGRAM on PATH as NAME, unless there is one.
+provide_program() {
+    ! command -v "$1" >/dev/null || return 0
+    from_conda "$cache/$1" "$2"
     mkdir -p "$cache/bin"
-    ln -sf "$prefix/bin/$name-server" "$cache/bin/$name-server-$version"
+    ln -sf "$cache/$1/bin/${3:-$1}" "$cache/bin/$1"
 }
 
-! selected long || provide_newer_redis redis 8.8
-! selected long || provide_newer_redis valkey 9.1
 PATH=$PATH:$cache/bin
+! selected integration || provide_program helm kubernetes-helm=4
+if selected long; then
+    # Redis 7.0 is the reference, except for the TTLs of hash fields, of which these two each have their own form.
+    provide_program redis-server-8.8 redis-server=8.8 redis-server
+    provide_program valkey-server-9.1 valkey-server=9.1 valkey-server
+    provide_program weed seaweedfs
+    provide_program rclone rclone
+    provide_program coredns coredns
+    provide_program cnitool cni-plugins
+    provide_program actionlint actionlint
+    provide_program newest-python python=3.15 python3
+fi
 ! selected integration || provide_etcd
 [[ ! -x $etcd_cache/usr/bin/etcd ]] || PATH=$etcd_cache/usr/bin:$PATH
 ! selected integration || provide_kubernetes
@@ -195,7 +202,8 @@ chosen="not interpreted"
 lint() {
     step "ruff" ruff check .
     step "cython-lint" cython-lint fastkv
-    step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/fastkv deploy/docker/healthcheck
+    step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/{fastkv,healthcheck} \
+        deploy/helm/fastkv/files/*.sh
     step "tidy" python scripts/tidy.py
 }
 

@@ -1,16 +1,4 @@
-# Makes cert-manager create and renew the Secret kvstore-tls. Nodes reload it without a restart.
-#
-#   kubectl apply --namespace kv -f kubernetes/cert-manager/
-#
-# The CA is dedicated to this cluster. Anyone who can request a certificate from the Issuer kvstore-ca can impersonate a
-# node.
-apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: kvstore-self-signed
-spec:
-  selfSigned: {}
----
+# Generated from deploy/helm/fastkv by scripts/manifests.py. See docs/kubernetes.md#without-helm.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -24,13 +12,6 @@ spec:
   issuerRef: {name: kvstore-self-signed}
 ---
 apiVersion: cert-manager.io/v1
-kind: Issuer
-metadata:
-  name: kvstore-ca
-spec:
-  ca: {secretName: kvstore-ca}
----
-apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: kvstore-tls
@@ -39,12 +20,32 @@ spec:
   secretName: kvstore-tls
   uris: ["fastkv://kvstore/*"]
   dnsNames:
+    - localhost
     - kvstore
-    - kvstore.kv                  # replace kv with your namespace
+    - kvstore.kv
+    - kvstore.kv.svc
+    - kvstore.kv.svc.cluster.local
     - kvstore-0.kvstore-peers
     - kvstore-1.kvstore-peers
     - kvstore-2.kvstore-peers
-    - localhost
+    - kvstore-3.kvstore-peers
+    - kvstore-4.kvstore-peers
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  issuerRef: {name: kvstore-ca}
+  issuerRef:
+    name: kvstore-ca
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: kvstore-self-signed
+spec:
+  selfSigned: {}
+---
+# Anyone who can request a certificate from this Issuer can impersonate a node.
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: kvstore-ca
+spec:
+  ca: {secretName: kvstore-ca}

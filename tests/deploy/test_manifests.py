@@ -25,6 +25,7 @@ from tests.deploy.compose import CERTS, ROOT, SERVICES
 from tests.deploy.manifests import CONTAINER, MANIFESTS, POD, documents, resource, run_in_pod
 
 IMAGE = f"fastkv:{__version__}"
+CLIENT_PORTS = {"redis_port": 6379, "sentinel_port": 26379, "redis_cluster_port": 7000, "etcd_port": 2379}
 UNIT = ROOT / "deploy" / "systemd" / "fastkv.service"
 
 
@@ -39,13 +40,14 @@ def test_the_image_s_tag_is_the_release_number(name: str) -> None:
     assert set(re.findall(r"\bfastkv:\d+\.[\w.]+", (ROOT / name).read_text())) == {IMAGE}
 
 
-def test_each_deployment_uses_tls_and_authentication(tmp_path: Path) -> None:
+def test_each_deployment_has_tls_authentication_and_the_same_ports(tmp_path: Path) -> None:
     files = [*(ROOT / "deploy").glob("docker/*.yaml"), UNIT.parent / "cluster.yaml", tmp_path / "configmap"]
     files[-1].write_text(resource("ConfigMap")["data"]["cluster.yaml"])
     assert len(files) == 4
     for file in files:
         config = load_config(file, {"RAFT_NODE_ID": "node-1"}, {})
         assert (config.tls.enforced, config.auth.enabled, config.security.insecure) == (True, True, False), file
+        assert {name: getattr(config.server, name) for name in CLIENT_PORTS} == CLIENT_PORTS, file
 
 
 # -- the image's packages ----------------------------------------------------------------------------------------------
@@ -105,6 +107,11 @@ def test_the_settings_of_the_services_agree(service: str) -> None:
     assert environment["KV_CONFIG"] == "/etc/fastkv/compose.yaml"
 
 
+def test_a_container_can_serve_the_binary_protocol_on_redis_port():
+    server = configured("single-node.yaml", KV_RAFT_PORT="6379", KV_ETCD_PORT="0").server
+    assert (server.raft_port, server.redis_port, server.etcd_port) == (6379, 0, 0)
+
+
 def test_one_node_in_a_container() -> None:
     config = configured("single-node.yaml")
     assert (config.node_id, config.server.raft_port, config.server.http_port) == ("node-1", 9001, 8081)
@@ -144,7 +151,8 @@ def test_kustomize_is_given_every_file() -> None:
 
 
 def test_cert_manager_is_asked_for_what_the_pods_need() -> None:
-    *_, asked = yaml.safe_load_all((ROOT / "kubernetes" / "cert-manager" / "certificates.yaml").read_text())
+    found = yaml.safe_load_all((ROOT / "kubernetes" / "cert-manager" / "certificates.yaml").read_text())
+    (asked,) = [one for one in found if one["metadata"]["name"] == "kvstore-tls"]
     spec, cluster = asked["spec"], yaml.safe_load(resource("ConfigMap")["data"]["cluster.yaml"])["cluster"]
     assert spec["secretName"] in [volume["secret"]["secretName"] for volume in POD["volumes"] if "secret" in volume]
     assert spec["uris"] == [node_uri(cluster["name"], WILDCARD_NODE)]
@@ -159,7 +167,10 @@ def test_a_pod_s_ordinal_is_its_node(ordinal: int, tmp_path: Path) -> None:
     (tmp_path / "fastkv").chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
     assert CONTAINER["command"] == ["/bin/bash", "-ec"]
-    said = run_in_pod(CONTAINER["args"][0], f"kvstore-{ordinal}", PATH=path).split()
+    (tmp_path / "password").write_text("a $ecret")
+    script = CONTAINER["args"][0].replace("/dev/shm", str(tmp_path))
+    said = run_in_pod(script, f"kvstore-{ordinal}", PATH=path, FASTKV_PASSWORD_FILE=f"{tmp_path}/password").split()
+    assert (tmp_path / "first-user").read_text() == "admin:a $ecret"
     assert said[:3] == ["serve", "--config", "/etc/kvstore/cluster.yaml"]
     (tmp_path / "cluster.yaml").write_text(resource("ConfigMap")["data"]["cluster.yaml"])
     config = load_config(tmp_path / "cluster.yaml", {}, {"node_id": said[4]})
@@ -168,13 +179,16 @@ def test_a_pod_s_ordinal_is_its_node(ordinal: int, tmp_path: Path) -> None:
     assert config.cluster.nodes[config.node_id].raft == (name, config.server.raft_port)
     assert config.cluster.nodes[config.node_id].http == (name, config.server.http_port)
     ports = {port["name"]: port["containerPort"] for port in CONTAINER["ports"]}
-    assert ports == {"raft": config.server.raft_port, "http": config.server.http_port}
+    assert {f"{name.replace('-', '_')}_port": port for name, port in ports.items()} == {
+        "raft_port": config.server.raft_port, "http_port": config.server.http_port, **CLIENT_PORTS,
+    }  # fmt: skip
     assert len(config.cluster.nodes) == resource("StatefulSet")["spec"]["replicas"]
 
 
 def test_services_and_budget_find_the_pods() -> None:
     headless, client = resource("Service", "kvstore-peers"), resource("Service")
     labels = resource("StatefulSet")["spec"]["template"]["metadata"]["labels"]
+    assert labels == {"app.kubernetes.io/name": "kvstore"}, "the selector of earlier releases cannot be changed"
     assert headless["spec"]["clusterIP"] == "None"
     assert headless["spec"]["publishNotReadyAddresses"] is True
     assert "publishNotReadyAddresses" not in client["spec"]
@@ -247,7 +261,7 @@ def test_three_machines() -> None:
     for number in (1, 2, 3):
         environment = {**given, "RAFT_NODE_ID": f"node-{number}"}
         config = load_config(UNIT.parent / "cluster.yaml", environment, {"data_dir": "/var/lib/fastkv"})
-        assert config.server == ServerSettings(f"10.0.0.1{number}", raft_port=9001, http_port=8081)
+        assert config.server == ServerSettings(f"10.0.0.1{number}", raft_port=9001, http_port=8081, **CLIENT_PORTS)
         assert (config.raft.election_timeout_ms, config.raft.heartbeat_timeout_ms) == (1000, 100)
         assert (config.tls.enabled, config.auth.enabled, config.security.insecure) == (True, True, False)
         assert {str(node.raft) for node in config.cluster.nodes.values()} == set(given["FASTKV_ENDPOINTS"].split(","))

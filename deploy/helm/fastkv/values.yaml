@@ -1,0 +1,98 @@
+# docs/kubernetes.md explains these values. NAME is the release's name, which is also the cluster's.
+
+replicas: 3                   # 3 or 5
+
+image:
+  repository: fastkv
+  tag: ""                     # default: the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Beside HTTP on 8081 and the binary protocol on 9001. 0 closes a port.
+ports:
+  redis: 6379
+  sentinel: 26379
+  redisCluster: 7000
+  etcd: 2379
+
+# The host to which Sentinel, the cluster protocol and etcd's member list send clients. It must contain $(POD_NAME).
+advertisedHost: ""            # default: $(POD_NAME).NAME-peers.NAMESPACE.svc
+
+service:                      # leads to any ready node
+  type: ClusterIP
+  annotations: {}
+podServices:                  # one Service for each pod, for clients outside Kubernetes
+  enabled: false
+  type: LoadBalancer
+  annotations: {}             # $(POD_NAME) is replaced
+
+tls:
+  secretName: ""              # has ca.crt, tls.crt and tls.key. Default: NAME-tls
+  certManager:
+    enabled: false
+    issuerRef: {}             # default: a new CA for this cluster
+    extraDnsNames: []
+
+auth:
+  secretName: ""              # its key `password` is the password of the user admin. Default: NAME-admin
+
+resources:
+  requests: {cpu: "1", memory: 1Gi}
+  # A node sizes its buffers from the memory limit. Set no CPU limit: a throttled node appears to be down.
+  limits: {memory: 2Gi}
+
+persistence:
+  size: 10Gi
+  storageClass: ""
+
+# Set after each install and upgrade: [{size: 3GiB}, {db: 1, size: 1GiB, policy: allkeys-lru}]. Size 0 removes a quota.
+quotas: []
+
+# Any settings of docs/configuration.md.
+config:
+  # Longer than the default of 100 ms, because pods share their machines.
+  raft: {election_timeout_ms: 1000, heartbeat_timeout_ms: 100}
+  limits: {leader_wait_ms: 4000}      # lets a request outlast an election
+  logging: {format: json}
+extraEnv: []
+
+spread:                       # required or preferred
+  hosts: required
+  zones: preferred
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+
+networkPolicy:
+  enabled: true               # admits the pods of this namespace that have the label NAME-client: "true"
+  extraFrom: []               # more NetworkPolicyPeers, such as Prometheus' namespace
+
+monitoring:
+  labels: {}                  # by which Prometheus selects the ServiceMonitor and the rules
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+    secretName: ""            # its key `token` is a token with the right `status`. Default: NAME-metrics
+  rules:
+    enabled: false
+  dashboard:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+
+s3:                           # for backups and restores
+  endpoint: ""                # default: Amazon S3
+  region: us-east-1
+  secretName: ""              # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Default: NAME-s3
+  rcloneImage: rclone/rclone:1.73.3
+backup:
+  to: ""                      # BUCKET/PREFIX; enables the CronJob
+  schedule: "15 3 * * *"
+  keep: 14
+  deadlineSeconds: 21600
+restore:
+  from: ""                    # BUCKET/PREFIX/FILE; only empty volumes are restored
+  keepName: false             # allows the backup's own cluster name
+
+hooks: true                   # Jobs that remove members before scaling down, and set the quotas
+nameOverride: ""              # the label app.kubernetes.io/name

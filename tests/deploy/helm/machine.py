@@ -1,0 +1,140 @@
+"""A one-node Kubernetes whose API server stores its data in fastkv, with DNS and an S3 server. Needs the sandbox."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.api.etcd.kubernetes import Kubernetes, program
+from tests.e2e.cluster import eventually
+
+ADDRESS = "10.99.0.1"
+PODS = "10.88.0.0/16"
+PAUSE_IMAGE = "localhost/pause:test"
+S3 = f"http://{ADDRESS}:8333"
+S3_KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test-secret"}
+WITHIN_S = 300
+
+
+def sh(script, text=None):
+    """Run shell commands, and return their output."""
+    print(f"$ {script}", flush=True)
+    return subprocess.run(["bash", "-ec", script], input=text, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def succeeds(script):
+    return subprocess.run(["bash", "-ec", f"sleep 1; {script}"], capture_output=True, check=False).returncode == 0
+
+
+def start(name, *command, **environment):
+    with open(f"{name}.log", "ab") as log:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=os.environ | environment)
+
+
+def boot(images):
+    """Start everything in the working directory, and point kubectl and helm to it."""
+    assert os.getppid() == 1, "this changes the network and the mounts: use run_in_sandbox"
+    here = Path.cwd()
+    _create_network()
+    _start_containerd(here, images)
+    start("store", sys.executable, "-m", "fastkv", "serve", "--etcd-port=2379", "--data-dir=store")
+    (here / "control").mkdir()
+    control = Kubernetes(here / "control")
+    control.start_apiserver(["http://127.0.0.1:2379"])
+    control.start_controller_manager("--leader-elect=false")
+    os.environ["KUBECONFIG"] = str(control.kubeconfig)
+    access = f"--kubeconfig={control.kubeconfig}"
+    start("scheduler", program("kube-scheduler"), access, "--secure-port=0", "--leader-elect=false")
+    _start_kubelet(here, access)
+    start("proxy", program("kube-proxy"), access, f"--cluster-cidr={PODS}", "--conntrack-max-per-core=0")
+    Path("Corefile").write_text(
+        f".:53 {{\nbind {ADDRESS}\nkubernetes cluster.local {{\nkubeconfig {control.kubeconfig} test\n}}\n}}\n"
+    )
+    start("dns", "coredns")
+    _create_volumes(here)
+    ready = "kubectl wait --for=condition=Ready node/machine --timeout=10s"
+    eventually(lambda: succeeds(ready), within_s=WITHIN_S, what="the kubelet")
+    _start_s3()
+
+
+def rclone(arguments):
+    """Return an rclone command, in which `:s3:` is this machine's server."""
+    key, secret = S3_KEYS.values()
+    login = f"--s3-access-key-id {key} --s3-secret-access-key {secret}"
+    return f"rclone --config /dev/null --s3-provider Other --s3-endpoint {S3} {login} {arguments}"
+
+
+def _create_network():
+    Path("resolv.conf").write_text(f"nameserver {ADDRESS}\nsearch cluster.local\noptions ndots:5\n")
+    Path("hosts").write_text(f"127.0.0.1 localhost\n{ADDRESS} machine\n")
+    sh(f"""hostname machine
+        ip link set lo up
+        ip link add uplink up type veth peer name nowhere
+        ip link set nowhere up
+        ip address add {ADDRESS}/24 dev uplink
+        ip route add default dev uplink
+        mount --bind resolv.conf /etc/resolv.conf
+        mount --bind hosts /etc/hosts""")
+
+
+def _start_containerd(here, images):
+    ipam = {"type": "host-local", "subnet": PODS}
+    bridge = {"type": "bridge", "bridge": "pods", "isDefaultGateway": True, "hairpinMode": True, "ipam": ipam}
+    Path("cni").mkdir()
+    Path("cni/pods.conflist").write_text(json.dumps({"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]}))
+    Path("containerd.toml").write_text(f"""
+        version = 2
+        root = "{here}/containerd"
+        disabled_plugins = ["io.containerd.internal.v1.opt"]
+        [plugins."io.containerd.grpc.v1.cri"]
+        sandbox_image = "{PAUSE_IMAGE}"
+        restrict_oom_score_adj = true
+        disable_apparmor = true
+        [plugins."io.containerd.grpc.v1.cri".cni]
+        bin_dir = "{Path(shutil.which("cnitool")).resolve().parents[1]}/lib/cni"
+        conf_dir = "{here}/cni"
+    """)
+    start("containerd", "containerd", "--config=containerd.toml")
+    eventually(lambda: succeeds("ctr version"), within_s=WITHIN_S, what="containerd")
+    sh(f"ctr --namespace k8s.io images import {images}")
+
+
+def _start_kubelet(here, access):
+    Path("kubelet.json").write_text(json.dumps({
+        "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+        "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+        "authorization": {"mode": "AlwaysAllow"},
+        "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local", "resolvConf": "",
+        "cgroupsPerQOS": False, "enforceNodeAllocatable": [], "failSwapOn": False, "oomScoreAdj": 0,
+        "evictionHard": {"memory.available": "1Mi"}, "imageGCHighThresholdPercent": 100,
+        "volumePluginDir": str(here / "plugins"), "podLogsDir": str(here / "pods"),
+    }))  # fmt: skip
+    start(
+        "kubelet", program("kubelet"), access, "--config=kubelet.json", f"--root-dir={here}/kubelet",
+        f"--node-ip={ADDRESS}", "--node-labels=topology.kubernetes.io/zone=a",
+    )  # fmt: skip
+
+
+def _create_volumes(here):
+    anywhere = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+    volumes = []
+    for number in range(11):
+        path = here / "volumes" / f"volume-{number}"
+        path.mkdir(parents=True)
+        spec = {
+            "capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": str(path)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
+        }  # fmt: skip
+        volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": path.name}, "spec": spec})
+    sh("kubectl create -f -", json.dumps({"apiVersion": "v1", "kind": "List", "items": volumes}))
+
+
+def _start_s3():
+    Path("s3").mkdir()
+    start(
+        "s3", "weed", "-logtostderr", "server", "-dir=s3", f"-ip={ADDRESS}", "-s3", "-master.telemetry=false",
+        "-master.volumeSizeLimitMB=64", "-volume.max=50", **S3_KEYS,
+    )  # fmt: skip
+    eventually(lambda: succeeds(rclone("mkdir :s3:backups")), within_s=WITHIN_S, what="the S3 server")
