@@ -3,11 +3,11 @@ name: CI
 on:
   push:
     branches: [main]
-    tags: ["v*"]
   pull_request:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call: # release.yml publishes this workflow's artifacts
 
 permissions:
   contents: read
@@ -67,7 +67,7 @@ jobs:
 
   server-wheels:
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 90
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -84,9 +84,10 @@ jobs:
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@v5
-      - run: pipx run build
-        env:
-          FASTKV_CLIENT_ONLY: "1"
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: pip install build wheel && python scripts/release.py build dist
       - uses: actions/upload-artifact@v4
         with:
           name: client-wheel-and-sources

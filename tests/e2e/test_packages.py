@@ -1,7 +1,7 @@
 """Packages are built, installed and run outside the checkout, as users do it.
 
 Compiling takes most of the time, so it is done twice and without optimisation: a wheel from the source distribution
-with the Python that runs the tests, and an installation from the repository with the newest Python on the machine.
+with the Python that runs the tests, and an installation from the repository with the newest supported Python.
 """
 
 from __future__ import annotations
@@ -30,21 +30,6 @@ def run(*command: str | Path, cwd: Path, **environ: str) -> str:
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-4000:]
     assert "no longer be supported" not in done.stderr, "as setuptools says of what it will refuse at some later date"
     return done.stdout
-
-
-def other_pythons() -> list[str]:
-    """One of every further Python from 3.11 on: those on the path, and pyenv's."""
-    pyenv = shutil.which("pyenv")
-    versions = Path(subprocess.check_output([pyenv, "root"], text=True).strip()) / "versions" if pyenv else Path("/-")
-    found = []
-    for minor in sorted(set(range(11, 20)) - {sys.version_info.minor}):
-        name = f"python3.{minor}"
-        for candidate in (name, *map(str, versions.glob(f"3.{minor}.*/bin/{name}"))):
-            works = [candidate, "-c", "import ensurepip, venv"]
-            if shutil.which(candidate) and subprocess.run(works, capture_output=True, check=False).returncode == 0:
-                found.append(candidate)
-                break
-    return found
 
 
 @pytest.fixture(scope="module")
@@ -95,9 +80,18 @@ def test_the_wheel_passes_auditwheel_and_serves_without_a_compiler(
     check_that_it_serves(installed(sys.executable, wheel, tmp_path, compiler=False), source)
 
 
+@pytest.mark.needs("newest-python")
 def test_the_repository_can_be_installed_on_the_newest_python(source: Path, tmp_path: Path) -> None:
-    python = [sys.executable, *other_pythons()][-1]
+    python = os.path.realpath(shutil.which("newest-python"))
     check_that_it_serves(installed(python, f"git+file://{source}", tmp_path), source)
+
+
+def test_pip_takes_the_client_s_wheel_on_macos_and_windows_but_never_on_linux(source, tmp_path):
+    run(sys.executable, "scripts/release.py", "build", tmp_path / "dist", cwd=source)
+    download = [sys.executable, "-m", "pip", "download", "--no-index", "--no-deps", "--only-binary=:all:", "-f", "dist"]
+    for platform in ("macosx_14_0_arm64", "macosx_12_0_x86_64", "win_amd64", "linux_x86_64", "musllinux_1_2_x86_64"):
+        done = subprocess.run([*download, f"--platform={platform}", "fastkv-raft"], cwd=tmp_path, check=False)
+        assert (done.returncode == 0) == ("linux" not in platform), platform
 
 
 def test_without_a_compiler_the_client_is_installed_and_works(

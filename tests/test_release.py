@@ -1,0 +1,63 @@
+"""The checks of the release workflow. tests/e2e/test_packages.py builds its packages."""
+
+import runpy
+import subprocess
+import tomllib
+from pathlib import Path
+
+import pytest
+import yaml
+from packaging.version import Version
+
+from fastkv.version import __version__
+
+ROOT = Path(__file__).parents[1]
+disagreements = runpy.run_path(str(ROOT / "scripts/release.py"))["disagreements"]
+CHART = "deploy/helm/fastkv/Chart.yaml"
+RELEASE = {
+    "fastkv/version.py": '__version__ = "1.2.0"\nPROTOCOL_VERSION = 12\n',
+    "CHANGELOG.md": "# Changelog\n\n## [1.2.0] - 2030-01-31\n\nAdds protocol version 12.\n",
+    "docs/upgrades.md": "| 11 | 1.1.0 | a |\n| 12 | 1.2.0 | b |\n",
+    CHART: "version: 1.2.0\nappVersion: 1.2.0\n",
+}
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new"),
+    [
+        ("fastkv/version.py", "1.2.0", "1.2.0.dev0"),
+        ("fastkv/version.py", "1.2.0", "1.2.1"),
+        ("CHANGELOG.md", "[1.2.0] - 2030-01-31", "[Unreleased]"),
+        ("CHANGELOG.md", "version 12", "version 11"),
+        ("docs/upgrades.md", "1.2.0", "unreleased"),
+        ("docs/upgrades.md", "| 12 | 1.2.0 | b |", ""),
+        (CHART, "appVersion: 1.2.0", "appVersion: 1.1.0"),
+    ],
+)
+def test_a_file_that_disagrees_is_named(tmp_path, file, old, new):
+    for name, text in RELEASE.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert not list(disagreements(tmp_path, "v1.2.0"))
+    (tmp_path / file).write_text(RELEASE[file].replace(old, new))
+    assert file in next(disagreements(tmp_path, "v1.2.0"))
+
+
+def test_this_checkout_can_be_released_unless_it_is_a_development_version():
+    assert bool(list(disagreements(ROOT, f"v{__version__}"))) == Version(__version__).is_devrelease
+    chart = yaml.safe_load((ROOT / CHART).read_text())
+    assert (Version(chart["version"]), chart["appVersion"]) == (Version(__version__), __version__)
+
+
+def test_every_supported_python_gets_a_server_wheel():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    minors = [name.rpartition(".")[2] for name in project["project"]["classifiers"] if "Python :: 3." in name]
+    assert project["tool"]["cibuildwheel"]["build"] == f"cp3{{{','.join(minors)}}}-manylinux_*"
+    assert project["project"]["requires-python"] == f">=3.{minors[0]}"
+    assert f"newest-python python=3.{minors[-1]} " in (ROOT / "scripts/test.sh").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.needs("actionlint")
+def test_the_workflows_are_valid():
+    assert subprocess.run(["actionlint"], cwd=ROOT, check=False).returncode == 0
