@@ -17,10 +17,13 @@ Sources are translated to C only when modules are built, so a source distributio
 
 import gc
 import itertools
+import multiprocessing.connection
 import os
+import re
 import runpy
 import shlex
 import shutil
+import subprocess
 import sys
 import sysconfig
 from collections.abc import Iterable
@@ -40,10 +43,10 @@ ONLY = ["mypyc" if name == "turn" else name for name in os.environ.get("FASTKV_O
 CPUS = len(os.sched_getaffinity(0)) if sys.platform == "linux" else 1
 
 LEVEL_IN_CFLAGS = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
-COLD = 'CYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))'      # module initialisation runs once
+COLD = '__attribute__((cold, optimize("O0")))'      # for module initialisation, which runs once
 # Warnings about generated code help no user, and some of them take longer than the compilation.
 RELEASE_FLAGS = ["-g0", "-w", "-Wno-misleading-indentation"]
-CYTHON_FLAGS = [*RELEASE_FLAGS, "-fno-strict-aliasing", f"-D{COLD}"]
+CYTHON_FLAGS = [*RELEASE_FLAGS, "-fno-strict-aliasing", f"-DCYTHON_SMALL_CODE={COLD}"]
 MYPYC_FLAGS = [*RELEASE_FLAGS, "-fvisibility=hidden"]
 INNER_LOOPS = {
     "apply", "changes", "collection", "command", "command_ingress", "command_table", "connection", "context",
@@ -121,6 +124,11 @@ def core_sources() -> list[Path]:
     return [path for path in found if not ONLY or "core" in ONLY or path.stem in ONLY]
 
 
+def module_name(path: str | Path) -> str:
+    """Return the dotted name of a source file's module."""
+    return ".".join(Path(path).with_suffix("").parts)
+
+
 def optimisation(module: str) -> list[str]:
     """Return the optimisation flag for a module of the release build."""
     if LEVEL_IN_CFLAGS:
@@ -130,7 +138,7 @@ def optimisation(module: str) -> list[str]:
 
 def cython_extensions() -> list[Extension]:
     """Return one extension for each Cython source, and the shared utility module."""
-    modules = {".".join(path.with_suffix("").parts): [str(path)] for path in core_sources()}
+    modules = {module_name(path): [str(path)] for path in core_sources()}
     return [
         Extension(
             name,
@@ -151,12 +159,65 @@ def mypyc_extensions() -> list[Extension]:
     listed = runpy.run_path("fastkv/compiled.py")
     paths = [f"fastkv/{source}" for source in listed["SOURCES"]]
     library = Extension(f"fastkv.{listed['LIBRARY']}", paths)
-    return [library, *(Extension(path.removesuffix(".py").replace("/", "."), [path]) for path in paths)]
+    return [library, *(Extension(module_name(path), [path]) for path in paths)]
 
 
 def is_newer_than(target: Path, sources: Iterable[Path]) -> bool:
     """Return whether `target` exists and none of `sources` has changed since it was written."""
     return target.exists() and all(source.stat().st_mtime <= target.stat().st_mtime for source in sources)
+
+
+def group_by_declarations(sources: list[str]) -> dict[str, list[str]]:
+    """Group Cython sources by a `.pxd` that they all cimport, choosing those that save the most parsing."""
+    from Cython.Build.Dependencies import create_dependency_tree
+
+    tree = create_dependency_tree()
+    needs = {
+        str(path): {os.path.relpath(needed) for needed in tree.all_dependencies(str(path))}
+        for path in [*sources, *sorted(CORE.rglob("*.pxd"))]
+    }
+    cost = {pxd: sum(map(os.path.getsize, needed)) for pxd, needed in needs.items() if pxd.endswith(".pxd")}
+
+    def users(pxd: str) -> list[str]:
+        return [pyx for pyx in sources if pxd in needs[pyx] and pyx.replace(".pyx", ".pxd") not in needs[pxd]]
+
+    groups = {}
+    while len(users(best := max(cost, key=lambda pxd: (len(users(pxd)) - 1) * cost[pxd]))) > CPUS:
+        groups[best] = users(best)
+        sources = [pyx for pyx in sources if pyx not in groups[best]]
+    return groups
+
+
+def translate_group(pxd: str, sources: list[str], directory: Path) -> None:
+    """Translate sources that all cimport `pxd`, analysing it only once.
+
+    Cython would spend half of its time on analysing the same declarations for each module. A context cannot be used for
+    two modules, so each gets a copy through fork(). If one fails, `cythonize` tries again and reports the error.
+    """
+    from Cython.Compiler import Errors, Main
+
+    def translate(source: str) -> None:
+        output = directory / Path(source).with_suffix(".c")
+        output.parent.mkdir(parents=True, exist_ok=True)
+        options.output_file = str(output)
+        Main.run_pipeline(source, options, module_name(source), context)
+
+    options = Main.CompilationOptions(
+        compiler_directives=DIRECTIVES, include_path=["."], shared_utility_qualified_name=SHARED_MODULE
+    )
+    Errors.init_thread()
+    context = Main.Context.from_options(options)
+    context.find_module(module_name(pxd))
+    for number, source in enumerate(sources, 1):
+        wait_for_children(at_most=CPUS - 1)
+        print(f"[{number}/{len(sources)}] Cythonizing {source}", flush=True)
+        multiprocessing.get_context("fork").Process(target=translate, args=(source,)).start()
+
+
+def wait_for_children(*, at_most: int) -> None:
+    """Wait until no more than this many child processes are running."""
+    while len(running := multiprocessing.active_children()) > at_most:
+        multiprocessing.connection.wait([child.sentinel for child in running])
 
 
 def translate_with_cython(modules: list[Extension]) -> None:
@@ -166,6 +227,10 @@ def translate_with_cython(modules: list[Extension]) -> None:
     directory = Path(f"build/cython-{MODE}")
     if not is_newer_than(directory, [Path("setup.py")]) and directory.exists():
         shutil.rmtree(directory)        # Cython does not notice changed directives
+    if not directory.exists():
+        for pxd, sources in group_by_declarations([path for module in modules for path in module.sources]).items():
+            translate_group(pxd, sources, directory)
+        wait_for_children(at_most=0)
     translated = cythonize(
         modules,
         compiler_directives=DIRECTIVES,
@@ -198,6 +263,10 @@ def translate_with_mypyc(modules: list[Extension]) -> None:
         module.depends = [*result.depends, "setup.py"]
         kept = [flag for flag in result.extra_compile_args if not flag.startswith(("-O", "-g", "-Werror"))]
         module.extra_compile_args = [*kept, *optimisation(library.name), *MYPYC_FLAGS]
+    code = "".join(Path(source).read_text() for source in library.sources)
+    cold = Path("build/mypyc/cold.h")
+    cold.write_text("".join(f"{COLD} {name};\n" for name in re.findall(r"char CPyDef_\w+__top_level__\(void\)", code)))
+    library.extra_compile_args += ["-include", str(cold)]
 
 
 def remove_obsolete_modules(root: Path, modules: list[Extension]) -> None:
@@ -239,6 +308,26 @@ class BuildExtensions(build_ext):
             sys.exit(f"compiling fastkv failed: {error}\nTo install only the client, set FASTKV_CLIENT_ONLY=1.")
         if library:
             library.touch()     # it is current even if a changed source generated the same C code
+
+    def build_extensions(self) -> None:
+        """Precompile Python.h for each set of flags that many modules use. It is most of a small module's code."""
+        by_flags: dict[tuple[str, ...], list[Extension]] = {}
+        for module in self.extensions:
+            by_flags.setdefault(tuple(module.extra_compile_args), []).append(module)
+        for number, (flags, modules) in enumerate(by_flags.items()):
+            if len(modules) > CPUS:
+                header = Path(self.build_temp, f"python-{number}.h")
+                header.parent.mkdir(parents=True, exist_ok=True)
+                header.write_text("#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n")
+                includes = [f"-I{directory}" for directory in self.include_dirs]
+                command = [*self.compiler.compiler_so, *includes, *flags, "-c", str(header), "-o", f"{header}.gch"]
+                try:
+                    subprocess.run(command, check=True)
+                except (OSError, subprocess.CalledProcessError) as error:
+                    raise CCompilerError(error) from None
+                for module in modules:
+                    module.extra_compile_args = [*flags, "-include", str(header)]
+        super().build_extensions()
 
     def build_extension(self, module: Extension) -> None:
         super().build_extension(module)
