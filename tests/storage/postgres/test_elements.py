@@ -119,6 +119,8 @@ def test_the_view_shows_what_redis_returns_also_after_recovery(server: Server, t
             fill(client, "deleted:", many[:200])
             client.delete(*client.keys("deleted:*"))
             client.ltrim("large:list", 3, -100)
+            assert client.hexpire("small:hash", 86_400, "text") == [1]
+            assert set(client.hexpire("large:hash", 86_400, *many[:500])) == {1}
             client.rename("large:set", LONG_KEY)
             client.xtrim("small:stream", 0, approximate=False)
         grant(server)
