@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from fastkv._core.codes import Status
+from fastkv.api.etcd import errors as etcd_errors
 from fastkv.cli.hints import HINTS
 from fastkv.errors import error_for
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
@@ -70,3 +71,11 @@ def test_exit_statuses() -> None:
     assert {row[0] for row in ROWS if row[0].isdigit()} == {
         "0", str(EXIT_FAILED), "2", str(EXIT_BROKEN), str(EXIT_TEMPFAIL)
     }  # fmt: skip
+
+
+def test_every_error_of_etcd_s_key_value_api_has_a_row_with_its_status():
+    for error in vars(etcd_errors).values():
+        if isinstance(error, etcd_errors.Error):
+            status = error.code.name.removeprefix("GRPC_").title().replace("_", "")
+            listed = [text for row in ROWS if status in row[0] for text in re.findall("`(.+?)`", row[1])]
+            assert any(text in error.text for text in listed), error

@@ -310,17 +310,6 @@ def _shown(value: object, unit: str) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _row(section: str, key: str, rule: Rule) -> str:
-    default = _shown(getattr(NodeConfig().section(section), key), rule.unit)
-    allowed = f"{rule.minimum} to {rule.maximum}" if rule.kind is int else rule.allowed
-    return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.description} |"
-
-
-@pytest.mark.parametrize(("section", "key", "rule"), SETTINGS, ids=[f"{s}.{k}" for s, k, _ in SETTINGS])
-def test_the_page_says_what_the_code_does(section: str, key: str, rule: Rule) -> None:
-    assert _row(section, key, rule) in (ROOT / "docs/configuration.md").read_text().splitlines()
-
-
 def test_the_page_has_no_setting_that_the_code_lacks() -> None:
     page = (ROOT / "docs/configuration.md").read_text()
     named = set(re.findall(r"^\| `([a-z_.]+\.[a-z_]+)` \|", page, re.MULTILINE))

@@ -34,7 +34,7 @@ def walk_through(nodes: Iterable[Node], options: str = "") -> None:
     """Every command of the walk, against these three nodes; with options for curl that sign in, they are encrypted."""
     nodes = list(nodes)
     curl = f"curl -sS --fail-with-body {options} "
-    (walk,) = [block for block in blocks("console") if "curl" in block]
+    (walk,) = [block for block in blocks("console") if block.startswith("$ curl")]
     answers = []
     for command in commands(walk):
         asked = command.replace("http://", "https://") if options else command

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -52,3 +53,16 @@ def test_a_node_s_process_is_where_the_page_says(cluster: Cluster) -> None:
     for node in cluster:
         assert node.process is not None
         assert int((node.data_path / "LOCK").read_text()) == node.process.pid
+
+
+@pytest.mark.needs("etcdctl")
+@pytest.mark.skipif(os.geteuid() != 0, reason="the default ports need a network namespace")
+def test_the_first_example_on_the_default_ports(tmp_path):
+    block = blocks("console")[0]
+    start, *clients = commands(block)
+    up = start.replace("./scripts/start-cluster.sh", f"{sys.executable} -m fastkv cluster up")
+    script = "\n".join(["ip link set lo up", f"{up} >&2", *clients])
+    isolated = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-ec", script]
+    output = subprocess.check_output(isolated, cwd=tmp_path, env={"PATH": os.environ["PATH"]}, text=True)
+    output = output.replace('"revision":1', '"revision":2')     # if the write precedes etcd's empty first revision
+    assert output.splitlines() == [line for line in block.splitlines() if not line.startswith("$")]

@@ -10,6 +10,8 @@ from fastkv.config.parsers import Rule
 from fastkv.config.settings import GIB, KIB, MIB, SECTIONS
 
 ROW = re.compile(r"\| `([a-z_.]+)\.([a-z_]+)` \|")
+TYPES = {"a non-empty string": "string", "true or false": "boolean", "a path, or off": "path"}
+"""The names under which the page describes the syntax of values."""
 MANUAL_ROWS = {"cluster.data_dir", "cluster.nodes"}
 """Settings that are not simple values. Their rows are not generated."""
 
@@ -35,14 +37,17 @@ def regenerate_tables(page: str) -> str:
 
 
 def _row(section: str, key: str, rule: Rule) -> str:
-    default = _format_default(getattr(NodeConfig().section(section), key), rule.unit)
-    allowed = f"{rule.minimum} to {rule.maximum}" if rule.kind is int else rule.allowed
-    return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.description} |"
+    default = _format(getattr(NodeConfig().section(section), key), rule.unit)
+    allowed = rule.allowed.removeprefix("one of ")
+    if rule.kind is int:
+        allowed = f"{_format(rule.minimum, rule.unit)}–{_format(rule.maximum, rule.unit)}"
+    return f"| `{section}.{key}` | {default} | {TYPES.get(allowed, allowed)} | {rule.description} |"
 
 
-def _format_default(value: object, unit: str) -> str:
+def _format(value: object, unit: str) -> str:
+    """Return a value as one would write it in the file."""
     if unit == "bytes" and isinstance(value, int):
-        for size, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
+        for size, name in ((1024 * GIB, "TiB"), (GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
             if value >= size and value % size == 0:
-                return f"{value} ({value // size} {name})"
+                return f"{value // size}{name}"
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -44,9 +44,12 @@ def markdown_page(commands: Iterable[Command]) -> str:
     subcommands = list(commands)[1:]
     shared = shared_options(subcommands)
     lines = [HEAD, *_option_table(shared), "\n## Commands\n", "| Command | Summary |", "|---|---|"]
-    lines += [f"| [`{command.name}`](#{_anchor(command.name)}) | {_cell(command.summary)} |" for command in subcommands]
     for command in subcommands:
-        lines += _section(command, shared)
+        if " " not in (name := command.name.removeprefix("fastkv ")):
+            lines.append(f"| [`{name}`](#{_anchor(command.name)}) | {_cell(command.summary)} |")
+    groups = {command.name.rpartition(" ")[0] for command in subcommands}
+    for command in subcommands:
+        lines += _section(command, shared, is_group=command.name in groups)
     return "\n".join(lines).replace("\n\n\n", "\n\n").rstrip("\n") + "\n"
 
 
@@ -60,11 +63,14 @@ def _anchor(name: str) -> str:
     return name.replace(" ", "-")
 
 
-def _section(command: Command, shared: Sequence[Option]) -> Iterator[str]:
+def _section(command: Command, shared: Sequence[Option], *, is_group: bool) -> Iterator[str]:
+    """Yield a command's lines. A group's usage and examples would only repeat those of its commands."""
     yield f"\n## {command.name}\n"
-    yield f"```text\n{command.name} {command.usage}\n```\n"
+    if not is_group and command.usage != "[OPTIONS]":
+        yield f"`{command.name} {command.usage}`\n"
     for paragraph in command.paragraphs:
-        yield from _paragraph(paragraph)
+        if not (is_group and is_example(paragraph)):
+            yield from _paragraph(paragraph)
     if own := [option for option in command.options if not option.is_help and option not in shared]:
         yield from _option_table(own)
     if flags := ", ".join(f"`{option.flag}`" for option in command.options if option in shared):

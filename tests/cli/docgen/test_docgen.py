@@ -81,7 +81,8 @@ def test_the_tables_of_settings_are_those_of_the_code() -> None:
     page = (Path(__file__).parents[3] / "docs/configuration.md").read_text()
     assert regenerate_tables(page) == page, "scripts/docs.sh update writes it anew"
     lost = page.replace(next(line for line in page.splitlines() if "`raft.max_append_bytes`" in line) + "\n", "")
-    spoilt = lost.replace("| 100 | ms |", "| 7 | ms |")
+    spoilt = lost.replace("| 100 |", "| 7 |")
+    assert spoilt != lost
     assert regenerate_tables(spoilt) == page
     with pytest.raises(ValueError, match="no table for tracing"):
         regenerate_tables(page.replace("`tracing.", "`traced."))

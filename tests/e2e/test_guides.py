@@ -1,0 +1,87 @@
+"""The settings and commands of the guides, on a node with TLS and authentication."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.api.etcd.secure import secure_nodes
+from tests.e2e.cluster import eventually
+from tests.redis.queues.packages import provide
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+PROGRAMS = {
+    "python": """
+import os
+from celery import Celery
+from celery.contrib.testing.worker import start_worker
+SETTINGS
+@app.task(name="job")
+def task():
+    open("executed", "w").close()
+with start_worker(app, perform_ping_check=False):
+    task.delay().get(disable_sync_subtasks=False)
+""",
+    "javascript": """
+const {Queue, Worker} = require("bullmq"), {readFileSync, writeFileSync} = require("fs");
+const handle = async () => writeFileSync("executed", "");
+SETTINGS
+worker.on("completed", () => process.exit());
+queue.add("job", {});
+""",
+    "ruby": """
+SETTINGS
+class Job
+  include Sidekiq::Worker
+  def perform = File.write("executed", "") && Process.kill("TERM", Process.pid)
+end
+Job.perform_async
+""",
+}
+
+
+def code(page, language):
+    text = (Path(__file__).parents[2] / "docs" / page).read_text()
+    return "".join(re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL))
+
+
+@pytest.fixture
+def shell(tmp_path):
+    (tmp_path / "admin").write_text("admin:secret")
+    auth = {"enabled": True, "admin_file": str(tmp_path / "admin")}
+    with secure_nodes(tmp_path, 1, auth=auth, **yaml.safe_load(code("job-queues.md", "yaml"))) as nodes:
+        port = str(nodes.ports[0][0])
+        environment = os.environ | {
+            "FASTKV_ENDPOINTS": f"127.0.0.1:{port}", "FASTKV_CA": nodes.ca, "FASTKV_USER": "admin",
+            "FASTKV_PASSWORD": "secret", "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        }  # fmt: skip
+
+        def run(script, **more):
+            script = re.sub(r'fastkv(:|", port: )9001', rf"127.0.0.1\g<1>{port}", script)
+            return subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment | more).returncode == 0
+
+        eventually(lambda: run("fastkv put greeting hello"), within_s=120, what="the first user")
+        yield run
+
+
+@pytest.mark.parametrize(
+    ("language", "command", "packages"),
+    [("python", "python app.py", "python"), ("javascript", "node app.cjs", "node"), ("ruby", "sidekiq -r ./a.rb", "")],
+)
+def test_a_job_runs_with_the_guide_s_user_and_settings(shell, tmp_path, language, command, packages):
+    program = PROGRAMS[language].replace("SETTINGS", code("job-queues.md", language))
+    script = f"{code('job-queues.md', 'bash')}cat > {command.split()[-1]} <<'END'{program}END\ntimeout 120 {command}"
+    assert shell(script, **(provide(packages) if packages else {}))
+    assert (tmp_path / "executed").exists()
+
+
+@pytest.mark.needs("rclone")
+def test_a_backup_in_a_bucket_is_restored(shell, tmp_path):
+    (tmp_path / "new-cluster.yaml").write_text("cluster: {name: new, data_dir: new}")
+    assert shell(code("cache.md", "bash") + code("object-storage.md", "bash"), RCLONE_CONFIG_S3_TYPE="local")
+    assert [path.suffix for path in (tmp_path / "backups").iterdir()] == [".fkvbackup"]
+    assert shell("fastkv check new/node-1")
