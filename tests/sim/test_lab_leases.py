@@ -190,6 +190,9 @@ def key_expires_alone():
         table = self._table
         for lease, _, deadline, count in table.leases.list_leases():
             if count == 2 and deadline <= self._time.now_ms:
+                if not self._sequencer.is_drained:      # an entry in flight may already delete the key
+                    self._sequencer.drain()
+                    return
                 builder = BatchBuilder()
                 key = table.leases.describe_lease(lease)[2][0]
                 builder.append(Kind.ENTRY_EFFECTS, effects_entry(table.revision, EXPIRE, key))
