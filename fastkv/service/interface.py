@@ -105,6 +105,9 @@ class Service(Protocol):
     on_published: Callable[[bytes, bytes, bool], object]
     """Called with the channel, the message and whether it is sharded, when a client publishes on another node."""
 
+    internal_channels: dict[bytes, Callable[[bytes], object]]
+    """The handlers of channels that only nodes use. Their messages never wait, so later commands cannot overtake."""
+
     @property
     def request_limits(self) -> RequestLimits:
         """The limits on one request: the cluster's, or this node's until it has agreed on any."""

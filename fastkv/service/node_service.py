@@ -103,6 +103,7 @@ class NodeService:
         self._is_draining = is_draining
         self._encryption = encryption
         self.on_published: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
+        self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         self.held_messages = HeldMessages(
             lambda deliver: (self.confirm_permissions if self.auth_enabled else self.confirm)(deliver),
             checks_permissions=lambda: self.auth_enabled,
@@ -229,6 +230,9 @@ class NodeService:
 
     def receive_published(self, channel: bytes, message: bytes, after_index: int, *, sharded: bool = False) -> None:
         """Pass a peer's message to `on_published`, once this node has the current permissions and that entry."""
+        if not sharded and channel in self.internal_channels:
+            self.internal_channels[channel](message)
+            return
         deliver = partial(self.on_published, channel, message, sharded)
         self.held_messages.add(deliver, len(channel) + len(message), is_early=after_index > self.applied_index)
 

@@ -100,3 +100,14 @@ def test_a_lagging_follower_applies_a_revocation_before_a_later_message(disposab
             change([leader], set="role", name="b", read=["end"], write=[])
             publisher.eval(PUBLISH + " redis.call('publish', 'end', 'end')", 0, "secret")
         assert take(subscriber, 1) == [b"end"]
+
+
+@pytest.mark.long
+def test_a_loaded_script_runs_immediately_also_after_a_flush(disposable: Cluster) -> None:
+    """With authentication, clients' messages wait for a read round, which EVALSHA would overtake."""
+    add_user(disposable, "loader", "admin")
+    with as_redis(disposable.followers()[0], "loader") as connection:
+        script = connection.register_script("return 7")
+        for _ in range(100):
+            assert script() == 7
+            connection.script_flush()

@@ -33,10 +33,10 @@ class ScriptSharing:
         self._service = clients.service
         self._scripts = scripts = clients.service.commands.scripts
         self._fetches: dict[bytes, _Fetch] = {}
-        clients.internal_channels[CHANNEL] = scripts.add
-        clients.internal_channels[REQUEST_CHANNEL] = self._on_request
-        clients.internal_channels[RESPONSE_CHANNEL] = self._on_response
-        clients.internal_channels[FLUSH_CHANNEL] = lambda _: scripts.flush()
+        self._service.internal_channels[CHANNEL] = scripts.add
+        self._service.internal_channels[REQUEST_CHANNEL] = self._on_request
+        self._service.internal_channels[RESPONSE_CHANNEL] = self._on_response
+        self._service.internal_channels[FLUSH_CHANNEL] = lambda _: scripts.flush()
 
     async def fetch(self, names: Sequence[bytes]) -> None:
         """Cache the scripts that this node lacks and a peer has. Return when all peers have responded, or time out."""

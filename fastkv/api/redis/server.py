@@ -76,7 +76,7 @@ class RedisServer:
         self._service = service
         self._clients = ClientRegistry(service, self._observe_all)
         self._clients.backups = backups
-        self._clients.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
+        self._clients.service.internal_channels[CURSOR_CHANNEL] = node.commands.engine.cursors.remember
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
         self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)

@@ -170,12 +170,10 @@ class ClientRegistry:
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
-        self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
-        """The handlers of channels that only nodes use."""
         self.fetch_scripts: Callable[[Sequence[bytes]], Awaitable[None]] | None = None
         """Fetches the scripts with these SHA-1s from other nodes; see `script_sharing`."""
         self.backups: BackupServer | None = None
-        service.on_published = self._on_published
+        service.on_published = self.channels.deliver_local
         self.invalidations, self.monitor = Invalidations(service), Monitor(service, on_monitor_switched)
         self.stats = CommandStats(service.commands.stats)
         for slow in (service.commands.activity.slow, self.stats.sessions.slow):
@@ -185,14 +183,6 @@ class ClientRegistry:
         self.stats_at_reset: dict[tuple[str, str], int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.script_messages = ScriptMessages(service, self.channels, self.counts)
-
-    def _on_published(self, channel: bytes, message: bytes, sharded: bool = False) -> None:
-        """Handle a message published on another node."""
-        handler = None if sharded else self.internal_channels.get(channel)
-        if handler is not None:
-            handler(message)
-        else:
-            self.channels.deliver_local(channel, message, sharded)
 
     async def _on_deliver_messages(self, peer: str, request: DeliverMessages) -> PeerReply:
         await self.service.held_messages.wait_until_delivered()

@@ -287,8 +287,11 @@ class CommandPath:
         if self._scripts_term != pending.attempt.term or self._now >= self._scripts_until:
             self._known_scripts.clear()
             self._scripts_term, self._scripts_until = pending.attempt.term, self._now + self._parameters.status_ticks
-        sources = [self.engine.scripts.source(name) for name in sorted(pending.batch.scripts - self._known_scripts)]
-        return [source for source in sources if source is not None]
+        missing = sorted(pending.batch.scripts - self._known_scripts)
+        sources = {name: source for name in missing if (source := self.engine.scripts.source(name)) is not None}
+        if pending.attempt.scripts is None:
+            pending.attempt.scripts = list(sources)
+        return list(sources.values())
 
     # -- outcomes ------------------------------------------------------------------------------------------------------
 
@@ -331,8 +334,8 @@ class CommandPath:
             pending = self._find(batch_id)
             if pending is None or first != pending.answered:
                 continue        # a copy, or the log has yet to deliver the replies before these
-            if pending.batch.scripts and pending.attempt.term == self._scripts_term:
-                self._known_scripts |= pending.batch.scripts
+            if pending.attempt.scripts and pending.attempt.term == self._scripts_term:
+                self._known_scripts.update(pending.attempt.scripts)
             if not count:
                 self._block(pending, payload)
                 continue

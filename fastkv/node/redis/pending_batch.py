@@ -42,6 +42,8 @@ class Attempt:
         """(executed requests, status), until the replies of those requests have arrived."""
         self.has_gap = False
         """Whether this node has skipped entries since, by installing a snapshot."""
+        self.scripts: list[bytes] | None = None
+        """The names of the scripts whose sources its first frame carried."""
 
 
 class Wait:

@@ -121,7 +121,7 @@ def test_a_script_that_another_node_has_loaded() -> None:
         async with serving() as served, connected(served) as client:
             with pytest.raises(NoScriptError):
                 await client.evalsha("48c322756a8f17d10cb4dc814bd0c39c8ab2b9f8", 0)
-            served.service.on_published(CHANNEL, b"return 'from there'")
+            served.service.receive_published(CHANNEL, b"return 'from there'", 0)
             assert await client.evalsha(sha1(b"return 'from there'").hexdigest(), 0) == b"from there"
 
     uvloop.run(main())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+
 import pytest
 
 from fastkv._core.codes import Status
@@ -94,3 +96,16 @@ def test_time_increases_across_leaders(seed: int) -> None:
         lab.start(leader)
     assert times == sorted(set(times))
     assert any(microseconds % 1000 for _, microseconds in times)
+
+
+def test_a_follower_sends_a_script_that_was_loaded_after_noscript():
+    lab = Lab(1, **ORDERLY)
+    follower = lab.others(lab.ready())[0]
+    lab.pass_time(2)
+    for number in range(5):
+        source = b"return %d" % number
+        for expected in (b"-NOSCRIPT", b":%d" % number):
+            request = submit(lab, follower, f"EVALSHA {hashlib.sha1(source).hexdigest()} 0")
+            lab.wait(lambda request=request: request.status is not None, "the reply")
+            assert request.payload.startswith(expected)
+            follower.process.node.commands.engine.scripts.load(source)

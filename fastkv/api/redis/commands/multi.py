@@ -205,7 +205,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _publish_in_engine(session: Session, queued: QueuedCommand) -> QueuedCommand:
     """Move a PUBLISH to the engine, unless the session must refuse it."""
-    if queued.publish is None or queued.publish[1] in session.clients.internal_channels:
+    if queued.publish is None or queued.publish[1] in session.service.internal_channels:
         return queued
     if queued.publish[0].lower() == b"spublish" and session.service.protocol_version < SHARD_CHANNEL_MIN_VERSION:
         return queued       # an older leader does not know the command

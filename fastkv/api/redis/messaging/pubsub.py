@@ -72,7 +72,7 @@ async def _wait_for_links(session: Session) -> None:
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBLISH channel message: send a message to all nodes. Return the number of receivers."""
     channel, message = arguments
-    if channel in session.clients.internal_channels:
+    if channel in session.service.internal_channels:
         raise CommandError(f"ERR the channel {channel!r} is reserved for the nodes of the cluster; use another name")
     return await _publish(session, channel, message, sharded=False)
 

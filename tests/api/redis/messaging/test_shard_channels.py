@@ -89,11 +89,11 @@ def test_sunsubscribe_and_reset_end_only_what_they_name(conn: Client) -> None:
 
 def test_special_names_mean_nothing_as_shard_channels(conn: Client) -> None:
     subscriber, internal = conn.another(), []
-    conn.session.clients.internal_channels[b"\0nodes"] = internal.append
+    conn.session.service.internal_channels[b"\0nodes"] = internal.append
     subscriber("ssubscribe", "__keyspace@0__:k", b"\0nodes")
     conn("set k v")
     assert heard(subscriber) == b""
-    conn.service.on_published(b"\0nodes", b"from afar", True)
+    conn.service.receive_published(b"\0nodes", b"from afar", 0, sharded=True)
     assert (heard(subscriber).endswith(b"from afar\r\n"), internal) == (True, [])
 
 
