@@ -53,6 +53,6 @@ def _hierarchies():
 def _remove(group):
     for directory, _, _ in os.walk(group, topdown=False):
         eventually(
-            lambda directory=directory: subprocess.run(["rmdir", directory], check=False).returncode == 0,
+            lambda directory=directory: subprocess.run(["rmdir", directory], capture_output=True).returncode == 0,
             within_s=60, what=f"the end of the processes in {directory}",
         )  # fmt: skip

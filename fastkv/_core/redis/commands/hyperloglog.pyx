@@ -41,7 +41,7 @@ cdef enum:
     ENCODING_AT = 4
     COUNT_AT = 8
     HEADER_BYTES = 16
-    DENSE_BYTES = HEADER_BYTES + REGISTERS * REGISTER_BITS // 8
+    DENSE_BYTES = HEADER_BYTES + (REGISTERS * REGISTER_BITS >> 3)
     MAX_SPARSE_BYTES = 3000         # the default of `hll-sparse-max-bytes`
     MAX_SPARSE_RANK = 32
     MAX_SHORT_ZEROS = 64
