@@ -140,7 +140,7 @@ if selected long; then
     provide_program coredns coredns
     provide_program cnitool cni-plugins
     provide_program actionlint actionlint
-    provide_program newest-python python=3.15 python3
+    provide_program newest-python python=3.14 python3
 fi
 ! selected integration || provide_etcd
 [[ ! -x $etcd_cache/usr/bin/etcd ]] || PATH=$etcd_cache/usr/bin:$PATH
