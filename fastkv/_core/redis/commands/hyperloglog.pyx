@@ -13,7 +13,7 @@ algorithms for HyperLogLog sketches" (2017), section 3.
 
 cimport cython
 from libc.math cimport INFINITY, llround, log, sqrt
-from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.stdint cimport INT64_MIN, int64_t, uint64_t, uint8_t
 from libc.string cimport memcmp, memcpy, memset
 
 from fastkv._core.codes cimport KeyType
@@ -143,6 +143,8 @@ cdef class Sketch:
         for rank in range(MAX_RANK - 1, 0, -1):
             total = (total + counts[rank]) / 2
         total += registers * sigma(counts[0] / registers)
+        if not total:       # only a crafted string saturates every register; this is Redis' reply on x86-64
+            return INT64_MIN
         return llround(registers * registers / (2 * log(2)) / total)
 
     cdef int read_sparse(self, Key string) except -1:
