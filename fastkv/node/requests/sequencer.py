@@ -106,7 +106,7 @@ class Sequencer:
             self.is_shared, self._machine.is_pinned = state is LogState.SHARED, state is LogState.PINNED
 
     def tick(self, now: int) -> None:
-        """Let the held writes into a stalled log. They would otherwise fail as if there were no leader."""
+        """Let the held writes into a stalled log. They would otherwise fail as overloaded."""
         self._now = now
         if self.is_drained or self._machine.applied_index > self._applied_index:
             self._applied_index, self._progress_at = self._machine.applied_index, now

@@ -263,7 +263,7 @@ class WritePath:
         if self._waiting and leader:
             self._route_waiting()       # a link, the protocol version or cluster time may now be available
         if self._waiting:
-            behind = self.is_behind
+            behind = self.is_behind or (self._raft.role == LEADER and not self._sequencer.is_shared)
             # Wait half as long if the store is lagging: otherwise clients would try another node, which would not help.
             until = now + self._parameters.leader_wait_ticks // 2 if behind else now
             status = Status.OVERLOADED if behind else Status.NO_LEADER

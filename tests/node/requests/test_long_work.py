@@ -365,3 +365,19 @@ def test_a_refusal_names_the_limit_and_is_logged_once(caplog, monkeypatch):
     assert text.startswith(b"request too large: it needs at least 100,")
     assert b"bytes of memory, and the limit is 100,000 (limits.request_memory_bytes); nothing was changed" in text
     assert [record.getMessage().count(text.decode()) for record in caplog.records if "limits" in record.name] == [1]
+
+
+def test_a_write_that_has_waited_for_the_store_may_then_wait_for_commands():
+    cluster = Cluster()
+    writes = cluster.node._writes
+    writes.is_paused = True
+    answers = cluster.put(b"k")
+    for now in range(cluster.node.now, cluster.node.now + 40):      # longer than it would wait for a leader
+        cluster.node.pump()
+        writes.expire(now)
+    assert not answers
+    writes.is_paused = False
+    writes._sequencer.drain()
+    writes.expire(now)
+    writes._sequencer.share()
+    assert cluster.finish(answers)[0] == Status.OK
