@@ -41,6 +41,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     )
     parser.add_argument("--baseline", action="store_true", help="also run the C baseline, for unpipelined puts")
     parser.add_argument("--loads", default=DEFAULT_LOADS, help="e.g. put-c64x16, http-get-c64 (default: %(default)s)")
+    parser.add_argument("--valkey", default="redis-server", metavar="PROGRAM", help="the server of the system `redis`")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000)
@@ -88,7 +89,7 @@ def measure(system: System, options: argparse.Namespace, data: Data, directory: 
 def main(arguments: list[str]) -> int:
     """Return 0 on success, 1 if a system failed, or 2 if a dependency is missing."""
     options = parse(arguments)
-    systems = [SYSTEMS[name]() for name in options.systems.split(",")]
+    systems = [Redis(options.valkey) if name == "redis" else SYSTEMS[name]() for name in options.systems.split(",")]
     not_installed = missing(systems, options.loads)
     if not_installed:
         print("missing dependencies:", *not_installed, sep="\n  ", file=sys.stderr)
