@@ -308,12 +308,13 @@ def default_etcd_ports(plan: ClusterPlan) -> Sequence[int]:
 
     A cluster on other ports gets none, because it probably runs beside the usual one.
     """
-    from fastkv._core.grpc import nghttp2  # only `up` needs the compiled core
+    from fastkv.chaos.etcd_adapter import why_unavailable  # only `up` needs these imports
 
     first = next(iter(plan.nodes.values())).server
     if first.raft_port != RAFT_PORT or first.etcd_port:
         return ()
-    nghttp2.load()
+    if reason := why_unavailable():
+        raise OSError(reason)
     ports = range(ETCD_PORT, ETCD_PORT + len(plan.nodes))
     for port in ports:
         if problem := _listen_problem(first.host, port):
