@@ -6,7 +6,7 @@
 #
 #   (default)           the short tier: linters, type checks, unit and property tests, a sample of simulations, and
 #                       three real nodes with a killed leader. Installs no system package and needs no root
-#   --quick             the short tier without type checks, coverage and real nodes
+#   --quick             the short tier without type checks and real nodes
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
 #                       the executed README and quick start, and samples of crash points and boundary arguments.
 #                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
@@ -201,7 +201,6 @@ chosen="not interpreted"
 
 lint() {
     step "ruff" ruff check .
-    step "cython-lint" cython-lint fastkv
     step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/{fastkv,healthcheck} \
         deploy/helm/fastkv/files/*.sh
     step "tidy" python scripts/tidy.py
@@ -216,7 +215,7 @@ interpreted_tests() {
     FASTKV_INTERPRETED=1 run_pytest -p no:cacheprovider -m interpreted "${files[@]}"
 }
 
-pure_client_tests() { FASTKV_NO_EXTENSIONS=1 run_pytest -p no:cacheprovider -m "$chosen" tests/client; }
+pure_client_tests() { FASTKV_NO_EXTENSIONS=1 run_pytest --tier=short -p no:cacheprovider -m "$chosen" tests/client; }
 
 # Without the randomised tests, which are slow when every line is counted.
 raft_coverage() {
@@ -242,14 +241,17 @@ on_debug_build() (
 )
 
 background_steps() {
+    ! selected short || step "cython-lint" cython-lint fastkv
     if selected short && [[ $quick == false ]]; then
         step "mypy" mypy
         step "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
             --ignore-unused-allowlist --allowlist .ci/stubtest-allowlist.txt
-        step "branch coverage of Raft" raft_coverage
     fi
     step "tests on interpreted sources" interpreted_tests tests
-    step "client tests without extension modules" pure_client_tests
+    if selected integration; then
+        step "branch coverage of Raft" raft_coverage
+        step "client tests without extension modules" pure_client_tests
+    fi
     if selected integration && ! selected long; then # which runs them with the other tests
         step "crash points" run_pytest --tier=long -p no:cacheprovider \
             tests/faults/test_crash_points.py::test_a_single_node_keeps_acknowledged_writes_at_every_crash_point

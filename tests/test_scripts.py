@@ -244,11 +244,11 @@ def test_a_path_runs_only_those_tests(bare: Path, project: Path) -> None:
 
 
 def test_a_failed_step_fails_the_run_also_in_the_background(bare: Path, project: Path) -> None:
+    (project / "tests").mkdir(exist_ok=True)
+    (project / "tests/test_patched.py").write_text("pytestmark = pytest.mark.interpreted\n")
     done, _ = run_test_script(bare, project, "--quick", "--fail")
     assert done.returncode == 1
-    assert set(done.stderr.strip().partition("failed: ")[2].split("; ")) == {
-        "tests", "client tests without extension modules",
-    }  # fmt: skip
+    assert set(done.stderr.strip().partition("failed: ")[2].split("; ")) == {"tests", "tests on interpreted sources"}
 
 
 def test_the_integration_tier_names_the_programs_that_it_cannot_install(bare: Path, project: Path) -> None:

@@ -140,6 +140,7 @@ USES = "kv = fastkv.connect(sys.argv[1]); print(kv.put('k', 'v')); kv.close()"
     ],
     ids=["patched first", "patched later", "patched under way", "threads left alone"],
 )
+@pytest.mark.integration
 def test_green_threads_are_refused_immediately(node: FakeNode, package: str, order: str, answer: str) -> None:
     if importlib.util.find_spec(package) is None:
         pytest.skip(f"{package} is not installed")

@@ -26,6 +26,7 @@ def test_valid_input_is_accepted(decoder: Decoder) -> None:
 @each
 @settings(max_examples=150, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
+@pytest.mark.integration
 def test_corrupt_input_is_rejected_cleanly_or_accepted(decoder: Decoder, data: st.DataObject) -> None:
     body = data.draw(damaged(st.sampled_from(decoder.seeds)) | st.binary(max_size=100))
     with contextlib.suppress(*decoder.refusals):

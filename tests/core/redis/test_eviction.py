@@ -90,6 +90,7 @@ def test_a_pipeline_that_is_larger_than_the_quota_succeeds():
     assert redis.table.usage.live_bytes == QUOTA
 
 
+@pytest.mark.integration
 def test_eviction_keeps_pace_although_it_walks_over_many_deleted_keys():
     redis, sizes = cache("allkeys-lru"), []
     redis.on_entry = lambda entry: sizes.append(redis.follower.usage.live_bytes)
