@@ -5,7 +5,7 @@
 # | list | empty → element | |
 # | hash | `hashed(field)` → value | see `hash_fields.pyx` |
 # | set | `hashed(member)` → empty | |
-# | sorted set | `encode_score(score)` + member → empty | 1: `hashed(member)` → `encode_score(score)` |
+# | sorted set | `encode_score(score)` + member → empty | 1: `hashed(member)` → the score; see `member_index.pyx` |
 # | stream | ID → fields | see `commands/stream_state.pyx` |
 
 cimport cython
@@ -61,6 +61,8 @@ cdef Collection copy_collection(Context c, Collection source, Key key)
 # Return the value of a hashed name in a tree of a collection that has just been read, which may be None. It is valid
 # until the workspace is used again, and has no address if it is missing. This is faster than opening the tree.
 cdef Key read_hashed(Context c, Key key, Value value, uint8_t number, Key name) except *
+# Return the root node of such a collection, which is valid as long. It has no address if there are several trees.
+cdef Key read_sole_root(Context c, Value value) except *
 
 # Guess the first pages that a command with this second argument reads. Store the hashes of their keys, at most
 # MAX_LIKELY_PAGES, and return their number.

@@ -14,7 +14,7 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.cursor cimport load_partial, load_u16, load_u64, store_u16, store_u64
 from fastkv._core.internal_key cimport Key, hash_key, key_bytes
 from fastkv._core.redis.context cimport Context
-from fastkv._core.redis.point_read cimport find_in_place, likely_children
+from fastkv._core.redis.point_read cimport find_in_place, likely_children, read_root
 from fastkv._core.redis.slices cimport borrow, nothing
 from fastkv._core.redis.tree cimport Tree, copy_pages, open_root
 from fastkv._core.redis.tree_node cimport MAX_INLINE_KEY_BYTES, PageStore, corrupt, new_store
@@ -227,6 +227,15 @@ cdef Key read_hashed(Context c, Key key, Value value, uint8_t number, Key name) 
         return found
     c.workspace.borrowed = open_collection(c, key, value.key_type).tree(number).get(key_bytes(name))
     return nothing() if c.workspace.borrowed is None else borrow(c.workspace.borrowed)
+
+
+cdef Key read_sole_root(Context c, Value value) except *:
+    cdef Head parts
+    cdef Key node = nothing()
+    split_head(value.stored, &parts)
+    if parts.tree_count == 1 and not read_root(c.workspace, id_of(value.key_type, value.stored), parts.roots[0], &node):
+        raise corrupt(0)
+    return node
 
 
 # -- keys of items -----------------------------------------------------------------------------------------------------

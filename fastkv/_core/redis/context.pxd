@@ -116,6 +116,7 @@ cdef class Context:
     cdef int check_length(self, Py_ssize_t nbytes) except -1
     # Raise Abort if a node of release 0.3 may still be in the cluster. `what` names the feature that it lacks.
     cdef int require_protocol_9(self, bytes what) except -1
+    cdef bint uses_protocol_9(self) noexcept
 
     # Instead of replying, wait until one of `keys` is changed and then has `key_type`; 0 means any change. The command
     # `arguments` is then executed, and may block again. A timeout of 0 is infinite; its reply is the null array.

@@ -183,8 +183,11 @@ cdef class Context:
                 % (nbytes, OLD_VALUE_BYTES), Status.VALUE_TOO_LARGE)
         return 0
 
+    cdef bint uses_protocol_9(self) noexcept:
+        return self.workspace.limits.is_agreed      # the limits enter the log with that version
+
     cdef int require_protocol_9(self, bytes what) except -1:
-        if not self.workspace.limits.is_agreed:     # the limits enter the log with that version
+        if not self.uses_protocol_9():
             raise Abort(
                 b"ERR %b is not supported until all nodes of the cluster are upgraded; nothing was changed" % what,
                 Status.UNSUPPORTED)

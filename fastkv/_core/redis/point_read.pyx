@@ -53,14 +53,18 @@ cdef bint read_page(Workspace workspace, uint64_t collection, uint64_t number, K
     return page.nbytes > 0
 
 
+cdef bint read_root(Workspace workspace, uint64_t collection, Key root, Key* node) except -1:
+    node[0] = root
+    if root.nbytes and root.at[0] == PAGED_ROOT:
+        return root.nbytes == 1 + LINK_BYTES and read_page(workspace, collection, load_number(root.at + 1), node)
+    return root.nbytes > 0
+
+
 cdef bint find_in_place(Workspace workspace, uint64_t collection, Key root, Key key, Key* value) except -1:
-    cdef Key node = root
+    cdef Key node
     cdef int _
-    if not root.nbytes:
+    if not read_root(workspace, collection, root, &node):
         return False
-    if root.at[0] == PAGED_ROOT:
-        if root.nbytes != 1 + LINK_BYTES or not read_page(workspace, collection, load_number(root.at + 1), &node):
-            return False
     for _ in range(MAX_DEPTH):
         if node.at[0] & 0xF0 == LEAF:
             return search_node(node, key, value)

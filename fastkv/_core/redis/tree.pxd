@@ -64,5 +64,7 @@ cdef class Tree:
 
 # Open a tree from the result of `write_root`.
 cdef Tree open_root(PageStore store, uint8_t number, Key root)
+# Return the root node, and read it first if necessary.
+cdef Node root_of(Tree tree)
 # Copy the pages of a tree whose root is written to another collection, with the same numbers.
 cdef int copy_pages(Tree tree, PageStore target) except -1

@@ -11,15 +11,15 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
-from fastkv._core.redis.collection cimport Collection, create_collection, encode_score, hashed
+from fastkv._core.redis.collection cimport Collection, create_collection, hashed
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport lease_until
-from fastkv._core.redis.commands.sorted_sets cimport SCORES
 from fastkv._core.redis.commands.stream_state cimport (
     MIN_ID, Consumer, Group, Pending, Stream, add_consumer, as_stream, decode_id, new_pending, pack_fields, to_id,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.hash_fields cimport last_field_deadline_ms, set_field_deadline
+from fastkv._core.redis.member_index cimport add_member
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_RESTORE
@@ -100,13 +100,11 @@ def _checked_rows(Context c, rows):
 
 
 cdef int add_element(Collection target, tuple row) except -1:
-    cdef bytes score, element = row[0]
+    cdef bytes element = row[0]
     if target.key_type == KeyType.TYPE_LIST:
         return target.items.insert_at(target.items.count, b"", element)
     if target.key_type == KeyType.TYPE_SORTED_SET:
-        score = encode_score(float(row[1]))
-        require(target.tree(SCORES).put(hashed(element), score) is None)
-        return require(target.items.put(score + element, b"") is None)
+        return require(add_member(target, borrow(element), float(row[1])))
     if len(row) > 2:
         require(0 < int(row[2]) <= last_field_deadline_ms())
         set_field_deadline(target, hashed(element), int(row[2]))

@@ -9,15 +9,16 @@ from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport format_integer, format_long_double, to_double, to_integer
 from fastkv._core.redis.collection cimport (
-    Collection, SCORE_BYTES, create_collection, decode_score, encode_score, hashed, open_collection,
+    Collection, SCORE_BYTES, create_collection, decode_score, encode_score, open_collection,
 )
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.geohash cimport (
     Area, Point, distance_between, distance_within, is_valid, point_at, score_of, score_ranges, standard_geohash,
 )
-from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, SCORES, append_entry, save_result, zadd
+from fastkv._core.redis.commands.sorted_sets cimport BATCH_ENTRIES, append_entry, save_result, zadd
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.slices cimport is_option, nothing
+from fastkv._core.redis.member_index cimport seek_member
+from fastkv._core.redis.slices cimport borrow, is_option, nothing
 from fastkv._core.redis.sorting cimport count_row, sort_rows
 from fastkv._core.state.changes.key_events cimport EVENT_GEORADIUSSTORE, EVENT_GEOSEARCHSTORE
 
@@ -67,10 +68,11 @@ cdef double to_unit(bytes text) except -1:
 
 cdef bint find_point(Collection index, bytes member, Point* point) except -1:
     """Look up a member, and return whether it exists. `index` may be None."""
-    cdef bytes score = None if index is None else index.tree(SCORES).get(hashed(member))
-    if score is not None:
-        point[0] = point_at(decode_score(score))
-    return score is not None
+    cdef double score = 0
+    if index is None or not seek_member(index, borrow(member), &score).found:
+        return False
+    point[0] = point_at(score)
+    return True
 
 
 cdef int write_distance(Context c, double distance) except -1:

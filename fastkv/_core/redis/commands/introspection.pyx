@@ -10,6 +10,7 @@ from fastkv._core.redis.arguments cimport to_integer, wrong_arity
 from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.member_index cimport has_index
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
@@ -136,7 +137,7 @@ cdef int memory(Context c, Arguments arguments) except -1:
     nbytes = len(value.data)
     if value.key_type:
         nbytes = estimate_bytes(open_collection(c, borrow(key), value.key_type).items, samples)
-    if value.key_type == KeyType.TYPE_SORTED_SET:
+    if value.key_type == KeyType.TYPE_SORTED_SET and has_index(open_collection(c, borrow(key), value.key_type)):
         nbytes *= 2                 # each member is in two trees
     return c.reply.integer(RECORD_HEADER_BYTES + len(key) + nbytes)
 

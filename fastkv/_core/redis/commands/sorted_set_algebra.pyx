@@ -13,12 +13,13 @@ from fastkv._core.redis.collection cimport (
 )
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.sorted_sets cimport (
-    BATCH_ENTRIES, Layout, MEMBERS, PAIRS, SCORES, append_entry, layout_for, save_result, write_header,
+    BATCH_ENTRIES, Layout, MEMBERS, PAIRS, append_entry, layout_for, save_result, write_header,
 )
 from fastkv._core.redis.context cimport Context, WRITES
+from fastkv._core.redis.member_index cimport has_index, read_index
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.sorting cimport count_row, sort_rows
-from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.tree cimport Tree, root_of
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_ZDIFFSTORE, EVENT_ZINTERSTORE, EVENT_ZUNIONSTORE
 
@@ -56,7 +57,8 @@ cdef class Source:
         return self.weight * decode_score(value) if value else self.weight
 
 
-cdef Source open_source(Context c, Key key):
+cdef Source open_source(Context c, Key key, Py_ssize_t* held_bytes):
+    cdef Collection zset
     cdef Source source = Source.__new__(Source)
     cdef Value value = c.inspect(key)
     source.weight = 1
@@ -65,7 +67,10 @@ cdef Source open_source(Context c, Key key):
     if value.key_type == KeyType.TYPE_SET:
         source.members = open_collection(c, key, KeyType.TYPE_SET).items
     else:
-        source.members = open_collection(c, key, KeyType.TYPE_SORTED_SET).tree(SCORES)
+        zset = open_collection(c, key, KeyType.TYPE_SORTED_SET)
+        source.members = read_index(zset)
+        if not has_index(zset):
+            count_row(c.workspace, held_bytes, root_of(zset.items).nbytes + HASH_BYTES * zset.items.count)
     source.count = source.members.count
     return source
 
@@ -110,7 +115,7 @@ cdef Query parse_query(Context c, Arguments arguments, Py_ssize_t at, int accept
         raise ReplyError(b"ERR at least 1 input key is needed for '%b' command" % arguments[0].lower())
     if key_count >= arguments.count - at:
         raise ReplyError(SYNTAX)
-    query.sources = [open_source(c, borrow(key)) for key in arguments[at + 1:at + 1 + key_count]]
+    query.sources = [open_source(c, borrow(key), &query.result_bytes) for key in arguments[at + 1:at + 1 + key_count]]
     at += 1 + key_count
     while at < arguments.count:
         remaining = arguments.count - at - 1

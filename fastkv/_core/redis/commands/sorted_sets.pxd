@@ -7,7 +7,6 @@ from fastkv._core.redis.context cimport Context
 
 
 cdef enum:
-    SCORES = 1                      # the number of the tree that has each member's score
     BATCH_ENTRIES = 32              # read at a time from a long range, because members may be large
 
 
@@ -28,7 +27,7 @@ cdef int write_range(
 
 # The handler of ZADD.
 cdef int zadd(Context c, Arguments arguments) except -1
-# Add a new member, whose entry sorts after all others.
+# Add a new member. Entries that are added in order fill their pages.
 cdef int append_entry(Collection zset, bytes entry) except -1
 cdef int remove_range(Collection zset, Py_ssize_t start, Py_ssize_t stop) except -1
 # Save the new collection of a STORE command, and reply with its size.

@@ -1,7 +1,7 @@
-"""Sorted-set commands on single members, and the pops. `collection.pxd` describes the two trees of a sorted set."""
+"""Sorted-set commands on single members, and the pops. `collection.pxd` describes the trees of a sorted set."""
 
 from libc.math cimport isnan
-from libc.stdint cimport INT64_MAX, int64_t, uint64_t, uint8_t
+from libc.stdint cimport INT64_MAX, int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
@@ -9,15 +9,17 @@ from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport timeout_of, to_count, to_cursor, to_double
 from fastkv._core.redis.collection cimport (
-    Collection, SCORE_BYTES, decode_score, hashed, open_collection, open_or_create, read_hashed, store_score, with_hash,
+    Collection, SCORE_BYTES, decode_score, encode_score, open_collection, open_or_create,
 )
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, LAST, NO_SCRIPT, POPS_MEMBERS, WRITES, WRITE_ONLY
+from fastkv._core.redis.member_index cimport (
+    add_member, has_index, put_member, read_index, read_score, remove_member, seek_member, unindex,
+)
 from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
 from fastkv._core.redis.reply cimport format_double
 from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
-from fastkv._core.redis.slices cimport borrow, empty, is_option, skip
-from fastkv._core.redis.tree cimport Tree
+from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
 
@@ -82,17 +84,15 @@ cdef int write_range(
 
 
 cdef int append_entry(Collection zset, bytes entry) except -1:
-    zset.tree(SCORES).put(hashed(entry[SCORE_BYTES:]), entry[:SCORE_BYTES])
-    return zset.items.insert_at(zset.items.count, entry, b"")
+    return add_member(zset, skip(borrow(entry), SCORE_BYTES), decode_score(entry))
 
 
 cdef int remove_range(Collection zset, Py_ssize_t start, Py_ssize_t stop) except -1:
-    cdef Tree scores = zset.tree(SCORES)
     cdef Py_ssize_t position = start
     cdef bytes entry
-    while position < stop:
+    while position < stop and has_index(zset):
         for entry in zset.items.keys(position, min(position + BATCH_ENTRIES, stop)):
-            scores.pop(hashed(entry[SCORE_BYTES:]))
+            unindex(zset, skip(borrow(entry), SCORE_BYTES))
         position += BATCH_ENTRIES
     return zset.items.delete_range(start, stop)
 
@@ -131,17 +131,14 @@ cdef int check_add_options(int options, Py_ssize_t remaining) except -1:
 
 cdef int set_score(Context c, Collection zset, Key member, double* score, int options) except -1:
     """Add or update a member, and return the Outcome. With INCR, `score` becomes the sum."""
-    cdef Tree scores = zset.tree(SCORES)
-    cdef Key name = with_hash(c, member)
-    cdef Node path = scores.seek(name)
-    cdef uint8_t[SCORE_BYTES] encoded
     cdef double current = 0
-    if options & (NX if path.found else XX):
+    cdef Node path = seek_member(zset, member, &current)
+    cdef bint is_new = not path.found
+    if options & (XX if is_new else NX):
         return SKIPPED
-    if not path.found:
+    if is_new:
         c.check_length(member.nbytes)
     else:
-        current = decode_score(scores.value(path).at)
         if options & INCR:
             score[0] += current
             if isnan(score[0]):
@@ -150,11 +147,7 @@ cdef int set_score(Context c, Collection zset, Key member, double* score, int op
             return SKIPPED
         if score[0] == current:
             return UNCHANGED
-    cdef bint is_new = scores.set(path, name, store_score(encoded, score[0]))
-    if not is_new:
-        zset.items.discard(c.join(store_score(encoded, current), member))
-    cdef Key entry = c.join(store_score(encoded, score[0]), member)
-    zset.items.set(zset.items.seek(entry), entry, empty())
+    put_member(zset, path, member, current, score[0])
     return ADDED if is_new else UPDATED
 
 
@@ -197,16 +190,12 @@ cdef int zincrby(Context c, Arguments arguments) except -1:
 
 cdef int zrem(Context c, Arguments arguments) except -1:
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
-    cdef Py_ssize_t removed = 0
-    cdef bytes member, score
+    cdef Py_ssize_t i, removed = 0
     if zset is None:
         return c.reply.integer(0)
-    for member in arguments[2:]:
+    for i in range(2, arguments.count):
         c.workspace.spend(1)
-        score = zset.tree(SCORES).pop(hashed(member))
-        if score is not None:
-            zset.items.pop(score + member)
-            removed += 1
+        removed += remove_member(zset, arguments.at(i))
     if removed:
         c.notify(zset.key, EVENT_ZREM)
         zset.save()
@@ -215,14 +204,9 @@ cdef int zrem(Context c, Arguments arguments) except -1:
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 
-cdef bytes find_score(Collection zset, bytes member):
-    """Return a member's encoded score, or None if it or the sorted set is missing."""
-    return None if zset is None else zset.tree(SCORES).get(hashed(member))
-
-
 cdef int write_score(Context c, Key key, Key member) except -1:
-    cdef Key score = read_hashed(c, key, c.inspect_typed(key, KeyType.TYPE_SORTED_SET), SCORES, member)
-    return c.reply.null() if score.at == NULL else c.reply.number(decode_score(score.at))
+    cdef double score = 0
+    return c.reply.number(score) if read_score(c, key, member, &score) else c.reply.null()
 
 
 cdef int zcard(Context c, Arguments arguments) except -1:
@@ -244,11 +228,10 @@ cdef int zmscore(Context c, Arguments arguments) except -1:
 
 cdef int rank(Context c, Arguments arguments, bint reverse) except -1:
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
-    cdef bytes member = arguments[2], score = find_score(zset, member)
-    cdef Py_ssize_t position
-    if score is None:
+    cdef double score = 0
+    if zset is None or not seek_member(zset, arguments.at(2), &score).found:
         return c.reply.null()
-    position = zset.items.lower_bound(score + member)
+    cdef Py_ssize_t position = zset.items.lower_bound(encode_score(score) + arguments[2])
     return c.reply.integer(zset.items.count - 1 - position if reverse else position)
 
 
@@ -290,7 +273,7 @@ cdef int zrandmember(Context c, Arguments arguments) except -1:
 cdef int zscan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
-    cdef list found = scan_page(c, None if zset is None else zset.tree(SCORES), arguments, &cursor)
+    cdef list found = scan_page(c, None if zset is None else read_index(zset), arguments, &cursor)
     cdef list entries = list(zip(found[1::2], found[::2]))
     cdef bytes score, member
     if entries and zset.items.count <= MAX_LISTPACK_MEMBERS:
@@ -314,7 +297,7 @@ cdef int pop_members(Context c, Collection zset, Py_ssize_t count, bint highest,
         path = zset.items.seek_at(start)
         entry = zset.items.key(path)
         write_entry(c, entry, layout)
-        zset.tree(SCORES).discard(with_hash(c, skip(entry, SCORE_BYTES)))
+        unindex(zset, skip(entry, SCORE_BYTES))
         zset.items.delete(path)
     else:
         write_range(c, zset, start, start + count, highest, layout)

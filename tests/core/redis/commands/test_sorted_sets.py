@@ -172,7 +172,9 @@ NORMALISE = dict.fromkeys(WITH_SCORES.split(), unsigned_zero) | {"zscan": scanne
 @installed
 @pytest.mark.parametrize("seed", seeds(10, quick=1))
 @pytest.mark.parametrize(
-    ("size", "long_members", "count"), [(12, False, 2000), (400, False, 300), (40, True, 300)], ids=str
+    ("size", "long_members", "count"),
+    [(12, False, 2000), (150, False, 300), (400, False, 300), (40, True, 300)],
+    ids=str,
 )
 def test_sorted_sets_behave_as_in_redis(compare, seed, size, long_members, count):
     compare(Commands(size, long_members), seed, count=count, normalise=NORMALISE, events=True)
