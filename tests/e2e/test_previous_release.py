@@ -138,6 +138,10 @@ def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(
         for leader in (second, third):
             transfer_leadership(cluster, leader)
             use_what_version_9_changes(cluster)
+            if release.version >= 8:        # the earlier release needs the index of even a small sorted set
+                with raw_redis(third) as call:
+                    call("ZADD", "writer-zset", 7, "member")
+                    assert (call("ZSCORE", "writer-zset", "member"), call("DEL", "writer-zset")) == (b"7", 1)
         replace(cluster, third, writers, None)
         assert cluster_versions(cluster) == {release.version}
         if release.version < 7:
