@@ -116,6 +116,20 @@ def test_a_subscription_does_not_wait_for_the_confirmation_of_the_previous_one(c
         ]  # fmt: skip
 
 
+def test_a_later_read_does_not_overtake_a_backlog_of_subscriptions(cluster: Cluster) -> None:
+    """If Celery finds no result, it waits for the message. It has just unsubscribed from the earlier results."""
+    follower = cluster.followers()[0]
+    changes = [(word, b"result-%d" % number) for number in range(100) for word in (b"subscribe", b"unsubscribe")]
+    changes.append((b"subscribe", b"result"))
+    with client(follower) as connection, subscribed(connection, "first") as subscriber, client(follower) as other:
+        other.ping()
+        subscriber.connection.send_packed_command([b"".join(subscriber.connection.pack_commands(changes))])
+        assert other.get("result") is None
+        assert other.publish("result", 1) == 1
+        expected = [*changes, (b"message", b"result")]
+        assert [tuple(subscriber.parse_response()[:2]) for _ in expected] == expected
+
+
 def test_clients_of_other_nodes_are_listed_unblocked_and_killed(cluster: Cluster) -> None:
     with ExitStack() as stack, ThreadPoolExecutor() as threads:
         first, second, third = clients = [stack.enter_context(client(node, node.node_id)) for node in cluster]

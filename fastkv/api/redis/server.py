@@ -22,7 +22,7 @@ from fastkv.api.redis.failover import FailoverMonitor
 from fastkv.api.redis.messaging import pubsub
 from fastkv.api.redis.replies import CommandError, Reply, encode
 from fastkv.api.redis.script_sharing import ScriptSharing
-from fastkv.api.redis.session import ClientRegistry, Session
+from fastkv.api.redis.session import SUBSCRIPTION_COMMANDS, ClientRegistry, Session
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.listener import Listener, listen
 from fastkv.net.tls import NodeTls
@@ -30,6 +30,7 @@ from fastkv.node import Node
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER
+from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)
@@ -91,6 +92,8 @@ class RedisServer:
         self._ticking = False
         self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._next_changes: dict[RedisConnection, list[bytes] | None] = {}
+        """The next command of each running `_change_subscriptions`."""
         self.requests = self._clients.stats.sessions
         """Metrics of slow-path commands. The compiled connections count fast-path commands themselves."""
         self.connections: dict[RedisConnection, Session] = {}
@@ -210,7 +213,12 @@ class RedisServer:
             if not was_queueing:
                 self._sync_session(connection, session)
             return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
-        self._spawn(self._run_command(connection, arguments[0], partial(dispatch, session, arguments, error)))
+        if error is None and arguments[0].lower() in SUBSCRIPTION_COMMANDS:
+            if connection not in self._next_changes:
+                self._spawn(self._change_subscriptions(connection))
+            self._next_changes[connection] = arguments
+        else:
+            self._spawn(self._run_command(connection, arguments[0], partial(dispatch, session, arguments, error)))
         return None
 
     def block(self, connection: RedisConnection, arguments: list[bytes], db: int) -> None:
@@ -284,6 +292,23 @@ class RedisServer:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    async def _change_subscriptions(self, connection: RedisConnection) -> None:
+        """Execute consecutive SUBSCRIBE and related commands in one task.
+
+        A task for each would take an iteration each, so that the client's other connections would overtake them.
+        """
+        steps = 0
+        try:
+            while arguments := self._next_changes[connection]:
+                self._next_changes[connection] = None
+                await self._run_command(connection, arguments[0], partial(dispatch, connection.session, arguments))
+                steps += len(arguments)
+                if steps > SMALL_STEPS:
+                    steps = 0
+                    await pause()
+        finally:
+            del self._next_changes[connection]
 
     async def _run_command(
         self,

@@ -130,8 +130,9 @@ async def _prepare(
     prepared: dict[bytes, KeyspaceSubscription] = {}
     by_pattern = kind == PATTERN
     with ExitStack() as undo:
-        for name in names:
-            await pause()
+        for number, name in enumerate(names):
+            if number:      # a single subscription must not take effect late
+                await pause()
             prefix = literal_prefix(name) if by_pattern else name
             if kind != SHARD_CHANNEL and prefix.startswith(NOTIFICATION_PREFIX):
                 prepared[name] = KeyspaceSubscription(session, name, by_pattern=by_pattern)
