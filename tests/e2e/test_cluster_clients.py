@@ -130,6 +130,17 @@ def test_a_later_read_does_not_overtake_a_backlog_of_subscriptions(cluster: Clus
         assert [tuple(subscriber.parse_response()[:2]) for _ in expected] == expected
 
 
+def test_the_first_subscription_of_a_node_that_has_served_a_read_needs_no_leader(tmp_path: Path) -> None:
+    with running_cluster(tmp_path) as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        with client(follower) as connection, connection.pubsub() as subscriber, client(follower) as other:
+            assert other.get("result") is None
+            with paused(leader):
+                subscriber.subscribe("result")
+                assert all(other.ping() for _ in range(5))
+                assert other.publish("result", 1) == 1
+
+
 def test_clients_of_other_nodes_are_listed_unblocked_and_killed(cluster: Cluster) -> None:
     with ExitStack() as stack, ThreadPoolExecutor() as threads:
         first, second, third = clients = [stack.enter_context(client(node, node.node_id)) for node in cluster]

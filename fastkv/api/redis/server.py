@@ -165,6 +165,7 @@ class RedisServer:
     def connection_made(self, connection: RedisConnection) -> None:
         """Register a new connection, and authenticate it if that needs no password."""
         session = self.connections[connection] = self._clients.add_session(connection)
+        self._clients.script_messages.start()
         connection.session = session
         if not self._ticking:
             self._tick()

@@ -28,11 +28,15 @@ class ScriptMessages:
         self._caught_up = asyncio.Event()
         service.commands.connect_pubsub(self._deliver, counts.receiver_count, channels.has_subscribers)
 
-    async def skip_old(self) -> None:
-        """Wait until this node has applied the entries from before its start. Call it before subscribing."""
+    def start(self) -> None:
+        """Start the read round, once. Call it when a client connects, so that a subscription rarely has to wait."""
         if not self._started:
             self._started = True
             self._confirm()
+
+    async def skip_old(self) -> None:
+        """Wait until this node has applied the entries from before its start. Call it before subscribing."""
+        self.start()
         if not self._caught_up.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(WAIT_S):
