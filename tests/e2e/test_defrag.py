@@ -60,7 +60,6 @@ def test_each_command_returns_the_space(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.alone      # a write fails with OVERLOADED if other tests stall the disk for half a second
 def test_a_deleted_gigabyte_comes_back_by_itself_without_a_failed_write(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster, ThreadPoolExecutor(1) as pool:
         leader, stop = cluster.leader(), threading.Event()
