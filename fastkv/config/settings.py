@@ -441,7 +441,7 @@ class Limits:
     leader_wait_ms: int = integer(
         1000, "ms", 0, 600_000,
         "How long a request waits for a leader before it fails with NO_LEADER. A write waits half as long for a "
-        "store that has stalled, and then fails with OVERLOADED.",
+        "store whose checkpoints fail, and then fails with OVERLOADED.",
     )
     scan_page_items: int = integer(1000, "items", 1, 100_000, "The maximum number of items in one page of a scan.")
     scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")

@@ -1,7 +1,8 @@
 """A checkpoint in progress: the changes to write, and its pacing.
 
 The checkpoint is paced against the next memtable as that fills. It therefore uses a steady share of the CPU, instead of
-little at first and all of it at the end.
+little at first and all of it at the end. If it lags at full speed, writes are paced against it: a busy loop leaves
+the GIL to the store's thread so rarely that the memtable would fill up, and all writes would then stop for seconds.
 """
 
 from __future__ import annotations
@@ -15,6 +16,12 @@ from fastkv.kv.store import Changes, Items, StoreMeta
 FULLNESS_AT_START, FULLNESS_AT_END = 0.05, 0.75
 """Target fullness of the next memtable at the first and last key written. The remaining time is for the commit."""
 
+RESERVE_AT_END = 0.5
+"""The share of the next memtable's reserve that writes may use until the last key. The rest is for the commit."""
+
+MAX_DELAY_TICKS = 20
+"""Pacing holds writes back for at most this long at a time, so that it never makes one time out."""
+
 
 class Checkpoint:
     """A frozen state, kept across retries until it is stored. `fullness()` is the next memtable's, from 0 to 1."""
@@ -22,6 +29,8 @@ class Checkpoint:
     def __init__(self, data: Memtable, system_records: Items, meta: StoreMeta, fullness: Callable[[], float]) -> None:
         self._data, self._system_records, self._fullness = data, system_records, fullness
         self._left = data.items()
+        self._written_at_tick = 0.0
+        self._delay_ticks = 0
         self.meta = meta
 
     @property
@@ -33,6 +42,22 @@ class Checkpoint:
         self._left = self._data.items()
         return self._left
 
+    @property
+    def _written(self) -> float:
+        """The fraction of the keys that the store has taken."""
+        return 1 - length_hint(self._left) / max(1, len(self._data))
+
     def _is_behind(self) -> bool:
-        written = 1 - length_hint(self._left) / max(1, len(self._data))
-        return self._fullness() > FULLNESS_AT_START + written * (FULLNESS_AT_END - FULLNESS_AT_START)
+        return self._fullness() > FULLNESS_AT_START + self._written * (FULLNESS_AT_END - FULLNESS_AT_START)
+
+    def pace_writes(self, passed: int, reserve_used: float) -> bool:
+        """Advance time by `passed` ticks, and return whether writes should wait until the next call.
+
+        `reserve_used` is 0 when the next memtable has its usual size, and 1 at its hard limit. A checkpoint that makes
+        no progress waits for a disk or the mirror, so delaying writes would not help it.
+        """
+        written = self._written
+        has_advanced, self._written_at_tick = written > self._written_at_tick, written
+        delays = has_advanced and reserve_used > written * RESERVE_AT_END and self._delay_ticks < MAX_DELAY_TICKS
+        self._delay_ticks = self._delay_ticks + passed if delays else 0
+        return delays

@@ -51,6 +51,9 @@ KEYS_PER_MEMTABLE = 500_000
 CACHE_WARM_KEYS_PER_TICK = 2000
 """Keys copied from a flushed memtable into the cache per tick. This takes a few tenths of a millisecond."""
 
+URGENT_WARM_KEYS_PER_TICK = 20_000
+"""The same while writes wait for the next checkpoint, which cannot start before the copy is complete."""
+
 SLOW_RETRIES = 30
 """The mirror is reported as slow once a checkpoint has taken this many retry intervals."""
 
@@ -184,6 +187,8 @@ class StateMachine:
         """If set, receives the segment and the first and last index of the entries that `apply` has applied."""
         self.checkpoints = 0
         self.checkpoint_error: BaseException | None = None
+        self.checkpoint_lags = False
+        """Whether a leader should hold writes back until the next tick, so that the checkpoint can catch up."""
         self._fatal: BaseException | None = None
         self._has_mirror = self._is_requested = has_mirror
         self._max_checkpoint_bytes = self.unstored_limit_bytes = max_checkpoint_bytes
@@ -440,6 +445,11 @@ class StateMachine:
         return self.table.active_bytes > HARD_LIMIT * self._scaled_limit(self._memtable_bytes)
 
     @property
+    def is_stalled(self) -> bool:
+        """Whether the memtable is over its limit and checkpoints fail, so that writes should not wait long."""
+        return self.checkpoint_error is not None and self.over_limit
+
+    @property
     def memory_is_full(self) -> bool:
         """Whether to stop applying entries, to bound memory use while checkpoints fail.
 
@@ -514,7 +524,9 @@ class StateMachine:
             raise self._fatal
         self.scan_views.tick(passed)
         self.ranges.tick(passed)
-        self.table.warm_cache(CACHE_WARM_KEYS_PER_TICK)
+        if self.table.is_flushing:
+            self.table.warm_cache(URGENT_WARM_KEYS_PER_TICK if self.is_behind else CACHE_WARM_KEYS_PER_TICK)
+        self.checkpoint_lags = self._frozen is not None and self._frozen.pace_writes(passed, self._reserve_used)
         self.table.history.now += passed
         self._trim_history()
         self._retry_in -= passed
@@ -543,6 +555,11 @@ class StateMachine:
         # The log is compacted after the checkpoint, and nothing else could restore the changes before it.
         frozen = self._frozen
         self.history.sync(partial(self._store.checkpoint, frozen.changes, frozen.meta, self._checkpoint_done))
+
+    @property
+    def _reserve_used(self) -> float:
+        """How far the memtable has grown from its usual size, 0, to its hard limit, 1."""
+        return (self.table.active_bytes / max(1, self._scaled_limit(self._memtable_bytes)) - 1) / (HARD_LIMIT - 1)
 
     def _fullness(self) -> float:
         """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.

@@ -87,9 +87,7 @@ def test_a_deleted_gigabyte_comes_back_by_itself_without_a_failed_write(tmp_path
 @pytest.mark.long
 def test_a_kill_during_a_defragmentation_loses_nothing(tmp_path: Path) -> None:
     rng, written = random.Random(1), {}
-    # Writes must wait for the many checkpoints of so small a memtable, even on a busy disk.
-    settings = "storage: {memtable_bytes: 128KiB}\nlimits: {request_timeout_ms: 60000, leader_wait_ms: 60000}"
-    with running_cluster(tmp_path, 1, extra=settings) as cluster:
+    with running_cluster(tmp_path, 1, extra="storage: {memtable_bytes: 128KiB}") as cluster:
         (node,) = cluster
         store(node, "kept", 20)
         for attempt in range(12):

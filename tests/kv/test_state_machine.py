@@ -162,8 +162,18 @@ def test_age_resets_with_each_checkpoint() -> None:
     assert harness.machine.checkpoint_due
 
 
-def test_no_checkpoint_is_due_while_the_cache_absorbs_the_last_one() -> None:
+def test_the_cache_absorbs_a_checkpoint_sooner_while_writes_wait() -> None:
     harness = Harness(memtable_bytes=1, cache_bytes=1 << 20)
+    harness.fill(*(b"%d" % number for number in range(5 * CACHE_WARM_KEYS_PER_TICK)))
+    harness.checkpoint()
+    harness.fill(b"b")
+    assert harness.machine.over_limit
+    harness.ticks(1)
+    assert harness.machine.checkpoint_due
+
+
+def test_no_checkpoint_is_due_while_the_cache_absorbs_the_last_one() -> None:
+    harness = Harness(checkpoint_log_bytes=1, cache_bytes=1 << 20)
     harness.fill(*(b"%d" % number for number in range(CACHE_WARM_KEYS_PER_TICK + 100)))
     harness.checkpoint()
     harness.fill(b"b")

@@ -93,7 +93,7 @@ class WritePath:
         state = self._raft.leader_state
         if state is not None and (self.is_paused or state.uncommitted.nbytes > self.in_flight_limit_bytes):
             return True
-        return self._machine.is_behind
+        return self._machine.is_behind or (state is not None and self._machine.checkpoint_lags)
 
     # -- routing -------------------------------------------------------------------------------------------------------
 
@@ -264,11 +264,11 @@ class WritePath:
             self._route_waiting()       # a link, the protocol version or cluster time may now be available
         if self._waiting:
             behind = self.is_behind or (self._raft.role == LEADER and not self._sequencer.is_shared)
-            # Wait half as long if the store is lagging: otherwise clients would try another node, which would not help.
+            # Wait half as long if checkpoints fail: otherwise clients would try another node, which would not help.
             until = now + self._parameters.leader_wait_ticks // 2 if behind else now
             status = Status.OVERLOADED if behind else Status.NO_LEADER
             # Writes that are only paced wait as long as they can, but fail before a forwarding node gives up on them.
-            is_paced = behind and self._raft.role == LEADER and not self._machine.over_limit
+            is_paced = behind and bool(leader) and not self._machine.is_stalled
             paced_until = now + self._parameters.request_timeout_ticks // 5
             queued, self._waiting = self._waiting, deque()
             for waiting in queued:

@@ -384,7 +384,7 @@ def test_a_store_that_cannot_keep_up_means_overload_and_not_a_full_disk(
     single.lead()
     monkeypatch.setattr(StateMachine, "over_limit", True)
     refused = single.put(b"a")
-    single.ticks(single.node.parameters.leader_wait_ticks + 1)
+    single.ticks(single.node.parameters.request_timeout_ticks)
     assert refused[0][0] == Status.OVERLOADED
     waiting = single.put(b"a")
     single.ticks(1)
