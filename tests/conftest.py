@@ -36,6 +36,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         # The tests of one file often share a cluster, so they stay in one worker.
         if item.get_closest_marker("e2e") and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}.{item.path.stem}"))
+        # The timeout only detects hangs, and a test can take over four times as long beside the rest of this tier.
+        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(900))
     if tiers := config.getoption("tier"):
         config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
         items[:] = [item for item in items if tier_of(item) in tiers]
