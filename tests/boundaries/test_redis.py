@@ -25,7 +25,7 @@ END = b"$10\r\nend of all\r\n"
 FAILURE = re.compile(rb"internal error|^-(UNCERTAIN|LOADING|NOTDONE)", re.MULTILINE)
 AGGREGATE = re.compile(rb"([*%~>])(\d+)\r\n")
 ANY_NUMBER_OF_REPLIES = {
-    "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "client|reply",
+    "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "client|reply", "monitor",
 }  # fmt: skip
 MAY_CLOSE = {"quit", "client|kill"}
 CALL = "redis.setresp(tonumber(table.remove(ARGV))) return redis.pcall(unpack(ARGV))"
