@@ -1369,7 +1369,9 @@ components:
         key_base64: {$ref: "#/components/schemas/Base64"}
     Value:
       type: object
-      description: value, or value_base64 if the value is not valid UTF-8, or type if the key is not a string
+      description: >-
+        value; or value_base64 if the value is not valid UTF-8, or exceeds 16 MiB and has control characters other than
+        \b, \t, \n, \f and \r; or type if the key is not a string
       oneOf:
         - {required: [value]}
         - {required: [value_base64]}
@@ -1541,10 +1543,12 @@ components:
     Stored:
       allOf:
         - $ref: "#/components/schemas/Key"
-        - $ref: "#/components/schemas/Value"
         - type: object
+          description: value or value_base64, unless the value exceeds 16 MiB
           required: [message, revision]
           properties:
+            value: {type: string}
+            value_base64: {$ref: "#/components/schemas/Base64"}
             message: {const: Key-value pair stored successfully}
             revision: {$ref: "#/components/schemas/Revision"}
             prev: {$ref: "#/components/schemas/Former"}

@@ -22,6 +22,7 @@ from fastkv.api.http.records import expiry_fields, record_json
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import (
     BYTES,
+    LARGE_VALUE_BYTES,
     NEGOTIATED,
     HttpError,
     error_from_status,
@@ -53,6 +54,8 @@ def put(context: Context, request: Request) -> None:
     if len(data) > context.limits.value_bytes:
         message = refusal(Limit.VALUE_SIZE, len(data), context.limits.value_bytes).decode()
         raise HttpError(413, "VALUE_TOO_LARGE", message)
+    if len(data) > LARGE_VALUE_BYTES:
+        request.value = None
     write = Put(request.key, data, expiry, params.boolean("prev"), params.db(context.limits.databases))
     done = request.callback(_put_with_prev_done if write.with_prev else _put_done)
     context.service.kv.write(request.caller, write, done, if_revision=if_revision, once=once)
@@ -70,7 +73,7 @@ def _put_done(request: Request, result: WriteResult | Failure, with_prev: bool =
     set_bytes(fields, "key", request.key)
     if isinstance(request.value, str):
         fields["value"] = request.value
-    else:
+    elif request.value is not None:
         set_bytes(fields, "value", request.value)
     fields["message"] = "Key-value pair stored successfully"
     _respond_written(request, result, 201 if result.created else 200, fields, etag(result.revision), with_prev)

@@ -169,7 +169,8 @@ class Request:
         """The operation label in the metrics."""
         self.started = 0.0
         self.key = b""
-        self.value: str | bytes = b""
+        self.value: str | bytes | None = b""
+        """The value that the response to a PUT repeats, if any."""
         self.output = b""
         """Response bytes that are waiting for earlier responses to be sent."""
         self.finished = False

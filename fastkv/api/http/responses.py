@@ -31,6 +31,10 @@ NEGOTIATED: Final = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
 Without them, some caches serve an old response for minutes, and a read would miss acknowledged writes.
 """
 
+LARGE_VALUE_BYTES: Final = 16 << 20
+"""Encoding a larger value can stall the node. Responses with smaller ones must stay as they were in 0.3."""
+_SIX_BYTES_IN_JSON: Final = bytes(range(32)).translate(None, b"\b\t\n\f\r")
+
 _STATUS_LINES: Final = {status.value: b"HTTP/1.1 %d %s\r\n" % (status, status.phrase.encode()) for status in HTTPStatus}
 _CONNECTION: Final = {
     # Keyed by (HTTP/1.0, keep-alive). An HTTP/1.1 connection is kept alive by default and needs no header.
@@ -164,7 +168,10 @@ def json_body(value: object) -> bytes:
 
 
 def set_bytes(fields: dict[str, Any], name: str, data: bytes) -> None:
-    """Set the field `name` to `data` as text or, if `data` is not valid UTF-8, set `<name>_base64`."""
+    """Set the field `name` to `data` as text, or set `<name>_base64` if it is not UTF-8, or is large and binary."""
+    if len(data) > LARGE_VALUE_BYTES and any(byte in data for byte in _SIX_BYTES_IN_JSON):
+        fields[f"{name}_base64"] = b64encode(data).decode()
+        return
     try:
         fields[name] = data.decode()
     except UnicodeDecodeError:

@@ -12,8 +12,10 @@ import pytest
 
 from fastkv._core.codes import MAX_KEY_BYTES, KeyType, Status
 from fastkv.api.http import delete_range
+from fastkv.config import Limits
 from fastkv.service.results import TYPE_NAMES
 from fastkv.version import PROTOCOL_VERSION
+from tests.api.http.bodies import value_of
 from tests.api.http.harness import HttpApi, Stored, get, receive_all, split_responses
 from tests.api.http.node_harness import NodeApi
 
@@ -160,3 +162,17 @@ def test_a_larger_raw_value_is_rejected_before_its_body_is_sent(api: HttpApi) ->
         ((status, body),) = split_responses(receive_all(connection))
     assert status == 413
     assert b"limits.value_bytes" in body
+
+
+@pytest.mark.parametrize(
+    ("last", "extra_bytes", "field"),
+    [(b"\0", 0, "value"), (b"\0", 1, "value_base64"), (b"\x1f", 1, "value_base64"), (b"\t\r\n", 1, "value")],
+)
+def test_a_value_above_16_mib_is_not_repeated_and_its_control_characters_are_not_escaped(
+    make_api: Any, last: bytes, extra_bytes: int, field: str
+) -> None:
+    api, value = make_api(limits=Limits()), last.rjust((16 << 20) + extra_bytes, b"a")
+    stored = api.request("PUT", "/kv/large", value).json
+    assert set(stored) - {"key", "message", "revision"} == (set() if extra_bytes else {"value"})
+    found = api.request("GET", "/kv/large").json
+    assert (field in found, value_of(found) == value) == (True, True)
