@@ -475,7 +475,9 @@ class Node:
             self._members.changed()
         if ready.hard_state is not None or segments:
             self._last_ticket = self.log.append(ready.hard_state, segments)
-            self._long_work.appended(segments)
+            if self._long_work.appended(segments):      # a slow follower applies it in this same pump
+                self._broadcast_status()
+                self.transport.flush()
         self._sender.send(ready.send_now)
         if ready.send_after_persist or segments:
             self._persistence.hold(self._last_ticket, ready.send_after_persist, segments, self.now)

@@ -57,12 +57,16 @@ class LongWork:
         """For how long requests may have waited for a long one, including a long read."""
         time.before_expiry = self.check_stall
 
-    def appended(self, segments: list[Segment]) -> None:
-        """Look for a large entry among those that this node writes to its log."""
+    def appended(self, segments: list[Segment]) -> bool:
+        """Look for a large entry among those that this node writes to its log. Return whether there is one."""
+        found = False
         for segment in segments:
             if segment.nbytes > LARGE_ENTRY_BYTES:
                 self._large_index = segment.last_index
                 self._expect_progress(segment.nbytes)
+                self.update()
+                found = True
+        return found
 
     def follow_forwards(self, nbytes: int) -> None:
         """Record the size of the largest batch that awaits the leader's reply. Later frames wait for its transfer."""

@@ -8,11 +8,13 @@ import pytest
 from fastkv._core.codes import Consistency, Kind, LeaseOp, Opcode, Status
 from fastkv._core.limits import RequestLimits
 from fastkv._core.log.command import encode_command
+from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.redis.requests import CommandBatch
 from fastkv.node.clocks import cluster_time
 from fastkv.node.requests.long_work import LARGE_ENTRY_BYTES, PATIENCE_MS, PEER_STALL_MS, SLOWEST_BYTES_PER_MS
 from fastkv.raft import Message
-from fastkv.raft.messages import BUSY, HEARTBEAT
+from fastkv.raft.messages import APPEND, BUSY, HEARTBEAT
+from fastkv.raft_log_types import Segment
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Bench
@@ -255,6 +257,21 @@ def test_a_large_batch_is_sent_once_and_waits_for_its_transfer_but_not_for_ever(
     assert orjson.loads(follower.wire.take(Opcode.PEER_STATUS)[-1][1][3])["long_work"]
     wait(2 * PATIENCE_MS)
     assert answers == [Status.OUTCOME_UNKNOWN]
+
+
+def test_a_follower_announces_a_large_entry_before_it_applies_it(three):
+    three.follow()
+    entry, announced = BatchBuilder(), []
+    entry.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", bytes(LARGE_ENTRY_BYTES)))
+
+    def flush():
+        for to, frame in three.wire.take(Opcode.PEER_STATUS):
+            announced.append((to, orjson.loads(frame[3])["long_work"], three.node.applied_index))
+
+    three.wire.flush = flush
+    three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, entry.take())]))
+    assert three.node.applied_index == 1
+    assert ("node-2", True, 0) in announced
 
 
 def test_the_cluster_uses_the_lowest_limits_and_raises_them_only_while_all_members_are_up():
