@@ -304,6 +304,27 @@ def test_a_conflict_shows_the_other_value_and_can_be_resolved(cluster: Cluster, 
     assert stored(node, b"go/on") is None
 
 
+def test_a_write_cancels_a_reload_that_would_show_its_conflict_twice(cluster: Cluster, page: Page) -> None:
+    node = cluster.leader()
+    store(node, b"late/read", b"first")
+    opened(page, node)
+    search(page, "late/", "1 key")
+    choose(page, "late/read")
+    page.click("#value [data-role=delete]")
+    page.js("""{
+      const send = fetch;
+      window.fetch = (url, options) => {
+        if (window.held || !String(url).includes('late%2Fread?')) return send(url, options);
+        window.held = options.signal;
+        return new Promise(() => {});
+      };
+    } true""")
+    store(node, b"late/read", b"theirs")
+    page.until("Boolean(window.held)")
+    assert page.js("(document.querySelector('#confirm-yes').click(), held.aborted)")
+    page.until_text(OTHER, "theirs")
+
+
 def test_a_new_key_that_exists_can_be_replaced_or_renamed(cluster: Cluster, page: Page) -> None:
     node = cluster.leader()
     store(node, b"taken/one", b"theirs")

@@ -348,6 +348,7 @@ export class ValuePane {
     const form = this.#form;
     if (form.dataset.busy) return;
     form.dataset.busy = 'yes';
+    this.#loading?.abort();     // it would show the conflict early, and the buttons would then move under the pointer
     try {
       const db = this.#db;
       await send(db);
