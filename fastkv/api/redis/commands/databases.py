@@ -6,6 +6,7 @@ write to one fails instead. A failed SELECT would be worse: ioredis only logs it
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
@@ -19,6 +20,13 @@ from fastkv.service.results import Page, TxnResult, WriteResult
 from fastkv.wire.requests import DeleteRange, Range, Txn
 
 FIRST_KEY = b"\0"
+RETRY_S = 0.05
+BATCH_PATIENCE_S = 30.0
+"""How long a flush repeats one batch."""
+_TRANSIENT = frozenset(
+    status.name for status in (Status.CURSOR_EXPIRED, Status.TIMEOUT, Status.NO_LEADER, Status.OVERLOADED)
+)
+"""OUTCOME_UNKNOWN is excluded: that batch could still be applied after the reply, and delete newer keys."""
 
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -82,21 +90,25 @@ async def _delete_atomically(session: Session, ranges: Sequence[DeleteRange]) ->
 async def _delete_in_batches(session: Session, keys: DeleteRange, batch_size: int) -> None:
     """Delete the keys in a range, about `batch_size` per log entry."""
     request, start = Range(keys.start, keys.end, batch_size, keys_only=True, db=keys.db), keys.start
+    now = session.service.request_time
+    progressed_at = now()
     while True:
         try:
             names, cursor = await _read_page(session, request)
+            # The page's last key is left to the next batch, because the key after it may be too long for a bound.
+            batch = DeleteRange(start, names[-1] if cursor else keys.end, keys.db)
+            if batch.start != batch.end and not await _delete_atomically(session, [batch]):
+                await _delete_in_batches(session, batch, max(1, batch_size // 2))
         except CommandError as error:
-            if error.code != Status.CURSOR_EXPIRED.name:
+            if error.code not in _TRANSIENT or now() - progressed_at >= BATCH_PATIENCE_S:
                 raise
-            request = replace(request, start=start, cursor=b"")     # a flush needs no consistent view
+            # A flush needs no consistent view, and rebuilding a closed one from the history is slow.
+            request = replace(request, start=start, cursor=b"")
+            await asyncio.sleep(RETRY_S)
             continue
-        # The page's last key is left to the next batch, because the key after it may be too long for a bound.
-        batch = DeleteRange(start, names[-1] if cursor else keys.end, keys.db)
-        if batch.start != batch.end and not await _delete_atomically(session, [batch]):
-            await _delete_in_batches(session, batch, max(1, batch_size // 2))
         if not cursor:
             return
-        request, start = replace(request, cursor=cursor), batch.end
+        request, start, progressed_at = replace(request, cursor=cursor), batch.end, now()
 
 
 async def _read_page(session: Session, request: Range) -> tuple[list[bytes], bytes]:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
+from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis import limits
 from fastkv.api.redis.commands import databases, multi
-from fastkv.api.redis.replies import NULL_ARRAY, OK, encode
+from fastkv.api.redis.errors import error_for_status
+from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError, encode
 from fastkv.service.principal import Caller
 from tests.api.redis.conftest import Client, connected
 from tests.api.redis.served import run, serving
@@ -141,6 +145,41 @@ def test_a_flush_in_batches_outlives_its_scan(conn: Client, monkeypatch: pytest.
     monkeypatch.setattr("fastkv.service.node_service.remaining_scan", lambda *_: None)      # the history has moved on
     conn.wait(databases._flush_in_batches(conn.session, [0]))
     assert conn("dbsize") == 0
+
+
+def flush_with_failures(conn: Client, monkeypatch: pytest.MonkeyPatch, step: str, status: Status, calls) -> None:
+    """Flush ten keys in batches, while these calls of a step fail, counted from 0."""
+    original, numbers = getattr(databases, step), count()
+
+    async def unreliable(*arguments):
+        if next(numbers) in calls:
+            raise error_for_status(status)
+        return await original(*arguments)
+
+    store(conn, list("abcdefghij"))
+    monkeypatch.setattr(databases, "MAX_KEYS_PER_ENTRY", 3)
+    monkeypatch.setattr(databases, step, unreliable)
+    conn.wait(databases._flush_in_batches(conn.session, [0]))
+
+
+@pytest.mark.parametrize(
+    ("step", "status"),
+    [("_read_page", Status.TIMEOUT), ("_read_page", Status.NO_LEADER), ("_delete_atomically", Status.OVERLOADED)],
+)
+def test_a_flush_repeats_a_batch_that_was_not_done(conn: Client, monkeypatch, step: str, status: Status) -> None:
+    flush_with_failures(conn, monkeypatch, step, status, {1, 3})
+    assert conn("dbsize") == 0
+
+
+def test_a_flush_stops_at_a_batch_whose_outcome_is_unknown(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(CommandError, match="UNCERTAIN the flush"):
+        flush_with_failures(conn, monkeypatch, "_delete_atomically", Status.OUTCOME_UNKNOWN, {1})
+
+
+def test_a_flush_gives_up_without_progress(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(databases, "BATCH_PATIENCE_S", 0)
+    with pytest.raises(CommandError, match="UNCERTAIN the flush"):
+        flush_with_failures(conn, monkeypatch, "_read_page", Status.TIMEOUT, {1})
 
 
 def test_watched_bytes_are_bounded(conn: Client, monkeypatch: pytest.MonkeyPatch) -> None:
