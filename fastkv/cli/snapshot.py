@@ -409,10 +409,12 @@ def _summary(saved: dict[str, Any]) -> str:
 
 @contextlib.contextmanager
 def _exit_on_file_error(as_json: bool) -> Iterator[None]:
-    """Report errors like `exit_on_error`, and an OSError as STORAGE_ERROR."""
+    """Report errors like `exit_on_error`, and an OSError or a MemoryError as STORAGE_ERROR."""
     try:
         with exit_on_error(as_json=as_json):
             yield
     except OSError as error:
         message = f"{os.fsdecode(error.filename)}: {error.strerror}" if error.filename is not None else str(error)
         fail(message, "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
+    except MemoryError:
+        fail("out of memory: raise this command's memory limit", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)

@@ -69,6 +69,12 @@ def test_a_file_that_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) ->
     assert json.loads(run("version", "--json").stdout) == {"error": "a/file: Permission denied", "code": "FAILED"}
 
 
+def test_a_restore_reports_a_lack_of_memory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr("fastkv.offline.restore.restore", lambda *_: bytes(1 << 62))
+    result = run("snapshot", "restore", str(tmp_path), "--node-id", "node-1")
+    assert (result.exit_code, result.stderr) == (1, "error: out of memory: raise this command's memory limit\n")
+
+
 def test_a_bug_keeps_its_traceback(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail() -> None:
         raise ConnectionResetError(104, "Connection reset by peer")
