@@ -11,16 +11,18 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 MIB = 1 << 20
-HEAP_BYTES = 192 * MIB
-"""Includes the interpreter and the stacks of its threads, but not mapped files."""
+HEAP_BYTES = 224 * MIB
+"""Counts what is reserved, even if untouched: thread stacks, and two or three memtable chunks of 32 MiB. Not files."""
 DATA_MIB = 256
 SIZES = {"memtable_bytes": 4 * MIB, "segment_bytes": 8 * MIB, "lmdb_map_bytes": 16 * MIB}
 """Storage settings under which the data fills the memtable many times, and outgrows the store's map."""
 
 
-def run_limited(*arguments: str | Path, stdin: int = subprocess.DEVNULL, status: int = 0) -> tuple[str, str]:
+def run_limited(
+    *arguments: str | Path, stdin: int = subprocess.DEVNULL, status: int = 0, heap_bytes: int = HEAP_BYTES
+) -> tuple[str, str]:
     """Run `fastkv`, check its exit status, and return its output and what its terminal showed."""
-    command = ["prlimit", f"--data={HEAP_BYTES}", sys.executable, "-m", "fastkv", *map(str, arguments)]
+    command = ["prlimit", f"--data={heap_bytes}", sys.executable, "-m", "fastkv", *map(str, arguments)]
     ours, terminal = pty.openpty()
     with ThreadPoolExecutor(1) as pool:
         shown = pool.submit(_read_all, ours)

@@ -150,7 +150,8 @@ def test_a_lack_of_memory_is_not_taken_for_corruption(tmp_path: Path, segment_mi
         with raw_redis(node) as call:
             for number in range(100):
                 call("SET", number, bytes(MIB))
-    assert "out of memory while checking the log" in run_limited("repair", node.data_path, "--yes", status=1)[1]
+    _, shown = run_limited("repair", node.data_path, "--yes", status=1, heap_bytes=192 * MIB)
+    assert "out of memory while checking the log" in shown
     assert examine(node.data_path)["whole"]
     shutil.rmtree(tmp_path)
 
