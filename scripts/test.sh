@@ -193,9 +193,11 @@ run_pytest() {
 
 # -- the steps -----------------------------------------------------------------------------------------------------------
 
-workers=$(nproc)
-! selected integration || workers=$((workers + 1)) # tests with clusters spend much of their time waiting
-parallel=(-n "$workers" --dist loadgroup)
+if selected integration; then # tests with clusters share them, and spend much of their time waiting
+    parallel=(-n "$(($(nproc) + 1))" --dist loadgroup)
+else # loadgroup takes quadratic time in the number of tests
+    parallel=(-n "$(nproc)" --dist worksteal)
+fi
 chosen="not interpreted"
 [[ $quick == false ]] || chosen="$chosen and not e2e"
 
