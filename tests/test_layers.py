@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -82,8 +83,9 @@ def imports_of(source: str, package: tuple[str, ...]) -> Iterator[tuple[int, str
                 yield node.lineno, module
 
 
-def imported(path: Path) -> Iterator[tuple[int, str]]:
-    return imports_of(path.read_text(), path.relative_to(ROOT).parent.parts)
+@cache
+def imported(path: Path) -> list[tuple[int, str]]:
+    return list(imports_of(path.read_text(), path.relative_to(ROOT).parent.parts))
 
 
 PYTHON_FILES = sorted(PACKAGE.rglob("*.py"))

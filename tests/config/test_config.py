@@ -289,14 +289,15 @@ def test_a_default_keeps_its_own_rule(section: str, key: str, rule: Rule) -> Non
                 rule.check(beyond)
 
 
+@pytest.fixture(scope="module")
+def attributes_in_use() -> set[str]:
+    sources = set((ROOT / "fastkv").rglob("*.py")) - set((ROOT / "fastkv/config").rglob("*.py"))
+    return {name for path in sources for name in re.findall(r"\.(\w+)", path.read_text())}
+
+
 @pytest.mark.parametrize(("section", "key"), [(section, key) for section, key, _ in SETTINGS])
-def test_no_setting_is_without_a_reader(section: str, key: str) -> None:
-    sources = [
-        path.read_text()
-        for path in (ROOT / "fastkv").rglob("*.py")
-        if "config" not in path.relative_to(ROOT / "fastkv").parts[0]
-    ]
-    assert any(re.search(rf"\.{key}\b", source) for source in sources), f"{section}.{key} changes nothing"
+def test_no_setting_is_without_a_reader(section: str, key: str, attributes_in_use: set[str]) -> None:
+    assert key in attributes_in_use, f"{section}.{key} changes nothing"
 
 
 # -- the page about it -----------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from functools import lru_cache
 from tests.reference.digest import digest_bytes, digest_numbers
 
 GROUPS = 4096
+RUN = 128
 OF_DELETIONS = 8
 
 
@@ -18,6 +19,12 @@ def group_of(key: bytes, db: int = 0) -> int:
 @lru_cache(maxsize=2 * GROUPS)
 def digest_of(group: int, revision: int) -> int:
     return digest_numbers(group, revision, 0, 0, OF_DELETIONS)
+
+
+@lru_cache(maxsize=GROUPS)
+def digest_of_run(first: int, revisions: tuple[int, ...]) -> int:
+    """Sum the digests of consecutive groups. Tests compare the state after each entry, which changes few of them."""
+    return sum(digest_of(group, revision) for group, revision in enumerate(revisions, first))
 
 
 class DeleteRevisions:
@@ -38,7 +45,7 @@ class DeleteRevisions:
                 self.revisions[group_of(key, db)] = revision
 
     def digest(self) -> int:
-        return sum(map(digest_of, range(GROUPS), self.revisions))
+        return sum(digest_of_run(at, tuple(self.revisions[at : at + RUN])) for at in range(0, len(self.revisions), RUN))
 
     def records(self) -> dict[bytes, bytes]:
         return {b"D": struct.pack(f"<{GROUPS}Q", *self.revisions)} if self.revisions else {}

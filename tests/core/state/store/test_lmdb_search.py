@@ -38,7 +38,7 @@ def opened(tmp_path: Path) -> Iterator[Opened]:
 
 
 def some_bytes(rng: random.Random, most: int) -> bytes:
-    return bytes(rng.choices(b"\0ab\xff", k=rng.randint(1, most)))
+    return rng.randbytes(rng.randint(1, most)).translate(b"\0ab\xff" * 64)
 
 
 def agree(opened: Opened, keys: set[bytes]) -> int:
