@@ -1,7 +1,7 @@
 # The image for one fastkv node. See docs/deployment.md.
 #
-#   docker build -t fastkv:0.4.0 .
-#   docker build -t fastkv:0.4.0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
+#   docker build -t fastkv:0.4.1.dev0 .
+#   docker build -t fastkv:0.4.1.dev0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
 #
 # The first stage compiles; the second contains only what a node needs. The build is reproducible: Python packages are
 # pinned by hash, file times are fixed, and .pyc files contain no timestamps.

@@ -4,7 +4,7 @@
 describes the versions and the compatibility guarantees.
 """
 
-__version__ = "0.4.0"
+__version__ = "0.4.1.dev0"
 
 PROTOCOL_VERSION = 9
 """The newest supported protocol version."""

@@ -51,7 +51,7 @@ spec:
       initContainers:
         # An init container does not run again when a removed node exits, so that node cannot add itself back.
         - name: prepare
-          image: fastkv:0.4.0
+          image: fastkv:0.4.1.dev0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -87,7 +87,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
       containers:
         - name: fastkv
-          image: fastkv:0.4.0
+          image: fastkv:0.4.1.dev0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
