@@ -114,7 +114,10 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: 
 
 def _may_be_stopped(pid: int) -> bool:
     """Return whether a child is stopped; always True without `os.waitid`, as on macOS before Python 3.13."""
-    return not hasattr(os, "waitid") or os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG) is not None
+    try:
+        return not hasattr(os, "waitid") or os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG) is not None
+    except ChildProcessError:
+        return False        # it has just exited, and the next wait gets its status
 
 
 def wait_while_held(held: Held, ttl_s: float) -> None:
