@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
@@ -19,8 +18,10 @@ from fastkv.client.transport_errors import ClientClosed
 
 T = TypeVar("T")
 
-_WAIT_S = 0.2 if sys.platform == "win32" else -1.0
-"""On Windows, Ctrl-C does not interrupt a wait for a lock, so callers wait in slices. -1 means no limit."""
+_WAIT_S = 0.2
+"""Callers wait in slices. A signal does not interrupt a wait for a lock if it arrives just before it or on another
+thread, and never on Windows.
+"""
 
 
 class _LoopCall(Generic[T]):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 import signal
 import subprocess
@@ -14,6 +15,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode
+from fastkv.client.loop_thread import LoopThread
 from tests.client.fake_node import FakeNode, threaded
 
 
@@ -115,6 +117,23 @@ def test_ctrl_c_ends_the_waiting_and_leaves_the_client_usable(node: FakeNode) ->
             kv.get("k")
         del node.on[Opcode.GET]
         assert kv.put("k", "v") == 1
+
+
+@pytest.mark.usefixtures("heeds_ctrl_c")
+def test_ctrl_c_ends_a_wait_that_the_signal_does_not_interrupt() -> None:
+    finished = threading.Event()
+
+    async def signal_this_thread() -> None:
+        await asyncio.sleep(0.1)        # lets the caller block
+        signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+        await asyncio.sleep(20)
+        finished.set()
+
+    thread = LoopThread()
+    with pytest.raises(KeyboardInterrupt):
+        thread.call(signal_this_thread)
+    thread.stop(lambda: asyncio.sleep(0))
+    assert not finished.is_set()
 
 
 def test_a_script_that_ends_without_close_ends(node: FakeNode) -> None:
