@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import errno
 import ipaddress
+import socket
 from operator import attrgetter
 from typing import Any
 
@@ -172,7 +174,15 @@ def is_localhost(host: str) -> bool:
 
 def bind_addresses(host: str) -> list[str]:
     """Return the addresses to bind for `host`. `::` means all addresses, but a socket bound to it is IPv6-only."""
-    return ["0.0.0.0", "::"] if host == "::" else [host]
+    if host != "::":
+        return [host]
+    try:
+        socket.socket(socket.AF_INET6).close()
+    except OSError as error:
+        if error.errno != errno.EAFNOSUPPORT:
+            raise
+        return ["0.0.0.0"]      # a kernel without IPv6
+    return ["0.0.0.0", "::"]
 
 
 def is_loopback(host: str) -> bool:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import errno
 import shlex
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
+
+from fastkv.config import bind_addresses
 
 NAMESPACE = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 """A network of its own, since the node listens on all there is."""
@@ -34,3 +38,8 @@ def test_two_colons_are_every_address(tmp_path: Path) -> None:
     config = tmp_path / "c.yaml"
     config.write_text(f"{{server: {{host: '[::]'}}, security: {{insecure: yes}}, cluster: {{data_dir: '{tmp_path}'}}}}")
     subprocess.run([*NAMESPACE, sys.executable, "-c", CONNECT, config], check=True, timeout=60)
+
+
+def test_a_kernel_without_ipv6_listens_on_ipv4() -> None:
+    with mock.patch("socket.socket", side_effect=OSError(errno.EAFNOSUPPORT, "Address family not supported")):
+        assert bind_addresses("::") == ["0.0.0.0"]
