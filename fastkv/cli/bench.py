@@ -15,7 +15,7 @@ import click
 
 from fastkv.cli.client_factory import async_client, loadgen_options
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import NumberRange, consistency_option, endpoints_option, json_option
+from fastkv.cli.options import NumberRange, Quantity, Seconds, consistency_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
@@ -42,11 +42,11 @@ CLEANUP_TIMEOUT_S = 30.0
 @click.option("--depth", type=click.IntRange(1, 65_536), default=16, show_default=True,
               help="Requests in flight per connection.")  # fmt: skip
 @click.option("--count", type=click.IntRange(min=1), help=f"Number of operations. [default: {DEFAULT_COUNT}]")
-@click.option("--seconds", type=NumberRange(min=0, min_open=True), help="Duration, unless --count ends it first.")
+@click.option("--seconds", type=Seconds(min=0, min_open=True), help="Duration, unless --count ends it first.")
 @click.option("--rate", type=NumberRange(min=0, min_open=True), metavar="N",
               help="Open-loop load: schedule N operations per second, regardless of responses.")  # fmt: skip
 @click.option("--keys", type=click.IntRange(min=1), default=100_000, show_default=True, help="Number of distinct keys.")
-@click.option("--value-bytes", type=click.IntRange(min=0), default=128, show_default=True, help="Size of each value.")
+@click.option("--value-bytes", type=Quantity("bytes", 0), default=128, show_default=True, help="Size of each value.")
 @click.option("--seed", type=click.IntRange(0, (1 << 64) - 1), default=1, show_default=True, help="Random seed.")
 @click.option("--fill", "fill_first", is_flag=True, help="Write every key once before the run, so that reads find it.")
 @click.option("--keep", is_flag=True, help="Keep the keys that the run creates, for use by later runs.")

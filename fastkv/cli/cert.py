@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.options import NonEmptyPath, config_option, json_option
+from fastkv.cli.options import NonEmptyPath, Quantity, config_option, json_option
 from fastkv.cli.output import exit_on_error, print_json
 from fastkv.errors import FastKVError
 
@@ -23,7 +23,7 @@ directory_option = click.option(
 def days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return the --days option with the given default."""
     return click.option(
-        "--days", type=click.IntRange(1, 36_500), default=default, show_default=True, help="Validity period in days."
+        "--days", type=Quantity("d", 1, 36_500), default=default, show_default=True, help="Validity period in days."
     )
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import NonEmptyPath, NumberRange, json_option
+from fastkv.cli.options import NonEmptyPath, Seconds, json_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def chaos() -> None:
 
 def _mode_command(mode: str, text: str) -> click.Command:
     @click.command(name=mode, help=f"{text}\n\n\b\nExample:\n  fastkv chaos {mode} --seconds 60 --seed 7 --json")
-    @click.option("--seconds", type=NumberRange(1, 86_400), default=120.0, show_default=True,
+    @click.option("--seconds", type=Seconds(1, 86_400), default=120.0, show_default=True,
                   help="Duration of the run; extended if needed for a conclusive result.")  # fmt: skip
     @click.option("--seed", type=click.IntRange(0, SEED_LIMIT - 1), metavar="S",
                   help="The same seed selects the same faults. [default: random]")  # fmt: skip

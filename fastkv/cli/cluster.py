@@ -29,7 +29,7 @@ from fastkv.cli.local_cluster.processes import running_nodes
 from fastkv.cli.local_cluster.supervisor import supervise
 from fastkv.cli.options import (
     NonEmptyPath,
-    NumberRange,
+    Seconds,
     config_option,
     data_dir_option,
     endpoints_option,
@@ -84,7 +84,7 @@ def cluster() -> None:
 @click.option("--clean", "clean_first", is_flag=True, help="Delete any existing cluster data first.")
 @click.option("--detach", is_flag=True, help="Run in the background. Stop it with `fastkv cluster stop`.")
 @click.option(
-    "--wait", "deadline_s", type=NumberRange(min=0.1), default=60.0, show_default=True, metavar="SECONDS",
+    "--wait", "deadline_s", type=Seconds(min=0.1), default=60.0, show_default=True, metavar="SECONDS",
     help="How long to wait for a leader.",
 )  # fmt: skip
 @log_level_option

@@ -38,6 +38,36 @@ class NumberRange(click.FloatRange):
         return number
 
 
+class Seconds(NumberRange):
+    """A number of seconds, or a duration with a unit, such as `500ms` or `1m30s`."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Convert an argument to seconds."""
+        return super().convert(_convert_unit(value, "s"), param, ctx)
+
+
+class Quantity(click.IntRange):
+    """An integer in a unit of `UNIT_FAMILIES`, which may be written with another unit, such as `4KiB`."""
+
+    def __init__(self, unit: str, minimum: int, maximum: int | None = None) -> None:
+        super().__init__(minimum, maximum)
+        self._unit = unit
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Convert an argument to an integer."""
+        return int(super().convert(_convert_unit(value, self._unit), param, ctx))
+
+
+def _convert_unit(value: object, unit: str) -> object:
+    """Rewrite a quantity as a plain number of `unit`. Return anything else unchanged, for click to check."""
+    if not isinstance(value, str) or value.isdigit():
+        return value
+    from fastkv.config.parsers import parse_quantity
+
+    number = parse_quantity(value.strip(), unit)
+    return value if number is None else f"{number.normalize():f}"
+
+
 def parse_duration(text: str, *, allow_zero: bool = False) -> float:
     """Parse a duration such as `30s`, `5min` or `1.5` into seconds. Raises ValueError if it is invalid."""
     from fastkv.config.parsers import parse_quantity
@@ -131,7 +161,7 @@ def db_option(text: str = "The number of the database. [default: 0]") -> Callabl
 timeout_option = click.option(
     "--timeout",
     "timeout_s",
-    type=NumberRange(min=0, min_open=True),
+    type=Seconds(min=0, min_open=True),
     default=5.0,
     show_default=True,
     metavar="SECONDS",

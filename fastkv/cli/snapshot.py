@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import NonEmptyPath, NumberRange, config_option, data_dir_option, endpoints_option, json_option
+from fastkv.cli.options import NonEmptyPath, Seconds, config_option, data_dir_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, progress_bar
 from fastkv.cli.stages import show_stages
 from fastkv.codec import COMPILED
@@ -75,7 +75,7 @@ def snapshot() -> None:
 @click.option(
     "--timeout",
     "timeout_s",
-    type=NumberRange(min=0, min_open=True),
+    type=Seconds(min=0, min_open=True),
     default=600.0,
     show_default=True,
     metavar="SECONDS",

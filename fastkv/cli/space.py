@@ -9,7 +9,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.node_status import member_addresses
-from fastkv.cli.options import DATABASE, NumberRange, cluster_options, endpoints_option, json_option
+from fastkv.cli.options import DATABASE, Seconds, cluster_options, endpoints_option, json_option
 from fastkv.cli.output import exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
 from fastkv.errors import FastKVError
 
@@ -85,7 +85,7 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
 @click.command()
 @endpoints_option
 @click.option(
-    "--timeout", "timeout_s", type=NumberRange(min=0, min_open=True), default=3600.0, show_default=True,
+    "--timeout", "timeout_s", type=Seconds(min=0, min_open=True), default=3600.0, show_default=True,
     metavar="SECONDS", help="How long to wait for each node. The node continues after that.",
 )  # fmt: skip
 @json_option

@@ -11,7 +11,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from decimal import Decimal
+from decimal import ROUND_CEILING, Decimal
 from typing import Any
 
 from fastkv.lookalikes import explain, find_invisible, find_lookalike
@@ -19,18 +19,23 @@ from fastkv.redaction import HIDDEN, quote
 
 SIZES = {
     "b": 1,
-    "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
-    "ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
-    "kb": 10**3, "mb": 10**6, "gb": 10**9, "tb": 10**12,
+    **{
+        prefix + suffix: (1024 if "i" in suffix else 1000) ** power
+        for power, prefix in enumerate("kmgtp", 1)
+        for suffix in ("", "b", "i", "ib")
+    },
+}
+"""Size units in bytes. `64M` is 64 MB, as in Redis and Kubernetes."""
+DURATIONS = {
+    "us": 1, "ms": 1000, "s": 10**6, "min": 60 * 10**6, "m": 60 * 10**6, "h": 3600 * 10**6, "d": 86_400 * 10**6,
 }  # fmt: skip
-"""Size units in bytes. `64M` is not accepted because it could mean 64 MB or 64 MiB."""
-DURATIONS = {"ms": 1, "s": 1000, "min": 60_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-"""Time units in milliseconds."""
+"""Time units in microseconds."""
 UNIT_FAMILIES = {
     "bytes": (SIZES, 1, "64MiB or 64MB"),
-    "us": ({"us": 1, **{unit: 1000 * ms for unit, ms in DURATIONS.items()}}, 1, "500us or 10ms"),
+    "us": (DURATIONS, DURATIONS["us"], "500us or 10ms"),
     "ms": (DURATIONS, DURATIONS["ms"], "500ms or 5s"),
     "s": (DURATIONS, DURATIONS["s"], "30s or 5min"),
+    "d": (DURATIONS, DURATIONS["d"], "90d or 2160h"),
 }
 """For each base unit of a setting: the accepted suffixes, the base unit's value in that table, and an example."""
 
@@ -43,7 +48,10 @@ PLAIN_QUOTES = "\"'"
 INVISIBLE = "\ufeff\u200b"
 """Invisible characters that may surround pasted text: the byte-order mark and the zero-width space."""
 
-_NUMBER = re.compile(r"\+?([0-9][0-9_]{0,40}(?:\.[0-9]{1,20})?)\s*([A-Za-z]*)")
+_NUMBER = r"[0-9][0-9_]{0,40}(?:\.[0-9]{1,20})?|\.[0-9]{1,20}"
+_TERM = re.compile(rf"({_NUMBER})\s*([a-z]+)")
+_TERMS = re.compile(rf"(?:{_TERM.pattern}){{1,6}}")
+_EXPONENTIAL = re.compile(rf"(?:{_NUMBER})e\+?[0-9]{{1,2}}")
 _OTHER_BASE = re.compile(r"0[xXoObB][0-9A-Fa-f_]{1,40}")
 _VARIABLE = re.compile(r"\$[A-Za-z_{(]")
 
@@ -96,15 +104,20 @@ def read_host(text: str) -> str:
 
 
 def parse_quantity(text: str, own_unit: str) -> Decimal | None:
-    """Parse a number with an optional unit and convert it to `own_unit`. Return None if the text is invalid."""
-    match = _NUMBER.fullmatch(text)
-    if match is None:
-        return None
-    number, unit = Decimal(match[1].replace("_", "")), match[2].lower()
-    if not unit:
-        return number
+    """Parse a number with an optional unit and convert it to `own_unit`. Return None if the text is invalid.
+
+    As in Kubernetes, a size may have an exponent (`129e6`) and is rounded up to whole bytes (`1.1Gi`), and a duration
+    may have several terms (`1h30m`).
+    """
+    text = text.removeprefix("+").lower().replace("\N{MICRO SIGN}", "u")
     units, own, _ = UNIT_FAMILIES.get(own_unit, ({}, 1, ""))
-    return number * units[unit] / own if unit in units else None
+    if re.fullmatch(_NUMBER, text) or (units is SIZES and _EXPONENTIAL.fullmatch(text)):
+        return Decimal(text.replace("_", ""))
+    terms = _TERM.findall(text) if _TERMS.fullmatch(text) else []
+    if not terms or any(unit not in units for _, unit in terms) or (units is SIZES and len(terms) > 1):
+        return None
+    total = sum((Decimal(number.replace("_", "")) * units[unit] for number, unit in terms), Decimal()) / own
+    return total.to_integral_value(ROUND_CEILING) if units is SIZES and terms[0][1] != "b" else total
 
 
 @dataclass(frozen=True, slots=True)

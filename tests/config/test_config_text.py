@@ -34,7 +34,10 @@ def load(tmp_path: Path, content: str | bytes, **environ: str) -> NodeConfig:
     [
         (BYTES, "67108864", 1 << 26), (BYTES, "64MiB", 1 << 26), (BYTES, "64 mib", 1 << 26), (BYTES, "64Mi", 1 << 26),
         (BYTES, "64MB", 64_000_000), (BYTES, "1.5GiB", 3 << 29), (BYTES, "4kB", 4000), (BYTES, "12B", 12),
-        (BYTES, "0x1000", 4096),
+        (BYTES, "0x1000", 4096), (BYTES, "2G", 2 * 10**9), (BYTES, "100m", 10**8), (BYTES, "500k", 500_000),
+        (BYTES, "2gb", 2 * 10**9), (BYTES, "129e6", 129_000_000), (BYTES, "1.34217728e+08", 1 << 27),
+        (BYTES, "1.1Gi", 1_181_116_007), (BYTES, ".5Gi", 1 << 29), (BYTES, "1Pi", 1 << 50),
+        (SECONDS, "1h30m", 5400), (SECONDS, "5m0s", 300), (MILLISECONDS, "1m0.5s", 60_500), (MILLISECONDS, "2000µs", 2),
         (MILLISECONDS, "0300", 300), (MILLISECONDS, "1_000", 1000), (MILLISECONDS, "+5", 5), (MILLISECONDS, "5s", 5000),
         (MILLISECONDS, "500ms", 500), (MILLISECONDS, "0.5s", 500), (MILLISECONDS, "2min", 120_000),
         (SECONDS, "5s", 5), (SECONDS, "2000ms", 2), (SECONDS, "1h", 3600), (SECONDS, "1d", 86_400),
@@ -55,7 +58,8 @@ def test_text_is_parsed_by_its_setting_s_type(rule: Rule, text: str, value: Any)
 @pytest.mark.parametrize(
     ("rule", "text", "reason"),
     [
-        (BYTES, "64M", "as in 64MiB or 64MB"), (BYTES, "5s", "as in 64MiB"), (BYTES, "0.5B", "an integer"),
+        (SECONDS, "1h30", "as in 30s"), (SECONDS, "1h-5m", "as in 30s"), (BYTES, "1Gi512Mi", "as in 64MiB"),
+        (BYTES, "64Mbit", "as in 64MiB or 64MB"), (BYTES, "5s", "as in 64MiB"), (BYTES, "0.5B", "an integer"),
         (MILLISECONDS, "5:00", "as in 500ms or 5s"), (MILLISECONDS, "1,000", "an integer"),
         (SECONDS, "500ms", "an integer"), (ITEMS, "5s", "an integer"), (ITEMS, "1e3", "an integer"),
         (ITEMS, "٣", "an integer"), (ITEMS, "0x", "an integer"), (ITEMS, "0b12", "an integer"),

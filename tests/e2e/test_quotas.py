@@ -68,7 +68,7 @@ def test_each_api_reports_a_reached_quota_until_data_is_deleted(cluster: Cluster
     [
         ({}, 'at least one of "bytes" and "policy"'),
         ({"bytes": -1}, '"bytes" must be a size'),
-        ({"bytes": "1G"}, "64MiB or 64MB"),
+        ({"bytes": "1Gbit"}, "64MiB or 64MB"),
         ({"bytes": 1, "db": 16}, '"db" must be a number from 0 to 15'),
         ({"policy": "allkeys-lru"}, '"policy" needs "db"'),
         ({"db": 0, "policy": "allkeys-lfu"}, "must be one of noeviction, volatile-ttl"),

@@ -10,7 +10,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.inspect.formatting import text_of
-from fastkv.cli.options import cluster_options
+from fastkv.cli.options import Quantity, cluster_options
 from fastkv.cli.output import exit_on_error, format_size, print_json, print_table, warn_of_missing
 
 REQUEST_CHARS = 160
@@ -41,7 +41,7 @@ CLIENT_COLUMNS = {name.upper(): _plain(name) for name in ("node", "api", "addres
 
 @click.command(name="hotkeys")
 @click.option(
-    "--seconds", type=click.IntRange(1, 60), default=2, show_default=True, metavar="N", help="How long to count."
+    "--seconds", type=Quantity("s", 1, 60), default=2, show_default=True, metavar="N", help="How long to count."
 )
 @limit_option(100)
 @cluster_options

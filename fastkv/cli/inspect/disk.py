@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import NonEmptyPath, json_option
+from fastkv.cli.options import NonEmptyPath, Seconds, json_option
 from fastkv.cli.output import Exit, fail, print_json
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("directory", type=NonEmptyPath(file_okay=False, exists=True, writable=True))
-@click.option("--seconds", type=click.FloatRange(min=0.1, max=3600), default=10.0, show_default=True,
+@click.option("--seconds", type=Seconds(min=0.1, max=3600), default=10.0, show_default=True,
               help="Duration of the measurement.")  # fmt: skip
 @json_option
 def disk(directory: Path, seconds: float, as_json: bool) -> None:

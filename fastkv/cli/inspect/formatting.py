@@ -9,14 +9,14 @@ from typing import Any
 
 import click
 
-from fastkv.cli.options import NumberRange
+from fastkv.cli.options import Seconds
 from fastkv.cli.output import Exit, escape_bytes
 
 MAX_VALUE_WIDTH = 60
 """The maximum number of characters of a value in a table."""
 
 watch_option = click.option(
-    "--watch", "every_s", type=NumberRange(min=0.1), metavar="SECONDS",
+    "--watch", "every_s", type=Seconds(min=0.1), metavar="SECONDS",
     help="Refresh at this interval until Ctrl-C.",
 )  # fmt: skip
 
