@@ -744,8 +744,10 @@ cdef class GrpcConnection(BaseConnection):
         log.warning("closing the gRPC connection of %s: %s", self.get_extra_info("peername"), reason)
         return 0
 
-    cdef int submit_goaway(self, uint32_t error_code, bytes reason) except -1:
+    cdef int submit_goaway(self, uint32_t error_code, bytes reason, GrpcCall unprocessed=None) except -1:
         cdef int32_t last_stream_id = h2.session_get_last_proc_stream_id(self.session)
+        if unprocessed is not None:
+            last_stream_id = max(0, unprocessed.stream_id - 2)
         return check(h2.submit_goaway(self.session, 0, last_stream_id, error_code, reason, len(reason)))
 
     def announce_shutdown(self):
@@ -760,11 +762,11 @@ cdef class GrpcConnection(BaseConnection):
             self.submit_goaway(NO_ERROR, b"")
             self.flush()
 
-    def refuse(self, str reason not None):
-        """Disconnect a client that exceeds a limit, and send it the reason."""
+    def refuse(self, str reason not None, GrpcCall unprocessed=None):
+        """Disconnect a client that exceeds a limit, with the reason. It may resend `unprocessed` and later calls."""
         if self.transport is not None and not self.transport.is_closing():
             self.log_closing(reason.removeprefix("fastkv: "))
-            self.submit_goaway(ENHANCE_YOUR_CALM, reason.encode())
+            self.submit_goaway(ENHANCE_YOUR_CALM, reason.encode(), unprocessed)
             self.close()
 
     def close(self):
