@@ -9,8 +9,8 @@ cdef struct Protocols:
     int script                      # from `redis.setresp`
 
 
-# Push the value of one valid reply, and return its end.
-cdef const char* push_reply(State L, Vm* vm, const char* reply) noexcept nogil
+# Push the value of a reply. Raise a Lua error unless these bytes are exactly one reply.
+cdef void push_reply(State L, Vm* vm, const char* reply, size_t nbytes) noexcept nogil
 # Push the table for an error. A text without a space gets the code ERR.
 cdef void push_error(State L, const char* text, size_t nbytes) noexcept nogil
 # Replace the value on top of the stack by a table that has it in a field.

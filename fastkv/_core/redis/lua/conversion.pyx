@@ -41,17 +41,23 @@ cdef int64_t parse_integer(const char* at) noexcept nogil:
     return negated if negative else -negated
 
 
-cdef const char* push_aggregate(State L, Vm* vm, char kind, int count, const char* at) noexcept nogil:
+cdef inline void require(State L, bint is_valid) noexcept nogil:
+    if not is_valid:
+        lua.fail(L, "internal error: a command returned a malformed reply; please report this")
+
+
+cdef const char* push_aggregate(State L, Vm* vm, char kind, int count, const char* at, const char* stop) noexcept nogil:
     cdef int i
+    require(L, 0 <= count <= stop - at)
     lua.needstack(L, 6, "the reply is nested too deeply")
     lua.createtable(L, count if kind == b"*" else 0, 0)
     for i in range(count):
-        at = push_reply(L, vm, at)
+        at = push_value(L, vm, at, stop)
         if kind == b"*":
             lua.rawseti(L, -2, i + 1)
             continue
         if kind == b"%":
-            at = push_reply(L, vm, at)
+            at = push_value(L, vm, at, stop)
         else:
             lua.pushboolean(L, True)
         lua.rawset(L, -3)
@@ -62,13 +68,20 @@ cdef const char* push_aggregate(State L, Vm* vm, char kind, int count, const cha
     return at
 
 
-cdef const char* push_reply(State L, Vm* vm, const char* reply) noexcept nogil:
+cdef void push_reply(State L, Vm* vm, const char* reply, size_t nbytes) noexcept nogil:
+    require(L, push_value(L, vm, reply, reply + nbytes) == reply + nbytes)
+
+
+cdef const char* push_value(State L, Vm* vm, const char* reply, const char* stop) noexcept nogil:
+    """Push the first value of the bytes before `stop`, and return its end."""
+    require(L, reply < stop)
     cdef char kind = reply[0]
     cdef const char* line = reply + 1
     cdef const char* end = line
     cdef int64_t count
-    while end[0] != b"\r":
+    while end < stop and end[0] != b"\r":
         end += 1
+    require(L, stop - end >= 2)
     spend(L, vm, 1)
     if kind == b":":
         lua.pushnumber(L, <double>parse_integer(line))
@@ -88,10 +101,11 @@ cdef const char* push_reply(State L, Vm* vm, const char* reply) noexcept nogil:
         lua.pushboolean(L, False)
     elif kind == b"$":
         count = parse_integer(line)
+        require(L, 0 <= count <= stop - end - 4)
         lua.pushlstring(L, end + 2, count)
         end += 2 + count
     else:
-        return push_aggregate(L, vm, kind, <int>parse_integer(line), end + 2)
+        return push_aggregate(L, vm, kind, <int>parse_integer(line), end + 2, stop)
     return end + 2
 
 

@@ -99,7 +99,7 @@ cdef const char* refusal(Context c, Command command, Arguments arguments) except
     return NULL
 
 
-cdef const char* execute_command(State L, Run* run) noexcept with gil:
+cdef const char* execute_command(State L, Run* run, size_t* nbytes) noexcept with gil:
     """Execute a command and return its reply, which is valid until the next one. Return NULL if interrupted."""
     cdef Context c = (<Interpreter>run.vm.owner).context
     cdef Py_ssize_t start = c.reply.length
@@ -111,12 +111,13 @@ cdef const char* execute_command(State L, Run* run) noexcept with gil:
         command = find_command(arguments.at(0).at, arguments.at(0).nbytes)
         refused = refusal(c, command, arguments)
         if refused != NULL:
+            nbytes[0] = strlen(refused)
             return refused
         if c.shared.activity.on_script_command is not None:
             c.note_called(arguments)
         c.reply.protocol = run.script_protocol
         c.run_nested(command, arguments)
-        c.reply.length = start
+        nbytes[0], c.reply.length = c.reply.length - start, start
         return <const char*>c.reply.data + start
     except BaseException as error:
         interrupt(&run.vm, error)
@@ -193,12 +194,13 @@ cdef bint push_result(State L) noexcept nogil:
     """Execute a command and push its reply. Return whether it succeeded."""
     cdef Vm* vm = vm_of(L)
     cdef const char* reply = invalid_command(L)
+    cdef size_t nbytes = 0 if reply == NULL else strlen(reply)
     if reply == NULL:
-        reply = execute_command(L, <Run*>vm)
+        reply = execute_command(L, <Run*>vm, &nbytes)
     lua.settop(L, 0)
     if reply == NULL:
         check_limits(L, vm)
-    push_reply(L, vm, reply)
+    push_reply(L, vm, reply, nbytes)
     return reply[0] != b"-"
 
 
@@ -215,7 +217,7 @@ cdef int acl_check_cmd(State L) noexcept nogil:
     cdef const char* invalid = invalid_command(L)
     cdef int permitted
     if invalid != NULL:
-        push_reply(L, vm_of(L), invalid)
+        push_reply(L, vm_of(L), invalid, strlen(invalid))
         lua.error(L)
     permitted = check_permission(L, vm_of(L))
     if permitted < 0:
@@ -266,7 +268,8 @@ cdef bint has_one_string(State L) noexcept nogil:
     """Return whether the only argument is a string. If not, push an error."""
     if lua.gettop(L) == 1 and lua.type(L, 1) == STRING:
         return True
-    push_reply(L, vm_of(L), "-ERR wrong number or type of arguments\r\n")
+    cdef const char* text = "ERR wrong number or type of arguments"
+    push_error(L, text, strlen(text))
     return False
 
 
