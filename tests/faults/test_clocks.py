@@ -14,7 +14,9 @@ from itertools import cycle
 from pathlib import Path
 
 import pytest
+import redis
 
+from fastkv.storage.time_lag import read_lag
 from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
@@ -88,6 +90,26 @@ def test_the_clocks_are_shifted(tmp_path: Path, shim: Path) -> None:
 
 def says_it_is_off_by(node: Node) -> float:
     return float(eventually(node.status, within_s=LIMIT_S, what="a status")["timestamp"]) - time.time()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_forward_step_does_not_shorten_the_ttl_of_a_field(tmp_path: Path, shim: Path, restarts: bool) -> None:
+    with Shifted.started(Cluster(tmp_path, nodes=1), shim) as shifted:
+        node = shifted.cluster.leader()
+        clocks = shifted.clocks[node.node_id]
+        with redis.Redis(port=node.raft_port) as client:
+            client.execute_command("HSETEX", "h", "EX", 600, "FIELDS", 1, "f", "v")
+            began, [before_ms] = time.monotonic(), client.hpttl("h", "f")
+            clocks.set_wall(HOUR_S)
+            eventually(lambda: (read_lag(node.data_path) or 0) > 600_000, within_s=LIMIT_S, what="the recorded lag")
+            if restarts:
+                assert node.stop() == 0
+                node.start(environment=clocks.environment)
+                shifted.cluster.leader()
+            put_once(shifted.cluster)
+            outlast_election_timeout(node)
+            [after_ms] = client.hpttl("h", "f")
+            assert before_ms - after_ms <= (time.monotonic() - began) * 1000 + 1
 
 
 @pytest.mark.parametrize("reads", ["read-index", "lease"])

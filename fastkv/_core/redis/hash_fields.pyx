@@ -5,8 +5,9 @@
 | DEADLINES | `hashed(field)` → deadline, as a big-endian u64 |
 | SCHEDULE | deadline + `hashed(field)` → empty |
 
-An expired field is hidden until `field_expiry.pyx` deletes it. It must never reappear under a leader with a slower
-clock, so it is hidden only once the log has a time after its deadline.
+An expired field is hidden until `field_expiry.pyx` deletes it. It must never reappear, neither under a leader with a
+slower clock nor because a paused request renews it. So it is hidden only once the log's settled time is past its
+deadline.
 """
 
 from libc.stdint cimport uint64_t
@@ -34,21 +35,21 @@ cdef inline uint64_t decode_deadline(bytes encoded) noexcept:
 
 
 cdef uint64_t expired_until(Collection fields) noexcept:
-    """Return the time up to which fields have expired, or 0 if none has."""
+    """Return the time up to which fields have expired, or 0 if none has. A pause does not change that time."""
     if fields is None or not fields.meta_len:
         return 0
     cdef Workspace workspace = fields.context.workspace
-    cdef uint64_t until_ms = workspace.table.leases.time_ms
-    if workspace.on_expired != SHOW_EXPIRED:
-        until_ms = max(until_ms, workspace.now_ms)
+    cdef uint64_t until_ms = max(workspace.now_ms, workspace.table.leases.settled_ms)
+    if workspace.on_expired == SHOW_EXPIRED:
+        until_ms = workspace.table.leases.time_ms
     return until_ms if load_u64(fields.meta) <= until_ms else 0
 
 
 cdef int require_logged(Collection fields, uint64_t deadline_ms) except -1:
     """Make sure that the log has reached a deadline before the reply is sent."""
     cdef Workspace workspace = fields.context.workspace
-    if deadline_ms > workspace.table.leases.time_ms:
-        if workspace.on_expired == WAIT_FOR_EXPIRY:
+    if deadline_ms > workspace.table.leases.settled_ms:
+        if workspace.on_expired in (WAIT_FOR_EXPIRY, SHOW_EXPIRED):
             raise KeyExpired(key_bytes(fields.key))
         workspace.uses_time = True
     return 0

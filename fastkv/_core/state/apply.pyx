@@ -12,7 +12,7 @@ is independent of order, so it can be updated incrementally, and checkpoints, sn
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint32_t, uint64_t, uint8_t
+from libc.stdint cimport UINT64_MAX, uint32_t, uint64_t, uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
@@ -30,7 +30,7 @@ from fastkv._core.operations cimport Argument, Command, Operation, has_key, oper
 from fastkv._core.record cimport record_mod_revision
 from fastkv._core.state.capacity.quotas cimport QUOTAS_KEY, Quotas
 from fastkv._core.state.capacity.recency cimport Recency
-from fastkv._core.state.field_timers cimport timers_from
+from fastkv._core.state.field_timers cimport timer_deadline, timers_from
 from fastkv._core.state.capacity.usage cimport Usage
 from fastkv._core.state.changes.history cimport Cause, History
 from fastkv._core.state.effects cimport EffectsReader
@@ -54,6 +54,7 @@ from fastkv._core.state.changes.history import visible_part
 from fastkv._core.state.store.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.system_records import load_system_state
+from fastkv._core.state.views.read_view import decode_items
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 # A grant whose log index is taken by a chosen ID adds multiples of this, so its ID is not that of any other grant.
@@ -128,6 +129,7 @@ cdef class Table(Keyspace):
         self.data_hash = 0
         self.data_hash = state_hash - self.hash_now()
         self.points = HashPoints()
+        self.find_first_timer()
 
     cdef int load_usage(self) except -1:
         """Count the store's live bytes, and read its quotas."""
@@ -141,6 +143,24 @@ cdef class Table(Keyspace):
         if record is None:
             return self.load_quotas(NULL, 0)
         return self.load_quotas(<const uint8_t*>record + RECORD_HEADER_BYTES, len(record) - RECORD_HEADER_BYTES)
+
+    # -- the timers of hash fields -------------------------------------------------------------------------------------
+
+    @property
+    def first_timer_ms(self):
+        """A lower bound of the deadlines of all hash fields, or None if no field has one."""
+        return None if self.first_timer is None else timer_deadline(self.first_timer)
+
+    def find_first_timer(self):
+        """Make `first_timer_ms` exact, unless an entry has paused. This may read a few pages of the store."""
+        cdef Key record
+        if self.first_timer is None or self.is_applying:
+            return
+        if not self.key_counts.counts[<int>PRIVATE_DB]:
+            self.first_timer = None
+        elif not self.find_record(self.first_timer, len(self.first_timer), &record.at, &record.nbytes):
+            found = self.scan_now(self.first_timer, timers_from(UINT64_MAX), 1, 0, False, True)[0]
+            self.first_timer = b"\xff\xff" + next(decode_items(found))[0] if found else None
 
     # -- historical reads ----------------------------------------------------------------------------------------------
 
@@ -456,6 +476,7 @@ cdef class Table(Keyspace):
 
         Stop after `limit` keys so that other commands are not starved. Later entries delete the rest. With
         `grace_ms`, leases get that much more time instead of expiring. Pausable leases first get `outage_ms` back.
+        A `limit` of 0 means that a request with an earlier time has paused on the leader.
         """
         cdef Expiry* expiry
         cdef ExpiringKey* entry
@@ -465,6 +486,8 @@ cdef class Table(Keyspace):
             self.require_in_memory(self.leases.keys_expiring_by(time_ms, limit))
         self.blocking = True             # a partial expiry cannot be rolled back and retried
         self.leases.set_time(time_ms)
+        if limit:
+            self.leases.settled_ms = max(self.leases.settled_ms, time_ms)
         if outage_ms:
             self.work += self.leases.skip_outage(outage_ms)
         if grace_ms:

@@ -169,6 +169,7 @@ cdef class EffectsReader:
         slot, slots_end = <Slot**>self.slots.data, <Slot**>(self.slots.data + self.slots.length)
         if load_u64(body + 8):
             keys.leases.set_time(load_u64(body + 8))
+            keys.leases.settled_ms = max(keys.leases.settled_ms, load_u64(body + 8))
         keys.blocking = keys.applying_effects = True        # a part of an entry cannot be rolled back and retried
         while status == Status.OK and cursor_left(&cursor):
             read_effect(&cursor, &effect)

@@ -61,6 +61,9 @@ cdef class Leases:
     cdef readonly Py_ssize_t count
     cdef readonly Py_ssize_t pausable_count
     cdef readonly uint64_t time_ms  # cluster time from the latest ENTRY_TIME; 0 before the first
+    # No later entry was executed at an earlier time. It lags `time_ms` while keep-alives overtake a paused request.
+    # It is not stored: a lower value only makes reads of expired fields wait.
+    cdef uint64_t settled_ms
     cdef readonly uint64_t digest   # contribution of the leases and the time to the state hash
     cdef WriteBuffer dropped        # IDs of checkpointed leases that have since been removed
     cdef bint time_changed          # changed since the last checkpoint

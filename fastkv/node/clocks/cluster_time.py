@@ -29,6 +29,7 @@ from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, LIMITS_MIN_VERSION, OUT
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.kv.state_machine import StateMachine
+from fastkv.node.clocks.deadlines import Deadlines
 from fastkv.node.clocks.outages import Outages
 from fastkv.node.clocks.peer_clocks import PeerClocks
 from fastkv.node.cluster.gossip import Gossip
@@ -85,6 +86,7 @@ class ClusterTime:
     ) -> None:
         self._raft = raft
         self._machine = machine
+        self._deadlines = Deadlines(machine.table)
         self._gossip = gossip
         self._clock = clock
         self._wall_ms = wall_ms
@@ -124,9 +126,9 @@ class ClusterTime:
 
     @property
     def expiry_ms(self) -> int:
-        """The time by which keys count as expired: `now_ms`, except that an estimate expires nothing."""
+        """The time by which data counts as expired: `now_ms`, except that an estimate expires nothing."""
         leases = self._machine.table.leases
-        earliest = None if self._term else leases.earliest_ms
+        earliest = None if self._term else self._deadlines.earliest_ms
         return self.now_ms if earliest is None else max(leases.time_ms, min(self.now_ms, earliest - 1))
 
     @property
@@ -256,7 +258,7 @@ class ClusterTime:
 
     def _init_from_wall_clocks(self, now: int) -> None:
         """Initialize the time when no node knows it, once a majority has reported its estimate."""
-        time_ms = self._median_ms(now, wall_clocks=self._machine.table.leases.earliest_ms is None)
+        time_ms = self._median_ms(now, wall_clocks=not self._deadlines.any_pending(self.now_ms))
         if time_ms is not None:
             self._take_over(time_ms * _MS)
 
@@ -267,14 +269,14 @@ class ClusterTime:
         """
         if self._grants_index is None:
             self._grants_index = self._raft.log.last_index
-        if self._machine.table.leases.earliest_ms is not None or self._machine.applied_index < self._grants_index:
+        if self._machine.applied_index < self._grants_index:
             return
         if self._machine.is_pinned:     # the paused commands set their deadlines from the time at which they began
             return
         allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
         wall_ms = self._median_ms(now, wall_clocks=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
         lag_ms = 0 if wall_ms is None else wall_ms - self.now_ms
-        if lag_ms > TOLERATED_LAG_MS:
+        if lag_ms > TOLERATED_LAG_MS and not self._deadlines.any_pending(self.now_ms):
             self._count_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
             self._caught_up_ns = self._at_ns
             self._gossip.broadcast_soon()

@@ -38,6 +38,7 @@ cdef class FrozenKeyspace(Keyspace):
         self.limits, self.slice_work = table.limits, table.slice_work // SLICE_SHARE
         self.leases = Leases()      # only for the log's time
         self.leases.set_time(table.leases.time_ms)
+        self.leases.settled_ms = table.leases.settled_ms
 
     def close(self):
         """Let the table drop the old records."""
