@@ -1,12 +1,13 @@
 """A node's memory budget, and the share of it that each part may use (docs/capacity.md).
 
-The default budget is the machine's RAM, the limit of the node's cgroup, or that of its heap, whichever is lowest. Most
-parts reach their usual size at 2 GiB, and do not grow beyond it.
+The default budget is the machine's RAM, the limit of the node's cgroup, or what its rlimits allow, whichever is lowest.
+Most parts reach their usual size at 2 GiB, and do not grow beyond it.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import sys
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,6 +38,8 @@ REQUEST_SHARES = {
 """A setting's default is at most this fraction of `limits.request_memory_bytes`, or else its default in 0.3."""
 LMDB_DIRTY_BYTES = 512 * MIB
 """LMDB writes the pages of a transaction to the file once it has this many in memory."""
+ADDRESS_SPACE_SHARE = 4
+"""Under `ulimit -v`, a quarter each is for the budget, the code, the store's map, and a copy of the store."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,24 +121,45 @@ def usable_bytes(cgroups: Path = CGROUPS, own: Path = Path("/proc/self/cgroup"))
     """Return the lowest memory limit that applies. In a container, the process's cgroup appears as the root."""
     if sys.platform != "linux":
         return sys.maxsize          # no node runs here, but its configuration may be read
-    import resource
-
-    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
-    if (heap_bytes := resource.getrlimit(resource.RLIMIT_DATA)[0]) != resource.RLIM_INFINITY:
-        limits.append(heap_bytes)
-    paths = [cgroups / "memory.max", cgroups / "memory/memory.limit_in_bytes"]
+    machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    limits = [machine_bytes, _rlimit("RLIMIT_DATA"), _rlimit("RLIMIT_AS") // ADDRESS_SPACE_SHARE]
+    directories = {cgroups, cgroups / "memory"}
     for line in _text(own).splitlines():
         _, controllers, name = line.split(":", 2)
-        groups = Path(name.strip("/")), *Path(name.strip("/")).parents
+        groups = Path(name.strip("/")), *Path(name.strip("/")).parents      # a parent's limit applies too
         if not controllers:
-            paths += [cgroups / group / "memory.max" for group in groups]
+            directories.update(cgroups / group for group in groups)
         elif "memory" in controllers.split(","):        # cgroup v1
-            paths += [cgroups / "memory" / group / "memory.limit_in_bytes" for group in groups]
-    for path in paths:      # the limit of a parent, such as a systemd slice, applies too
-        value = _text(path).strip()
-        if value.isdigit():          # "max" means unlimited
-            limits.append(int(value))
-    return min(limits)
+            directories.update(cgroups / "memory" / group for group in groups)
+    return min(limits + [limit for directory in directories for limit in _cgroup_limits(directory)])
+
+
+def has_rlimit() -> bool:
+    """Return whether `ulimit -d` or `ulimit -v` applies. Both count reserved memory, whether it is used or not."""
+    return min(_rlimit("RLIMIT_DATA"), _rlimit("RLIMIT_AS")) < sys.maxsize
+
+
+def fit_map(map_bytes: int) -> int:
+    """Return this size for the store's map, or a share of `ulimit -v` if it does not fit."""
+    limit_bytes = _rlimit("RLIMIT_AS")
+    return map_bytes if map_bytes < limit_bytes else limit_bytes // ADDRESS_SPACE_SHARE // MIB * MIB
+
+
+def _rlimit(name: str) -> int:
+    if sys.platform != "linux":
+        return sys.maxsize
+    import resource
+
+    soft, _ = resource.getrlimit(getattr(resource, name))
+    return sys.maxsize if soft == resource.RLIM_INFINITY else soft
+
+
+def _cgroup_limits(directory: Path) -> list[int]:
+    # Above memory.high, the kernel slows a process down so much that it is as good as dead.
+    values = [_text(directory / name).strip() for name in ("memory.max", "memory.high", "memory.limit_in_bytes")]
+    # This one includes the parents that a container cannot see.
+    values += re.findall(r"^hierarchical_memory_limit (\d+)$", _text(directory / "memory.stat"), re.MULTILINE)
+    return [int(value) for value in values if value.isdigit()]      # "max" means unlimited
 
 
 def _text(path: Path) -> str:

@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Any
 
 from fastkv.config.fields import OFF
-from fastkv.config.memory_budget import REQUEST_SHARES, SETTING_SHARES, MemoryBudget
+from fastkv.config.memory_budget import REQUEST_SHARES, SETTING_SHARES, MemoryBudget, fit_map
 from fastkv.config.settings import APPENDS_PER_ITERATION, AUTO, KIB, MIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
@@ -72,6 +72,7 @@ def fit_defaults_to_memory(config: NodeConfig, origins: Origins) -> NodeConfig:
     request_bytes = config.limits.request_memory_bytes if is_set else defaults["limits.request_memory_bytes"]
     for path, (fraction, min_bytes) in REQUEST_SHARES.items():
         defaults[path] = min(attrgetter(path)(config), max(request_bytes // fraction, min_bytes))
+    defaults["storage.lmdb_map_bytes"] = fit_map(config.storage.lmdb_map_bytes)
     if config.server.etcd_port:
         defaults["history.disk_bytes"] = ETCD_HISTORY_DISK_BYTES
     for path, value in defaults.items():
