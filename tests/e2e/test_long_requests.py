@@ -114,6 +114,29 @@ def test_a_redis_transaction(cluster):
         assert client.flushall()
 
 
+def test_fields_that_expire_during_a_request_and_a_keep_alive_stay_in_its_reply(tmp_path):
+    fill = """for i = ARGV[1], ARGV[1] + 999 do
+        redis.call('hset', 'h', -i, 'v')
+        redis.call('hsetex', 'h', 'px', 1000 + i * 7 % 5000, 'fields', 1, i, 'v')
+    end"""
+
+    def read_until_expired(client):
+        left = None
+        while left != 30_000:
+            pipeline = client.pipeline().incr("n").hlen("h").hgetall("h")
+            _, left, fields, in_script = pipeline.eval("return #redis.call('hkeys', 'h')", 0).execute()
+            assert left == len(fields) == in_script
+
+    with running_cluster(tmp_path) as cluster, connect(cluster.followers()[0]) as client:
+        for first in range(1, 30_000, 1000):
+            client.eval(fill, 0, first)
+        with fastkv.connect(cluster.endpoints, timeout=300) as kv, ThreadPoolExecutor(1) as pool:
+            lease, reader = kv.grant(600), pool.submit(read_until_expired, client)
+            while not reader.done():
+                kv.keep_alive(lease)
+            reader.result()
+
+
 def put_all_keys(endpoint, lease):
     with fastkv.connect(endpoint, follow_leader=False, timeout=300) as kv, kv.txn() as transaction:
         for key in KEYS:
