@@ -84,16 +84,19 @@ class Overview:
         return reported
 
     def _load(self) -> dict[str, Any]:
-        reads, writes, failed = _empty_buckets(), _empty_buckets(), 0
+        reads, writes = _empty_buckets(), _empty_buckets()
+        counts = {"read_count": 0, "write_count": 0, "failed": 0}       # including the requests that are not timed
         for api in self._apis:
             for op, duration in api.durations.items():
                 if op in READ_OPS:
                     reads = _sum(reads, duration.counts)
                 elif op in WRITE_OPS:
                     writes = _sum(writes, duration.counts)
-            ours = READ_OPS | WRITE_OPS
-            failed += sum(count for (op, code), count in api.totals.items() if op in ours and code in FAULTS)
-        return {"reads": reads, "writes": writes, "failed": failed}
+            for (op, code), count in api.totals.items():
+                if op in READ_OPS or op in WRITE_OPS:
+                    counts["read_count" if op in READ_OPS else "write_count"] += count
+                    counts["failed"] += count if code in FAULTS else 0
+        return {"reads": reads, "writes": writes, **counts}
 
     # -- the console view --------------------------------------------------------------------------------------------
 

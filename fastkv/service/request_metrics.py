@@ -117,13 +117,14 @@ class RequestMetrics:
         self.totals: Counter[tuple[str, str]] = Counter()
         self.durations: dict[str, Distribution] = {}
 
-    def observe(self, op: str, code: str, seconds: float) -> None:
-        """Count one completed request."""
+    def observe(self, op: str, code: str, seconds: float | None) -> None:
+        """Count one completed request. `seconds` is None if its duration says nothing about the node."""
         self.totals[op, code] += 1
         duration = self.durations.get(op)
         if duration is None:
             duration = self.durations[op] = Distribution(REQUEST_BOUNDS_S)
-        duration.observe(seconds)
+        if seconds is not None:
+            duration.observe(seconds)
 
     def is_slow(self, seconds: float) -> bool:
         """Return whether a request that has just ended belongs in the slow log."""

@@ -112,9 +112,7 @@ cdef class BinaryConnection(BaseConnection):
 
     def buffer_updated(self, Py_ssize_t nbytes):
         cdef Frame frame
-        if not self.ingress.clock_read:      # once per loop iteration: its requests share one timestamp
-            self.ingress.clock_read = True
-            read_clock(&self.stats.counts)
+        read_clock(&self.stats.counts)
         self.reader.received(nbytes)
         self.active_s = self.stats.counts.now_s
         if self.role == UNKNOWN and self.reader.end >= 3:

@@ -27,7 +27,6 @@ cdef class Ingress:
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint awake
-    cdef bint clock_read                    # a connection has read the clock since the node last ran
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size

@@ -75,7 +75,7 @@ cdef class Ingress:
         self.deferred = WriteBatch()
         self.reads = ReadBatch()
         self.lease_reads = ReadBatch()
-        self.awake = self.clock_read = False
+        self.awake = False
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
         self.growth_limit_bytes = PY_SSIZE_T_MAX
@@ -96,7 +96,6 @@ cdef class Ingress:
 
     cdef int wake_for(self, WriteBatch batch) except -1:
         if batch is self.writes and batch.entries.buffer.length < self.wake_from_bytes:
-            self.clock_read = False  # the node will not run and reset this, so the next request must read the clock
             return 0
         return self.wake()
 
@@ -460,7 +459,7 @@ cdef class Ingress:
 
     def reset_wake(self):
         """Record that the node is starting to run, so that the next request wakes it again."""
-        self.awake = self.clock_read = False
+        self.awake = False
 
 
 cdef inline Py_ssize_t entry_limit_bytes(Ingress ingress) noexcept:

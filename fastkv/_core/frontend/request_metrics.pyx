@@ -1,7 +1,7 @@
 """Request counters and latency histograms, updated on the hot path without Python objects.
 
 A connection counts each reply as it writes it, in arrays indexed by opcode, status and bucket, which takes a few
-nanoseconds. Latency is measured from the event-loop iteration that read the request until the reply is in the output
+nanoseconds. Latency is measured from the socket read that completed the request until the reply is in the output
 buffer. A metrics scrape reads the arrays.
 """
 

@@ -10,6 +10,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from fastkv._core.codes cimport Opcode, Status
 from fastkv._core.cursor cimport store_u64
 from fastkv._core.frontend.replies cimport Sink, describe_refusal
+from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.state.apply cimport Table
 from fastkv._core.state.keyspace cimport Keyspace
 
@@ -75,6 +76,7 @@ cdef class UnbatchedRead:
         cdef uint16_t status = result[0]
         cdef bytes payload = result[2]
         store_u64(head, result[1])
+        read_clock(&self.sink.stats.counts)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.write_reply(
                 self.request_id, self.opcode, status, 0, self.received_us, head, 0 if self.opcode == Opcode.GET else 8,
@@ -87,4 +89,5 @@ cdef class UnbatchedRead:
     def fail(self, uint16_t status, bytes text not None=b""):
         """Reply with an error."""
         text = text or status_message(status)
+        read_clock(&self.sink.stats.counts)
         self.sink.write_reply(self.request_id, self.opcode, status, 0, self.received_us, NULL, 0, text, len(text))

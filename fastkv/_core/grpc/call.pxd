@@ -68,6 +68,7 @@ cdef class Call(Sink):
     cdef public object on_half_close    # called once the client has sent its last message
     cdef public object on_drained       # called once, when all messages so far have been sent
     cdef public bint requires_leader    # the client sent `hasleader: true`
+    cdef public bint has_waited         # for another client, so it is counted but not timed
     cdef readonly bint is_finished
     cdef uint32_t received_us
     cdef SlowKey key

@@ -65,6 +65,7 @@ class Call(Sink):
     on_half_close: Callable[[], object] | None
     on_drained: Callable[[], object] | None
     requires_leader: bool
+    has_waited: bool
     is_finished: bool
     def __init__(self, endpoint: Endpoint, handler: Handler) -> None: ...
     def admit(self, caller: Any, address: RateLimiter | None) -> bool: ...

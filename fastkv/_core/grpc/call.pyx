@@ -14,7 +14,7 @@ from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.replies cimport Outbox, Sink
-from fastkv._core.frontend.request_metrics cimport RequestStats, keep_key, read_clock, record_reply
+from fastkv._core.frontend.request_metrics cimport RequestStats, STATUSES, keep_key, read_clock, record_reply
 from fastkv._core.grpc.protobuf cimport Field, is_bytes, read_field
 
 log = logging.getLogger(__name__)
@@ -132,10 +132,7 @@ cdef class Call(Sink):
         self.is_finished = True
         self.state = self.on_close = self.on_half_close = self.on_drained = None
         self.release_limiters()
-        read_clock(&self.stats.counts)
-        cdef uint32_t took_us = record_reply(&self.stats.counts, self.handler.number, <uint16_t>code, self.received_us)
-        if self.handler.is_timed and self.stats.slow.admits(took_us, self.stats.counts.now_us):
-            self.stats.slow.on_slow(self, self.key.data[:self.key.nbytes], took_us)
+        record_call(self, <uint16_t>code)
         if on_close is not None:
             on_close()
         return 0
@@ -207,3 +204,16 @@ cdef class Call(Sink):
     cpdef Py_ssize_t unsent_bytes(self) except -1:
         """Return the size of the queued messages."""
         raise NotImplementedError(type(self).__name__)
+
+
+cdef int record_call(Call call, uint16_t code) except -1:
+    """Pass a call that has ended to the metrics and the slow log."""
+    cdef RequestStats stats = call.stats
+    if call.has_waited:
+        stats.counts.replies[call.handler.number][min(code, STATUSES - 1)] += 1
+        return 0
+    read_clock(&stats.counts)
+    cdef uint32_t took_us = record_reply(&stats.counts, call.handler.number, code, call.received_us)
+    if call.handler.is_timed and stats.slow.admits(took_us, stats.counts.now_us):
+        stats.slow.on_slow(call, call.key.data[:call.key.nbytes], took_us)
+    return 0

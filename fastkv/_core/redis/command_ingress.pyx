@@ -58,8 +58,6 @@ cdef class CommandIngress:
 
     cdef bint can_extend(self, CommandBatch batch, Py_ssize_t nbytes) noexcept:
         """Long pipelines leave half of a batch to other connections, which would be refused."""
-        if batch is self.writes and not self.wakes:
-            self.ingress.clock_read = False     # the node will not run and reset this
         if batch is self.writes and not self.has_effects():
             return False            # the requests of the batch would not be executed in order
         return self.is_open(batch) and 2 * (size_of(batch) + nbytes) <= self.ingress.open_limit_bytes
@@ -76,8 +74,6 @@ cdef class CommandIngress:
             return None
         if self.wakes:
             self.ingress.wake()
-        else:
-            self.ingress.clock_read = False     # the node will not run and reset this
         return self.writes
 
     cpdef CommandBatch open_reads(self):
@@ -189,6 +185,8 @@ cdef class ReadJob:
                     table.may_restart = False
                     engine.workspace.charge()
                 nbytes += engine.reply.length
+                if engine.workspace.timed_from_s or not cursor_left(&self.position.cursor):
+                    self.batch.waiters.update_clock()       # so that the latency includes the execution
                 deliver_reply(self.batch.waiters, self.position.index - 1, engine.reply.data)
         except WouldBlock as cold:
             table.defer(cold.args[0], self.serve, self.fail)

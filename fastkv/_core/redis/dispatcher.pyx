@@ -323,7 +323,10 @@ cdef Verdict add_to_queue(Dispatcher self, Command command, Arguments arguments,
         self.queue.local_count += 1
     else:
         self.queue.traits, self.used_db = self.queue.traits | command.traits, True
-    answer(self, command.metric, borrow(b"+QUEUED\r\n"))
+    self.stats.counts.replies[command.metric][<int>Status.OK] += 1      # not timed: EXEC has its latency
+    if self.in_flight:
+        self.end_request()
+    self.reply_last(borrow(b"+QUEUED\r\n"))
     return DISPATCHED
 
 

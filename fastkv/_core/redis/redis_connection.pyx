@@ -245,9 +245,7 @@ cdef class RedisConnection(Dispatcher):
 
     cdef int process_commands(self) except -1:
         """Dispatch the commands that can run now."""
-        if not self.commands.ingress.clock_read:        # once per loop iteration: its requests share one timestamp
-            self.commands.ingress.clock_read = True
-            read_clock(&self.stats.counts)
+        read_clock(&self.stats.counts)
         if self.pipeline.stage == STOPPED and self.waits_for == NOTHING and not self.output_full:
             self.continue_stopped()
         try:
@@ -406,7 +404,15 @@ cdef class RedisConnection(Dispatcher):
         self.end_request()
         reply = self.without_resend(reply)
         self.reply_first(borrow(reply))
-        return self.pipeline.finish_oldest(self.out) if self.pipeline.stage == STOPPED else 0
+        return self.finish_blocked() if self.pipeline.stage == STOPPED else 0
+
+    cdef int finish_blocked(self) except -1:
+        """Remove the request that has stopped the pipeline. Its wait is no part of the later requests' latency."""
+        cdef uint64_t number
+        read_clock(&self.stats.counts)
+        for number in range(self.pipeline.head, self.pipeline.end):
+            self.pipeline.request(number).received_us = self.stats.counts.now_us
+        return self.pipeline.finish_oldest(self.out)
 
     cdef bytes without_resend(self, bytes error):
         """Hold a LOADING error back, or make it NOTDONE in a pipeline."""

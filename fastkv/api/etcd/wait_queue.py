@@ -123,7 +123,7 @@ class WaitQueue:
             elif not ended.done() and any(map(is_last, events)):
                 resolve(ended, None)
 
-        call.on_close = partial(resolve, ended, None)
+        call.on_close, call.has_waited = partial(resolve, ended, None), True
         cancels = [requests.kv.watch(requests.caller, each, notify, call.unsent_bytes) for each in watches]
         try:
             failure = await ended

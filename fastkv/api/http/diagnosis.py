@@ -32,6 +32,7 @@ def report(context: Context, request: Request) -> None:
             set_bytes(command, name, params.text(name))
         else:
             command[name] = params.integer(name, 0, low=0, high=1 << 31)
+    request.has_waited = action == "hotkeys"
     submit(context, request, command, PARAMS[action])
 
 

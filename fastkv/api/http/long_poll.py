@@ -110,7 +110,9 @@ class LongPoll:
             return
         if isinstance(result, Failure) or (result.record is not None and result.record.mod_revision > self._after):
             self._finish(request, result)
-        elif result.record is None and self._after:     # the history shows whether the key existed at that revision
+            return
+        request.has_waited = True
+        if result.record is None and self._after:       # the history shows whether the key existed at that revision
             self._cancel_watch()
             self._watch(self._after)
 

@@ -333,7 +333,9 @@ class HttpProtocol(asyncio.Protocol):
 
     def _continue_stream(self, request: Request) -> None:
         produce = request.produce
-        if produce is not None and not self._write_paused:
+        if produce is not None and self._write_paused:
+            request.has_waited = True
+        elif produce is not None:
             request.produce = None
             # Deferred, because a stream whose pages are available immediately would starve other connections.
             asyncio.get_running_loop().call_soon(self._produce, request, produce)

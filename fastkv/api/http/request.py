@@ -38,8 +38,8 @@ LARGE_TXN_BYTES = 16 << 10
 """A larger transaction is parsed over several event-loop iterations, and later requests must not overtake it."""
 SERIAL_OP = "etcd"
 """The operation of the etcd gateway's requests, which take several iterations to parse, and so run one at a time."""
-LONG_LIVED_OPS = frozenset({"watch", "wait", "diagnose", "defrag"})
-"""The operations that are slow by design."""
+LONG_OPS = frozenset({"usage", "defrag"})
+"""The operations that are slow by design, which the slow log leaves out."""
 
 T = TypeVar("T")
 
@@ -134,6 +134,7 @@ class Request:
         "connection",
         "failure",
         "finished",
+        "has_waited",
         "headers",
         "http_1_0",
         "keep_alive",
@@ -168,6 +169,8 @@ class Request:
         self.op = "other"
         """The operation label in the metrics."""
         self.started = 0.0
+        self.has_waited = False
+        """Whether it has waited for a change, for a requested time or for its client. It is then not timed."""
         self.key = b""
         self.value: str | bytes | None = b""
         """The value that the response to a PUT repeats, if any."""
@@ -292,8 +295,8 @@ class Request:
             limiter.release()
         server = self.connection.server
         seconds = time.perf_counter() - self.started
-        server.requests.observe(self.op, code, seconds)
-        if self.op not in LONG_LIVED_OPS and server.requests.is_slow(seconds):
+        server.requests.observe(self.op, code, None if self.has_waited else seconds)
+        if not self.has_waited and self.op not in LONG_OPS and server.requests.is_slow(seconds):
             server.requests.slow.on_slow(self, int(1e6 * seconds))
         if server.tracing is not None:
             server.tracing.end(self, code)

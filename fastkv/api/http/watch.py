@@ -136,6 +136,7 @@ class WatchStream:
             return
         self._sent_revision = revision = events.revision
         if not request.streaming:
+            request.has_waited = True
             request.start_stream(event_format.content_type, UNBUFFERED)
             request.send(event_format.preamble + event_format.progress(revision))
         elif events.nbytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 
@@ -210,7 +211,7 @@ class RedisServer:
         was_queueing = session.queue is not None
         if error is None and (result := dispatch_immediately(session, arguments)) is not None:
             code = result.code if isinstance(result, CommandError) else "OK"
-            self.requests.observe(OPS[arguments[0].lower()], code, 0.0)
+            self.requests.observe(OPS[arguments[0].lower()], code, None if result is multi.QUEUED else 0.0)
             if not was_queueing:
                 self._sync_session(connection, session)
             return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
@@ -319,11 +320,12 @@ class RedisServer:
         *,
         resumes_pipeline: bool = False,
     ) -> None:
-        loop, session = asyncio.get_running_loop(), connection.session
-        began, code = loop.time(), "OK"
+        session = connection.session
+        session.has_waited = is_queued = False
+        began_s, code = time.perf_counter(), "OK"       # the loop's clock counts whole milliseconds
         try:
             result = await run()
-            reply = encode(result, session.protocol)
+            reply, is_queued = encode(result, session.protocol), result is multi.QUEUED
             if isinstance(result, CommandError):
                 code = result.code
         except CommandError as error:
@@ -332,7 +334,8 @@ class RedisServer:
             log.exception("internal error while executing a Redis command")
             session.transaction_failed = session.queue is not None
             reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
-        self.requests.observe(OPS.get(name.lower(), OTHER), code, loop.time() - began)
+        seconds = None if session.has_waited or is_queued else time.perf_counter() - began_s
+        self.requests.observe(OPS.get(name.lower(), OTHER), code, seconds)
         self._sync_session(connection, session)
         if session.pop_ticket:
             self.pops.send(connection, session.pop_ticket, reply)

@@ -228,6 +228,8 @@ class Session:
         self._dropped = False
         self.close_after_reply = False
         self.blocked: BlockedCommand | None = None
+        self.has_waited = False
+        """Whether the current command has blocked, so that it is counted but not timed."""
         self.may_block = True
         """False once the connection is closing."""
         self.gone = False

@@ -25,6 +25,9 @@ export function quantile(bounds, counts, q) {
 const sum = (counts) => counts.reduce((total, count) => total + count, 0);
 const minus = (later, earlier) => later.map((count, at) => count - earlier[at]);
 const plus = (one, other) => (one ? one.map((count, at) => count + other[at]) : other);
+// The buckets lack the requests that are not timed. Release 0.4 times all of them, and reports no counts.
+const readCount = (load) => load.read_count ?? sum(load.reads);
+const writeCount = (load) => load.write_count ?? sum(load.writes);
 
 /** Recent readings of one member's counters. */
 class Counters {
@@ -37,7 +40,7 @@ class Counters {
       this.readings = [];
       return;
     }
-    if (last && (sum(load.reads) < sum(last.load.reads) || sum(load.writes) < sum(last.load.writes))) {
+    if (last && (readCount(load) < readCount(last.load) || writeCount(load) < writeCount(last.load))) {
       this.readings = [];
     }
     this.readings.push({ at, load });
@@ -54,6 +57,8 @@ class Counters {
       seconds: (last.at - first.at) / 1000,
       reads: minus(last.load.reads, first.load.reads),
       writes: minus(last.load.writes, first.load.writes),
+      readCount: readCount(last.load) - readCount(first.load),
+      writeCount: writeCount(last.load) - writeCount(first.load),
       failed: last.load.failed - first.load.failed,
     };
   }
@@ -62,7 +67,7 @@ class Counters {
     const counted = this.since(RATE_MS);
     if (!counted) return null;
     const each = (count) => Math.max(0, count) / counted.seconds;
-    return { reads: each(sum(counted.reads)), writes: each(sum(counted.writes)), failed: each(counted.failed) };
+    return { reads: each(counted.readCount), writes: each(counted.writeCount), failed: each(counted.failed) };
   }
 }
 

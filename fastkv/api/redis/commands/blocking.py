@@ -88,6 +88,8 @@ async def _wait(
                 return None
             if error.code != Status.OVERLOADED.name:        # as after a change of permissions
                 raise
+        finally:
+            session.has_waited |= blocked.request is not None and blocked.request.has_blocked
         if not command.writes and blocked.request is not None:
             original = _with_resolved_ids(original, blocked.request.arguments)
         await asyncio.sleep(RETRY_S)

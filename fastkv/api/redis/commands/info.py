@@ -113,10 +113,10 @@ def _persistence(session: Session) -> Fields:
 def counters(session: Session) -> dict[tuple[str, str], int]:
     """Return what CONFIG RESETSTAT resets, counted since the node started, by field and by the part of its value."""
     node, clients, activity = session.service.status(), session.clients, session.service.commands.activity
-    latencies = clients.stats.latencies()
+    latencies, outcomes = clients.stats.latencies(), clients.stats.outcomes()
     plain = {
         "total_connections_received": clients.total_connections,
-        "total_commands_processed": sum(sum(each.counts) for each in latencies.values()),
+        "total_commands_processed": sum(count for (name, _), count in outcomes.items() if name in latencies),
         "total_net_input_bytes": activity.input_bytes,
         "total_net_output_bytes": activity.output_bytes,
         "rejected_connections": clients.rejected_connections,
@@ -129,8 +129,10 @@ def counters(session: Session) -> dict[tuple[str, str], int]:
     found = Counter({(name, ""): count for name, count in plain.items()})
     found.update({(f"errorstat_{code.decode()}", "count"): count for code, count in activity.errors.items()})
     for name, each in latencies.items():
-        found[f"cmdstat_{name}", "calls"], found[f"cmdstat_{name}", "usec"] = sum(each.counts), round(1e6 * each.total)
-    for (name, code), count in clients.stats.outcomes().items():
+        found[f"cmdstat_{name}", "usec"] = round(1e6 * each.total)
+    for (name, code), count in sorted(outcomes.items()):
+        if name in latencies:
+            found[f"cmdstat_{name}", "calls"] += count
         if code != "OK":
             found[f"cmdstat_{name}", "rejected" if code in REJECTIONS else "failed"] += count
     return found
