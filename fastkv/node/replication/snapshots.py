@@ -324,6 +324,10 @@ class SnapshotFetcher:
         if incoming.offset == info.nbytes:
             self._finishing = True
             incoming.finish(self._finished)
+        elif 0 < len(chunk.data) < min(self._chunk_bytes, info.nbytes - chunk.offset):
+            # The source has a lower `snapshot_chunk_bytes`, so each of the requested chunks would leave a gap.
+            self._chunk_bytes = len(chunk.data)
+            self._restart_requests()
         else:
             self._fill_window()
 

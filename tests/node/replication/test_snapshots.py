@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -102,6 +103,18 @@ def test_a_snapshot_arrives_intact_in_chunks() -> None:
     assert links.disk.records == dict(links.stores["b"].view().range(b"", b"", False))
     assert links.servers["b"].sent_bytes == info.nbytes == links.fetch.received_bytes
     assert links.servers["c"].sent_bytes == 0, "the leader comes last"
+
+
+@pytest.mark.parametrize("served_bytes", [CHUNK_BYTES // 3, 3 * CHUNK_BYTES])
+def test_a_source_with_another_chunk_size_causes_no_timeout(served_bytes: int) -> None:
+    links = Links(b=7)
+    other = replace(parameters(), snapshot_chunk_bytes=served_bytes)
+    links.servers["b"] = SnapshotServer(links.stores["b"], links._sender("b"), other)
+    links.fetch.start(5, "b", [])
+    while links.frames:
+        links.arrive()
+    assert links.ready
+    assert links.installed() == 7
 
 
 def test_requests_stay_within_the_window() -> None:
