@@ -54,8 +54,7 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
 def handle_newer_term(raft: Raft, message: Message) -> bool:
     """Adopt a message's newer term if the rules allow it. Return whether to handle the message."""
     kind = message.kind
-    transferred = kind == VOTE and message.context == TRANSFERRED
-    if kind in (PRE_VOTE, VOTE) and _has_leader(raft) and not transferred:
+    if kind in (PRE_VOTE, VOTE) and _sticks_to_leader(raft, message):
         # Leader stickiness (thesis 4.2.3): a member with an active leader neither votes nor adopts the term.
         return False
     if kind == PRE_VOTE or (kind == PRE_VOTE_REPLY and not message.reject):
@@ -74,11 +73,12 @@ def handle_older_term(raft: Raft, message: Message) -> None:
         raft.send(Message(HEARTBEAT_REPLY, raft.node_id, message.frm, raft.term))
 
 
-def _has_leader(raft: Raft) -> bool:
-    """Return whether this node is the leader, or had contact with one within the minimum election timeout."""
-    if not raft.parameters.check_quorum:
+def _sticks_to_leader(raft: Raft, request: Message) -> bool:
+    """Return whether to deny a vote because this node is the leader, or a leader's lease may depend on it."""
+    if not raft.parameters.check_quorum or (request.kind == VOTE and request.context == TRANSFERRED):
         return False
-    return raft.leader_state is not None or raft.since_leader < raft.parameters.election_ticks
+    may_have_granted = raft.since_leader < raft.parameters.election_ticks or raft.ticks < raft.abstains_until
+    return raft.leader_state is not None or may_have_granted
 
 
 def handle_vote_request(raft: Raft, message: Message) -> None:
@@ -101,7 +101,8 @@ def handle_vote_request(raft: Raft, message: Message) -> None:
             # of waiting for a second timeout.
             raft.campaign()
         return
-    free = raft.vote == message.frm or (raft.vote == "" and raft.leader == "")
+    # A late reply may have told this node the candidate's term, just after it granted a lease in the previous one.
+    free = raft.vote == message.frm or (raft.vote == raft.leader == "" and not _sticks_to_leader(raft, message))
     grant = free and up_to_date and raft.leader_state is None
     if grant:
         raft.vote = message.frm

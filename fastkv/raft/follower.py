@@ -93,6 +93,8 @@ def handle_heartbeat(raft: Raft, message: Message) -> None:
             message.frm,
             raft.term,
             index=raft.log.last_index,
+            # With an empty disk, this member would restart as a new one, which votes immediately.
+            hint_index=raft.parameters.leader_lease_ns if raft.log.durable_index else 0,
             context=message.context,
         )
     )

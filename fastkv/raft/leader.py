@@ -137,6 +137,8 @@ def members_changed(raft: Raft, state: LeaderState) -> None:
     }
     if state.transfer is not None and state.transfer.to not in raft.membership.voters:
         state.transfer = None
+    if raft.membership.outgoing:
+        state.leader_lease.expire()     # a majority of the new voters may have granted less
     state.replicate_due = True
     resume_deferred(raft, state)
     maybe_commit(raft, state)
@@ -279,7 +281,9 @@ def handle_heartbeat_reply(raft: Raft, message: Message) -> None:
     state = raft.leader_state
     if state is None or (progress := state.progress.get(message.frm)) is None:
         return
-    _acknowledged(raft, state, message.frm, message.context)
+    if message.context > state.reads.acked_rounds.get(message.frm, 0):
+        state.leader_lease.granted(message.frm, message.hint_index)
+        _acknowledged(raft, state, message.frm, message.context)
     # Check only once per heartbeat interval, not per read round: entries that are waiting for a disk are not lost.
     if not progress.check_due:
         return
@@ -325,7 +329,7 @@ def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: in
     """Record a member's acknowledgement of a round, and confirm the round once a majority has acknowledged it."""
     confirmed = state.reads.acknowledged(node_id, round_number, raft.membership)
     if confirmed:
-        state.leader_lease.round_confirmed(confirmed)
+        state.leader_lease.round_confirmed(confirmed, state.reads.acked_rounds)
         if state.reads.in_flight:
             confirm_reads(raft, state, confirmed)
             if raft.parameters.spares and node_id != raft.node_id:

@@ -117,6 +117,9 @@ class Raft:
         """Ticks since this member last had contact with a leader, voted or started a campaign."""
         self.since_leader = 0 if hard_state.term else parameters.election_ticks
         """Ticks since contact with any leader. 0 after a restart, since a heartbeat may just have been acknowledged."""
+        is_alone = membership.voters == self.membership.voters == (self.node_id,) and not membership.outgoing
+        self.abstains_until = parameters.restart_ticks if hard_state.term and not is_alone else 0
+        """The tick until which a leader lease that this member granted before it restarted may be valid."""
         self.leader_message_tick = 0
         """The tick of the leader's last message other than BUSY."""
         self.election_timeout = 0
@@ -142,6 +145,9 @@ class Raft:
         self.since_leader += 1
         if self.leader_state is not None:
             leader.tick(self, self.leader_state)
+        elif self.ticks < self.abstains_until:
+            # Save the random part of the timeout, or members that restarted together would campaign together.
+            self.elapsed = min(self.elapsed, self.parameters.election_ticks - 1)
         elif self.elapsed >= self.election_timeout:
             self.campaign()
 
@@ -157,7 +163,7 @@ class Raft:
     def campaign(self, *, transferred: bool = False) -> None:
         """Start an election if eligible (thesis 3.4, 9.6). `transferred` marks a leadership transfer (3.10)."""
         eligible = self.leader_state is None and self.may_lead and not self.restoring
-        if eligible and self.history.may_campaign(self.node_id):
+        if eligible and (transferred or self.ticks >= self.abstains_until) and self.history.may_campaign(self.node_id):
             election.campaign(self, pre_vote=self.parameters.pre_vote and not transferred, transferred=transferred)
 
     def step(self, message: Message) -> None:

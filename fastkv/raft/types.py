@@ -72,9 +72,11 @@ class RaftParameters:
     max_uncommitted_bytes: int = 64 << 20
     """The maximum bytes that the leader has appended but not committed. Further proposals are refused."""
     leader_lease_ns: int = 0
-    """How long after sending a heartbeat round no other leader can be elected, by this node's clock. It must be shorter
-    than `election_ticks`, because clocks may run fast and ticks may be late. 0 disables leader leases.
+    """The leader lease that this member grants, and the longest that it uses; 0 for none. It is measured by the
+    leader's clock, and must be shorter than `election_ticks`, because clocks may run fast and ticks may be late.
     """
+    restart_ticks: int = 0
+    """How long a restarted member neither votes nor campaigns. It must outlast any lease that it may have granted."""
     busy_ticks: int = 300
     """For how long after a member's last other message its BUSY messages count."""
     pre_vote: bool = True

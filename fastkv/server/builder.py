@@ -7,6 +7,7 @@ sockets and the event loop.
 from __future__ import annotations
 
 import logging
+import math
 import os
 import random
 import shutil
@@ -68,6 +69,8 @@ WATCH_PROGRESS_MS = 5000
 
 CLOCK_DRIFT = 0.1
 """The relative clock drift between nodes up to which leader leases are safe. Real clocks drift by about 0.0001."""
+MAX_LEASE_S = 0.5
+"""The longest leader lease with any settings. A restarted node waits this long, so no release may change it."""
 
 
 def tick_s(config: NodeConfig) -> float:
@@ -226,6 +229,7 @@ class NodeBuilder:
                 max_inflight_bytes=raft.max_inflight_bytes,
                 max_uncommitted_bytes=raft.max_uncommitted_bytes,
                 leader_lease_ns=self._leader_lease_ns,
+                restart_ticks=math.ceil(MAX_LEASE_S / self._tick_s),
                 busy_ticks=self._ticks(MAX_BUSY_MS),
                 spares=raft.spares,
             ),
@@ -244,13 +248,13 @@ class NodeBuilder:
 
     @property
     def _leader_lease_ns(self) -> int:
-        """The duration of a leader lease: the shortest time in which a follower can reach its election timeout.
+        """The leader lease that this node grants: at most the shortest time in which it can reach its election timeout.
 
         A follower may count a tick just as the heartbeat arrives. After a pause, it counts up to a heartbeat's worth of
         ticks in one step. Its clock may also run faster than the leader's.
         """
         counted = max(0, self._election_ticks - TICKS_PER_HEARTBEAT - 1)
-        return int(counted * self._tick_s * 1e9 * (1 - CLOCK_DRIFT))
+        return int(min(counted * self._tick_s, MAX_LEASE_S) * 1e9 * (1 - CLOCK_DRIFT))
 
     def _initial_members(self) -> Membership:
         """Return the members from the configuration, which apply until the log contains a membership."""

@@ -25,6 +25,14 @@ class Network:
         self._thread.start()
         asyncio.run_coroutine_threadsafe(self._links.start(), self._loop).result()
 
+    def set(self, source: Node, target: Node, rule: Rule) -> None:
+        """Set the rule for one direction. It is in effect when this returns."""
+
+        async def set_one() -> None:
+            self._links.set(source.node_id, target.node_id, rule)
+
+        asyncio.run_coroutine_threadsafe(set_one(), self._loop).result()
+
     def set_around(self, node: Node, others: list[Node], rule: Rule) -> None:
         """Set the rule for both directions between a node and others. It is in effect when this returns."""
 

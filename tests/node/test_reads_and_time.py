@@ -208,7 +208,7 @@ def test_the_age_of_a_leader_that_slept_is_that_of_its_last_quorum_contact() -> 
     bench.lead()
     bench.ticks(5)
     context = max(message.context for message in heartbeats(bench))
-    bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context))
+    bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context, hint_index=80_000_000))
     bench.clock_ns += 70_000_000
     bench.node.pump()
     assert age_ms(bench) == 0, "nobody else can lead"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from fastkv.raft import LEADER, Message, Raft, RaftLog, RaftParameters, ReadState
-from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
+from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, PRE_VOTE_REPLY, VOTE_REPLY
 from fastkv.raft_log_types import HardState, Segment
 from tests.raft.harness import Disk, batch, members
 
@@ -101,7 +101,9 @@ class SingleNode:
         return sent
 
     def receive(self, kind: int, frm: str, term: int, **fields: object) -> list[Message]:
-        """Deliver a message, and return the sent messages."""
+        """Deliver a message, and return the sent messages. By default, peers grant the same lease as this member."""
+        if kind == HEARTBEAT_REPLY:
+            fields.setdefault("hint_index", self.raft.parameters.leader_lease_ns)
         self.raft.step(Message(kind, frm, self.name, term, **fields))  # type: ignore[arg-type]
         return self.act()
 

@@ -43,7 +43,7 @@ from tests.reference.txn_codec import Transaction, decode
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryLogStore
 from tests.sim.memory_store import MemorySnapshot, MemoryStore
-from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PAUSES, STALE_STATUSES, draw
+from tests.sim.plan import FIRST_REDIS_SEED, KEPT_POPS, LONG_PAUSES, MIXED_TIMEOUTS, STALE_STATUSES, draw
 from tests.sim.process import Process
 from tests.sim.world import Violation, World
 
@@ -157,6 +157,11 @@ def _() -> AbstractContextManager[Any]:
 )
 def _() -> AbstractContextManager[Any]:
     return mock.patch.object(LeaderLease, "revoke", return_value=None)
+
+
+@bug("lease-ignores-grants", "a leader derives its lease from its own election timeout", **MIXED_TIMEOUTS)
+def _() -> AbstractContextManager[Any]:
+    return mock.patch.object(LeaderLease, "granted", return_value=None)
 
 
 @bug("sync-tried-again", "a sync that failed is tried again, and succeeds; what it was for is gone")

@@ -87,16 +87,18 @@ def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodePa
     state.on_applied = partial(world.oracle.on_apply, machine.node_id)
     log = ObservedLog(machine.disk, machine.node_id, world.oracle, keep_above=state.applied_index)
     recovered = log.recovered
+    election_ticks = plan.ticks(rng.choice(plan.timeout_factors) if plan.timeout_factors else 1)
     raft = Raft(
         RaftParameters(
             node_id=machine.node_id,
-            election_ticks=plan.election_ticks,
+            election_ticks=election_ticks,
             heartbeat_ticks=plan.heartbeat_ticks,
             max_append_bytes=plan.max_append_bytes,
             max_append_entries=plan.max_append_entries,
             max_inflight_bytes=plan.max_inflight_bytes,
             max_uncommitted_bytes=plan.max_uncommitted_bytes,
-            leader_lease_ns=plan.leader_lease_ns,
+            leader_lease_ns=plan.leader_lease_ns(election_ticks),
+            restart_ticks=plan.ticks(max(plan.timeout_factors, default=0)),
             spares=plan.spares,
         ),
         recovered.hard_state,

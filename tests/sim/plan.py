@@ -77,6 +77,22 @@ LONG_PARTITIONS: dict[str, Any] = {
 }
 """Faults that last until the leader takes a running node for dead."""
 
+MIXED_TIMEOUTS: dict[str, Any] = {
+    "timeout_factors": (1, 1, 8),
+    "faults": (("cut off leader", 3), ("crash", 2)),
+    "changes": (("transfer", 1),),
+    "change_us": (50 * MS, 200 * MS),
+    "fault_us": (200 * MS, 600 * MS),
+    "lasting_us": 600 * MS,
+    "operations": (("lease", 10), ("put", 2)),
+    "think_us": 30 * MS,
+    "clients": 20,
+    "keys": 3,
+    "workers": 0,
+    "watchers": 0,
+}
+"""Lease reads while nodes restart with other election timeouts. Transfers let those with a long one lead."""
+
 CHANGES = {
     "add": 4,
     "promote": 2,
@@ -154,11 +170,12 @@ class Plan:
     command_slice_bytes: int = 4 << 20
     patience: int = 1
     """A factor for the time that a request may take, and that it may wait for a leader."""
+    timeout_factors: tuple[int, ...] = ()
+    """If there are any, each process multiplies its election timeout by one of them."""
 
-    @property
-    def leader_lease_ns(self) -> int:
-        """The lease as the server computes it: the shortest time in which another clock counts an election timeout."""
-        counted = max(0, self.election_ticks - self.heartbeat_ticks - 1)
+    def leader_lease_ns(self, election_ticks: int) -> int:
+        """Return the shortest time, by another node's clock, in which a node can count an election timeout."""
+        counted = max(0, election_ticks - self.heartbeat_ticks - 1)
         slowest, fastest = self.clock_rates
         return int(counted * self.tick_us * 1000 * slowest / fastest)
 

@@ -12,7 +12,7 @@ from tests.sim.world import World
 
 pytestmark = pytest.mark.interpreted
 
-OF_TIME = ("restart-drops-lag", "stale-status-as-current")
+OF_TIME = ("restart-drops-lag", "stale-status-as-current", "lease-ignores-grants")
 OF_REDIS = (
     "redis-no-gap", "redis-no-resend", "redis-no-recovery", "redis-releases-undelivered", "redis-hasty-recovery",
     "redis-overlooks-writes", "redis-overlooks-leases", "redis-overlooks-expiry", "redis-overlooks-watched",

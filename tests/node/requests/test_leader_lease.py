@@ -24,7 +24,7 @@ def renew(bench: Bench, at_ns: int) -> None:
     bench.clock_ns = at_ns
     bench.ticks(5)
     context = max(m.context for m in bench.wire.messages() if m.kind == HEARTBEAT)
-    bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", bench.node.raft.term, context=context))
+    bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context, hint_index=LEASE_NS))
     bench.wire.sent.clear()
 
 
@@ -55,7 +55,7 @@ def test_the_lease_starts_when_the_round_was_sent(leased: Bench) -> None:
     leased.ticks(5)
     context = max(m.context for m in leased.wire.messages() if m.kind == HEARTBEAT)
     leased.clock_ns = 5000 + LEASE_NS
-    leased.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term, context=context))
+    leased.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context, hint_index=LEASE_NS))
     assert not leased.node.raft.has_leader_lease(leased.clock_ns)
 
 

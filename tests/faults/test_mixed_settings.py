@@ -1,0 +1,41 @@
+"""Nodes with different settings, as during a rolling change."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.e2e.cluster import Node, eventually
+from tests.faults.network import LinkedCluster
+
+pytestmark = pytest.mark.e2e
+
+
+def configure(node: Node, **sections: dict[str, Any]) -> None:
+    node.config.write_text(yaml.safe_dump(yaml.safe_load(node.config.read_text()) | sections))
+
+
+def make_leader(cluster: LinkedCluster, node: Node) -> None:
+    def leads() -> bool:
+        body = b'{"to": "%s"}' % node.node_id.encode()
+        node.request("POST", "/cluster/leader", body, {"Content-Type": "application/json"})
+        return cluster.leader() is node
+
+    eventually(leads, within_s=60, what=f"{node.node_id} to lead")
+
+
+def test_a_leader_with_a_longer_election_timeout_serves_no_stale_lease_read(tmp_path: Path) -> None:
+    with closing(LinkedCluster(tmp_path, extra="raft: {election_timeout_ms: 300}")) as cluster:
+        patient, *others = cluster
+        configure(patient, raft={"election_timeout_ms": 60_000, "reads": "lease"}, limits={"request_timeout_ms": 1000})
+        cluster.start()
+        make_leader(cluster, patient)
+        eventually(lambda: patient.put("k", "old")[0] == patient.get("k")[0] == 200, within_s=60, what="the old value")
+        with cluster.network.cut_off(patient, others):
+            eventually(lambda: cluster.leader(among=others).put("k", "new")[0] == 200, within_s=60, what="a write")
+            status, answer = patient.get("k")
+            assert status in (503, 504), answer
