@@ -150,6 +150,7 @@ class _Export:
 
     def _changes(self, progress: Progress) -> Iterator[tuple[bytes, bytes]]:
         rows, done = self._index.execute("SELECT revision, key, lease FROM keys ORDER BY revision, key"), count()
+        revision = 0
         for revision, group in groupby(rows, key=lambda row: row[0]):
             for position, (_, key, lease) in enumerate(group):
                 if not (number := next(done)) % _PROGRESS_KEYS:
@@ -158,6 +159,9 @@ class _Export:
                 record = decode_record(encoded)
                 fields = key, record.create_revision, revision, record.version, record.value, lease
                 yield _revision_key(revision, position), _message(*fields)
+        if revision < self.revision:
+            # etcdutl takes the revision from the last change. This one deletes the empty key, which no client can see.
+            yield _revision_key(self.revision, 0) + b"t", b""
 
     def describe_omitted(self) -> str:
         """Count the keys that etcd cannot hold."""

@@ -174,6 +174,8 @@ class EtcdSnapshot:
         execute("CREATE TABLE keys (key BLOB PRIMARY KEY, offset, nbytes, value_bytes, lease) WITHOUT ROWID")
         for name, span in self._bolt.items(b"key"):
             revision = _revision(name)
+            if not span.nbytes:     # it only marks a revision, as after `etcdutl snapshot restore --bump-revision`
+                continue
             if done // _CHUNK_BYTES != (done + span.nbytes) // _CHUNK_BYTES:
                 progress(done, self.nbytes)
             done += span.nbytes

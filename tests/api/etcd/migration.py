@@ -40,9 +40,9 @@ def save_snapshot(url: str, path: Path) -> Path:
 
 
 @contextlib.contextmanager
-def restored_etcd(snapshot: Path, directory: Path) -> Iterator[str]:
+def restored_etcd(snapshot: Path, directory: Path, *options: str) -> Iterator[str]:
     """Check and restore a snapshot with etcdutl, start an etcd on it, and yield its URL."""
     subprocess.run(["etcdutl", "snapshot", "status", snapshot], check=True)     # verifies the pages
-    subprocess.run(["etcdutl", "snapshot", "restore", snapshot, "--data-dir", directory / "data"], check=True)
+    subprocess.run(["etcdutl", "snapshot", "restore", snapshot, "--data-dir", directory / "data", *options], check=True)
     with running_etcd(directory) as url:
         yield url

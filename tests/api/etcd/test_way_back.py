@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import random
+import subprocess
 
 import pytest
 import redis
@@ -11,7 +13,7 @@ from fastkv.offline.bbolt import BboltFile
 from fastkv.offline.bbolt_writer import write_bbolt
 from fastkv.testing import TemporaryCluster
 from tests.api.etcd.client import EtcdClient
-from tests.api.etcd.migration import restored_etcd
+from tests.api.etcd.migration import restored_etcd, save_snapshot
 from tests.e2e.backup_helpers import save, snapshot
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -68,3 +70,26 @@ def test_etcd_gets_the_keys_with_their_revisions_versions_and_leases(tmp_path):
         theirs.call("KV/Compact", revision=found.header.revision + 2, physical=True)
         theirs.call("Maintenance/Defragment")
         assert theirs.call("KV/Range", **EVERYTHING, count_only=True).count == found.count - 1250
+
+
+@pytest.mark.e2e
+@pytest.mark.needs("etcdutl")
+@pytest.mark.parametrize("kept", [pytest.param(0, marks=pytest.mark.long), 1])
+def test_etcdutl_reads_and_bumps_the_revision_after_deletions(tmp_path, kept):
+    backup, converted = tmp_path / "backup", tmp_path / "etcd.db"
+    with TemporaryCluster(etcd=True) as cluster, EtcdClient(cluster.nodes[0].etcd_url) as ours:
+        for number in range(10):
+            ours.call("KV/Put", key=b"%d" % number)
+        revision = ours.call("KV/DeleteRange", key=b"%d" % kept, range_end=b"\0").header.revision
+        save(backup, cluster.endpoints)
+    assert snapshot("to-etcd", str(backup), str(converted))[0] == 0
+    status = subprocess.check_output(["etcdutl", "snapshot", "status", converted, "--write-out=json"])
+    assert json.loads(status)["revision"] == revision
+
+    with restored_etcd(converted, tmp_path, "--bump-revision=5", "--mark-compacted") as url, EtcdClient(url) as theirs:
+        found = theirs.call("KV/Range", **EVERYTHING)
+        assert (found.header.revision, found.count) == (revision + 5, kept)
+        bumped = save_snapshot(url, tmp_path / "bumped.db")
+    for file, expected in (converted, revision), (bumped, revision + 5):
+        _, described = snapshot("status", str(file))
+        assert (described["revision"], described["keys"]) == (expected, kept)
