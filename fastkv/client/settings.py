@@ -49,7 +49,7 @@ class Settings:
     @property
     def hello_timeout_s(self) -> float:
         """`connect_timeout_s`, plus the time to verify a password if one is used."""
-        return self.connect_timeout_s + (PASSWORD_CHECK_S if self.credentials.startswith(b"Basic ") else 0)
+        return self.connect_timeout_s + (PASSWORD_CHECK_S if self.credentials.startswith((b"Basic ", b"Plain ")) else 0)
 
     def __post_init__(self) -> None:
         check_db(self.db)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 import os
 import ssl
-from base64 import b64encode
 from collections.abc import Callable
+
+from fastkv.wire.credentials import encode_password
 
 log = logging.getLogger(__name__)
 
@@ -87,4 +88,4 @@ def encode_credentials(user: str, password: str, token: str) -> bytes:
         return f"Bearer {token}".encode()
     if user and not password:
         raise ValueError("`user` requires `password`")
-    return b"Basic " + b64encode(f"{user}:{password}".encode()) if user else b""
+    return encode_password(user.encode(), password.encode()) if user else b""

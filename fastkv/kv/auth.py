@@ -23,8 +23,10 @@ RIGHTS = ("status", "log", "backup", "members", "users")
 """Permissions that are not about keys: view status and the console, read the log, take backups, change members and the
 leader, and manage users.
 """
-NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
-NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
+MAX_NAME_BYTES = 255
+"""The limit for the name of a user or a role."""
+TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
+TOKEN_NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
 Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
 """The keys in [start, end) of the database that follows, or else of database 0. An empty end means unbounded."""
@@ -194,8 +196,7 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
     if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
         raise ValueError('exactly one of "set" and "remove" is required, and must be "user", "role" or "token"')
-    if not NAME.fullmatch(name):
-        raise ValueError(f'"name" must be {NAME_ALLOWED}')
+    _check_name(kind, name)
     entries: dict[str, Any] = dict(getattr(document, f"{kind}s"))
     if "remove" in request:
         if name not in entries:
@@ -220,6 +221,13 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
         if (kind == "user" and user_name == name) or (kind == "role" and name in user.roles):
             _check_ranges(user_name, after.effective_role(user_name))
     return after
+
+
+def _check_name(kind: str, name: str) -> None:
+    if kind == "token" and not TOKEN_NAME.fullmatch(name):
+        raise ValueError(f'"name" must be {TOKEN_NAME_ALLOWED}')
+    if not name.isprintable() or name != name.strip() or not 0 < len(name.encode()) <= MAX_NAME_BYTES:
+        raise ValueError(f'"name" must be 1 to {MAX_NAME_BYTES} bytes of printable text, without a space at either end')
 
 
 def _has_administrator(document: AuthDocument) -> bool:

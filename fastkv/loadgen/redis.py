@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import socket
-from base64 import b64decode
 
 from fastkv.loadgen.tls import TlsSocket
+from fastkv.wire.credentials import auth_arguments
 
 LINE_LIMIT_BYTES = 1024
 
 
 def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool) -> None:
     """Authenticate with HELLO-style credentials, and select the read mode. Raises ConnectionError if refused."""
-    scheme, _, secret = credentials.partition(b" ")
-    if secret:
-        _call(client, b"AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
+    if credentials:
+        _call(client, b"AUTH", *auth_arguments(credentials))
     _call(client, b"READONLY" if stale else b"READWRITE")
 
 

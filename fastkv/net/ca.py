@@ -81,13 +81,17 @@ class CertificateAuthority:
         """Issue a client certificate and return its path."""
         return self._issue(name, [], [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
+    def path_of(self, name: str) -> Path:
+        """Return the path of the certificate for a name."""
+        return self._directory / f"{name.replace('/', '%2F')}.crt"
+
     def renew(self, name: str, days: int, *, if_needed: bool = False) -> bool:
         """Reissue NAME.crt with the same key and names, and return whether it was reissued.
 
         With `if_needed`, do so only if half of its validity has passed, or if it is valid for longer than both `days`
         and `LONGEST_SERVER_VALIDITY`. Raise ValueError if there is no such certificate from this CA.
         """
-        path = self._directory / f"{name}.crt"
+        path = self.path_of(name)
         if not path.exists():
             raise ValueError(f"{path} not found: create it with `fastkv cert node` or `fastkv cert client`")
         old = x509.load_pem_x509_certificate(path.read_bytes())
@@ -122,8 +126,8 @@ class CertificateAuthority:
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self._key, hashes.SHA256())
-        path = self._directory / f"{name}.crt"
-        write_atomically(path.with_name(f"{name}.key"), _key_pem(key), 0o600)
+        path = self.path_of(name)
+        write_atomically(path.with_suffix(".key"), _key_pem(key), 0o600)
         write_atomically(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return path
 

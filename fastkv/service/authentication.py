@@ -1,8 +1,8 @@
 """Authenticates connections and keeps each caller's permissions up to date.
 
-On every API, credentials have the form of an HTTP `Authorization` header: `Basic` with a name and password, or `Bearer`
-with a token. Verifying a password takes about 50 ms of CPU time and runs on a thread. A verified password is cached by
-a keyed hash, so a connection pool pays that cost only once.
+On every API, credentials have the form of an HTTP `Authorization` header: a name and password (`wire.credentials`), or
+`Bearer` with a token. Verifying a password takes about 50 ms of CPU time and runs on a thread. A verified password is
+cached by a keyed hash, so a connection pool pays that cost only once.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import math
 import os
 import time
 from base64 import b64decode
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -25,12 +25,13 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.denials import admin_denied
 from fastkv.config import OFF, NodeConfig
 from fastkv.config.settings import AuthSettings
-from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token, User
+from fastkv.kv.auth import ADMIN, MAX_NAME_BYTES, AuthDocument, Role, Token, User
 from fastkv.node import Node
 from fastkv.service.logins import PREFIX, Logins, digest_of, user_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.upgrade import legacy_logins
+from fastkv.wire.credentials import SEPARATORS
 
 log = logging.getLogger(__name__)
 
@@ -181,8 +182,8 @@ class Authenticator:
         elif scheme.lower() == "bearer":
             caller = self._by_token(credential.strip())
             on_result(caller, "" if caller else BAD_TOKEN)
-        elif scheme.lower() == "basic":
-            self._by_password(credential.strip(), on_result)
+        elif scheme.lower() in SEPARATORS:
+            self._by_password(credential.strip(), SEPARATORS[scheme.lower()], on_result)
         else:
             on_result(None, "unsupported authentication scheme: expected `Basic` or `Bearer`")
 
@@ -232,18 +233,37 @@ class Authenticator:
             self._expire_tokens()
         return caller
 
-    def _by_password(self, credential: str, on_result: AuthCallback) -> None:
-        given = decode_basic_credentials(credential)
-        if given is None:
+    def _by_password(self, credential: str, separator: str, on_result: AuthCallback) -> None:
+        candidates = split_credentials(credential, separator, self.access.users)
+        if not candidates:
             on_result(None, "invalid `Basic` credentials: expected the Base64 encoding of NAME:PASSWORD")
+        elif len(candidates) == 1:
+            self._check_password(*candidates[0], on_result)
         else:
-            self._check_password(*given, on_result)
+            verified = [each for each in candidates if self._is_verified(each[0], self._digest(*each))]
+            self._check_each(verified or candidates, on_result)
+
+    def _check_each(self, candidates: list[tuple[str, str]], on_result: AuthCallback) -> None:
+        """Check pairs of a name and a password until one is valid."""
+
+        def on_checked(caller: Caller | None, reason: str) -> None:
+            if reason == BAD_PASSWORD and len(candidates) > 1:
+                self._check_each(candidates[1:], on_result)
+            else:
+                on_result(caller, reason)
+
+        self._check_password(*candidates[0], on_checked)
+
+    def _digest(self, name: str, password: str) -> bytes:
+        return hmac.digest(self._secret, f"{len(name)}:{name}{password}".encode(), "sha256")
+
+    def _is_verified(self, name: str, digest: bytes) -> bool:
+        user, verified = self.access.users.get(name), self._verified.get(digest)
+        return user is not None and verified is not None and hmac.compare_digest(verified, user.password)
 
     def _check_password(self, name: str, password: str, on_result: AuthCallback) -> None:
-        user = self.access.users.get(name)
-        stored = user.password if user else ""
-        digest = hmac.digest(self._secret, f"{name}:{password}".encode(), "sha256")
-        if stored and hmac.compare_digest(self._verified.get(digest, ""), stored):
+        digest = self._digest(name, password)
+        if self._is_verified(name, digest):
             on_result(self.caller_for(name), "")
         elif digest in self._pending:
             self._pending[digest].append(on_result)
@@ -251,6 +271,7 @@ class Authenticator:
             on_result(None, BUSY)
         else:
             self._pending[digest] = [on_result]
+            stored = self.access.users.get(name, User()).password
             checked = self._on_thread(verify_password, stored, password)
             checked.add_done_callback(lambda done: self._on_verified(name, stored, digest, done))
 
@@ -357,13 +378,22 @@ def _apply_role(caller: Caller, role: Role) -> None:
     caller.rights = role.rights
 
 
-def decode_basic_credentials(credential: str) -> tuple[str, str] | None:
-    """Return the name and password from the text after `Basic`, or None if it is malformed."""
+def split_credentials(credential: str, separator: str, users: Container[str]) -> list[tuple[str, str]]:
+    """Return each (name, password) that the text after the scheme can mean, or nothing if it is malformed.
+
+    If it names none of `users`, return one pair anyway, so that an unknown user is not rejected faster.
+    """
     try:
-        name, colon, password = b64decode(credential, validate=True).decode().partition(":")
+        text = b64decode(credential, validate=True).decode()
     except ValueError:      # invalid ASCII, Base64 or UTF-8
-        return None
-    return (name, password) if colon else None
+        return []
+    candidates = []
+    at = first = text.find(separator)
+    while 0 <= at <= MAX_NAME_BYTES:
+        if text[:at] in users:
+            candidates.append((text[:at], text[at + 1 :]))
+        at = text.find(separator, at + 1)
+    return candidates if candidates or first < 0 else [(text[:first], text[first + 1 :])]
 
 
 def login_example(config: NodeConfig) -> str:

@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Callable
 from hashlib import sha256
 from typing import NamedTuple
+from urllib.parse import quote, unquote
 
 from fastkv._core.codes import LOGINS_MIN_VERSION, Status
 from fastkv._core.redis.renew_logins import LOGIN, MAX_LOGINS, RENEW_LOGINS
@@ -32,9 +33,14 @@ class _Issued(NamedTuple):
     reuse_until_ms: int
 
 
+def format_token(name: str, secret: str) -> str:
+    """Return a user's token. It is sent in a header, so it must be one word of ASCII."""
+    return f"{PREFIX}{quote(name, safe='@:')}.{secret}"
+
+
 def user_of(token: str) -> str:
     """Return the name of the user that a token claims to be for."""
-    return token.removeprefix(PREFIX).rpartition(".")[0]
+    return unquote(token.removeprefix(PREFIX).rpartition(".")[0])
 
 
 def digest_of(token: str, stored: str) -> bytes:
@@ -71,7 +77,7 @@ class Logins:
         """Pass `done` a token for a user, once the other nodes accept it or that has failed for now."""
         now_ms, issued = self._node.time.now_ms, self._issued.get(name)
         if issued is None or issued.stored != stored or issued.reuse_until_ms <= now_ms:
-            token = f"{PREFIX}{name}.{secrets.token_urlsafe(24)}"
+            token = format_token(name, secrets.token_urlsafe(24))
             issued = self._issued[name] = _Issued(token, stored, now_ms + self.ttl_ms // REUSE_SHARE)
         digest = digest_of(issued.token, stored)
         self.use(digest)

@@ -51,7 +51,7 @@ def test_the_log_explains_how_to_create_the_first_user_and_authenticate(tmp_path
 
 @pytest.mark.parametrize(
     ("content", "said"),
-    [("admin\n", "must be NAME:PASSWORD"), ("no good:secret\n", 'cannot create the user: "name" must be')],
+    [("admin\n", "must be NAME:PASSWORD"), ("no\tgood:secret\n", 'cannot create the user: "name" must be')],
 )
 def test_a_file_that_names_no_user_is_reported_once(tmp_path: Path, content: str, said: str) -> None:
     (tmp_path / "first").write_text(content)

@@ -56,7 +56,7 @@ from fastkv.kv.scan_views import Cursor
 from fastkv.kv.store import StoreMeta
 from fastkv.offline import backup_files
 from fastkv.raft import Member, Membership, Message, messages
-from fastkv.service.authentication import decode_basic_credentials
+from fastkv.service.authentication import split_credentials
 from fastkv.service.scan_forwarding import split_cursor, tag_cursor
 from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
@@ -345,7 +345,7 @@ DECODERS: dict[str, Decoder] = {
     "hello": Decoder(client.decode_hello, [client.encode_hello_body(2, "node-1", "demo", disk=7, address="a:1")]),
     "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
     "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
-    "credentials": Decoder(lambda data: decode_basic_credentials(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
+    "credentials": Decoder(lambda data: split_credentials(data.decode("latin-1"), ":", ()), [b"YWxpY2U6c2VjcmV0"], ()),
     # client requests
     "redis pattern": Decoder(lambda data: matches(data, data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_int64, [b"-15", b"0"], (CommandError,)),

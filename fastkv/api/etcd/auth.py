@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from base64 import b64encode
 from collections.abc import Callable
 from typing import Any
 
@@ -19,6 +18,7 @@ from fastkv.service import logins
 from fastkv.service.authentication import RETRYABLE_FAILURES, AuthCallback
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
+from fastkv.wire.credentials import encode_plain
 
 NOT_ENABLED = errors.Error(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")
 FAILED = errors.Error(Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password")
@@ -122,7 +122,7 @@ def handlers(context: Context) -> dict[str, Handler]:
                 check_password()
 
         def check_password() -> None:
-            service.authenticate(f"Basic {b64encode(f'{name}:{password}'.encode()).decode()}", "", finish)
+            service.authenticate(encode_plain(name.encode(), password.encode()).decode(), "", finish)
 
         if not service.auth_enabled:
             call.finish(*NOT_ENABLED)

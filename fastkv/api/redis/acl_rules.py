@@ -19,6 +19,11 @@ class Selector(NamedTuple):
     databases: str
 
 
+def escape_name(name: str) -> str:
+    """Return the name of a user or a role as one word, for a line whose fields are separated by spaces."""
+    return name.replace(" ", r"\x20")
+
+
 def _db_of(granted: Range) -> int:
     return granted[2] if len(granted) == 3 else EVERY_DB if granted == ALL_KEYS else 0
 

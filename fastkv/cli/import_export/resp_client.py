@@ -6,7 +6,6 @@ import re
 import socket
 import threading
 import time
-from base64 import b64decode
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
@@ -18,6 +17,7 @@ from fastkv.client import Client, Item
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.settings import PASSWORD_CHECK_S
 from fastkv.errors import NotDone, OutcomeUnknown, RequestError, Unavailable
+from fastkv.wire.credentials import auth_arguments
 
 T = TypeVar("T")
 Command = Sequence[Argument]
@@ -263,10 +263,9 @@ class RespClient:
             stream = self._tls.context().wrap_socket(stream, server_hostname=address.host)
         stream.settimeout(self._timeout_s + PASSWORD_CHECK_S)
         connection = self._connections[threading.get_ident()] = Connection(stream)
-        scheme, _, secret = self._credentials.partition(b" ")
-        if secret:
+        if self._credentials:
             try:
-                connection.call("AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
+                connection.call("AUTH", *auth_arguments(self._credentials))
             except ReplyError:
                 connection.call("PING")     # succeeds if the cluster needs no credentials
         connection.call("READWRITE")        # `server.redis_reads` may make stale reads the default

@@ -10,7 +10,7 @@ import hmac
 import os
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 
-from fastkv.service.logins import PREFIX, user_of
+from fastkv.service.logins import format_token, user_of
 
 PERIOD_MS = 3_600_000
 """A token expires at the end of the next period, so that the tokens of a user have few distinct expiry times."""
@@ -26,7 +26,7 @@ def issue(name: str, password: str, stored: str, now_ms: int) -> str:
     content += bytes(-len(content) % _BLOCK_BYTES)
     nonce = os.urandom(_NONCE_BYTES)
     encrypted = AESGCM(_key(stored)).encrypt(nonce, content, name.encode())
-    return f"{PREFIX}{name}.{urlsafe_b64encode(nonce + encrypted).decode().rstrip('=')}"
+    return format_token(name, urlsafe_b64encode(nonce + encrypted).decode().rstrip("="))
 
 
 def decrypt(token: str, stored: str) -> tuple[str, int] | None:

@@ -10,7 +10,7 @@ from itertools import islice
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis.acl_rules import Selector, selectors_of
+from fastkv.api.redis.acl_rules import Selector, escape_name, selectors_of
 from fastkv.api.redis.command_table import Command, find, help_command
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name
@@ -155,7 +155,8 @@ class _Descriptions:
                 for each in selectors_of(role)
             )
             flags = "on nopass" if access is OPEN_ACCESS else "on"
-            lines.append(" ".join([f"user {name} {flags}", first, *(f"({each})" for each in others)]).encode())
+            words = ["user", escape_name(name), flags, first, *(f"({each})" for each in others)]
+            lines.append(" ".join(words).encode())
             await pause()
         return lines
 
@@ -179,7 +180,7 @@ class _Descriptions:
             b"passwords": [],
             **first,
             b"selectors": others,
-            b"roles": " ".join(access.users[name].roles).encode(),
+            b"roles": " ".join(map(escape_name, access.users[name].roles)).encode(),
         }
 
     async def categories(self, session: Session, arguments: Sequence[bytes]) -> Reply:

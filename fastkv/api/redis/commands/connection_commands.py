@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
 from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command, with_session
@@ -16,6 +15,7 @@ from fastkv.api.redis.session import Session
 from fastkv.redaction import HIDDEN
 from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS
+from fastkv.wire.credentials import encode_plain
 
 REDIS_VERSION = "7.0.15"
 """The Redis version whose commands, replies and errors are emulated. Clients use it to detect features."""
@@ -38,7 +38,7 @@ async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
         if name != DEFAULT_USER:
             raise CommandError(WRONG_PASSWORD)
         return
-    password = b"Basic " + b64encode(name + b":" + secret)
+    password = encode_plain(name, secret)
     candidates = [b"Bearer " + secret, password] if name == DEFAULT_USER else [password]
     error = CommandError(WRONG_PASSWORD)
     for credentials in candidates:
