@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import redis
@@ -115,6 +116,20 @@ def test_pipelines_of_the_longest_requests(cluster: Cluster, mode: str, command:
     with same_term(cluster), ThreadPoolExecutor(4) as pool:
         for replies in pool.map(run, [cluster.leader()] * 4):
             assert [isinstance(reply, redis.RedisError) for reply in replies] == [True] * 2
+
+
+def test_queued_scripts_that_use_all_their_memory(tmp_path: Path) -> None:
+    scripts = [
+        "local t = {} for i = 1, 1e9 do t[i] = i .. 'x' end",
+        "local t = {} for i = 1, 1e9 do t[i .. 'x'] = {} end",
+        "local t = {} for i = 1, 4e6 do t[i] = i end while true do table.concat(t) end",
+    ]
+    with (
+        running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster, same_term(cluster) as connection,
+        ThreadPoolExecutor(len(scripts)) as pool,
+    ):  # fmt: skip
+        for call in [pool.submit(connection.eval, script, 0) for script in scripts]:
+            assert TOO_LONG in str(call.exception())
 
 
 @pytest.mark.parametrize("command", ["eval", "eval_ro"])

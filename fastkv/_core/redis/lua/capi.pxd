@@ -19,7 +19,6 @@ cdef enum:
     FUNCTION = 6
     GC_STOP = 0
     GC_RESTART = 1
-    GC_COLLECT = 2
     MASK_CALL = 1
     MASK_COUNT = 8
     EVENT_COUNT = 3
@@ -90,6 +89,7 @@ cdef struct Api:
     void (*pushlightuserdata)(State L, void* address) noexcept nogil
     void (*pushvalue)(State L, int index) noexcept nogil
 
+    void* (*newuserdata)(State L, size_t nbytes) noexcept nogil
     void (*createtable)(State L, int elements, int fields) noexcept nogil
     void (*gettable)(State L, int index) noexcept nogil
     void (*getfield)(State L, int index, const char* name) noexcept nogil

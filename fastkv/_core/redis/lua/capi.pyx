@@ -11,7 +11,8 @@ cdef dict SYMBOLS = {
         gettop settop checkstack insert replace concat lessthan
         type typename isnumber isstring toboolean tonumber tolstring tocfunction touserdata objlen
         pushnil pushboolean pushnumber pushstring pushlstring pushfstring pushcclosure pushlightuserdata pushvalue
-        createtable gettable getfield setfield rawget rawset rawgeti rawseti next getmetatable setmetatable""",
+        newuserdata createtable gettable getfield setfield rawget rawset rawgeti rawseti next
+        getmetatable setmetatable""",
     "luaL_": """
         error argerror checkany checktype checknumber checkinteger optinteger checklstring optlstring checkoption
         checkstack ref""",

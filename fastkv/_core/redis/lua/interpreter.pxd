@@ -49,4 +49,5 @@ cdef class Interpreter:
     cdef bytes load_text(self, Pages meter, Function function, bytes source, Py_ssize_t offset)
     cdef int call_limited(self, Pages meter, Function function) except -1
     cdef int charge_time(self) except -1
-    cdef void clean_up(self) noexcept
+    cdef int raise_interruption(self) except -1
+    cdef int clean_up(self) except -1

@@ -14,18 +14,19 @@ from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.lua.binary cimport open_bit, open_struct
 from fastkv._core.redis.lua.capi cimport (
-    Debug, Function, GC_COLLECT, GLOBALS, NUMBER, REGISTRY, RUNTIME_ERROR, STRING, State, TABLE, load_api, lua,
+    Debug, Function, GLOBALS, NUMBER, REGISTRY, RUNTIME_ERROR, STRING, State, TABLE, load_api, lua,
 )
 from fastkv._core.redis.lua.cjson cimport open_cjson, reset_cjson
 from fastkv._core.redis.lua.cmsgpack cimport open_cmsgpack
 from fastkv._core.redis.lua.conversion cimport Protocols, push_error, push_field, push_reply, put_reply, wrap_in_table
 from fastkv._core.redis.lua.limits cimport (
-    BYTES_PER_WORK, INTERRUPTED, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, compile_text, define, open_vm, put,
-    release_text, run_limited, spend, vm_of,
+    BYTES_PER_WORK, ENDED, INTERRUPTED, OUT_OF_MEMORY, RUNNING, Vm, check_limits, close_vm, collect_garbage,
+    compile_text, define, open_vm, put, release_text, run_limited, spend, vm_of,
 )
 from fastkv._core.redis.lua.sandbox cimport ERROR_HANDLER, GLOBAL_VALUES, open_standard_libraries, protect_globals
 from fastkv._core.redis.reply cimport format_double
-from fastkv._core.redis.workspace cimport Pages
+from fastkv._core.redis.workspace cimport Pages, Workspace
+from fastkv._core.state.keyspace cimport Keyspace
 
 import hashlib
 import logging
@@ -58,13 +59,18 @@ cdef void interrupt(Vm* vm, object error) noexcept:
     vm.outcome = INTERRUPTED
 
 
-cdef bint is_late(Vm* vm) noexcept with gil:
+cdef void on_tick(Vm* vm) noexcept with gil:
+    """Check the script's time, which may pause it. Work that goes on after the script has ended only pauses."""
+    cdef Pages meter = (<Interpreter>vm.owner).meter
+    cdef Keyspace table = (<Workspace>meter).table if isinstance(meter, Workspace) else None
     try:
-        (<Interpreter>vm.owner).charge_time()
-        (<Interpreter>vm.owner).meter.check_time()
+        if vm.outcome == RUNNING:
+            (<Interpreter>vm.owner).charge_time()
+            meter.check_time()
+        elif table is not None and table.fiber is not None:
+            table.spend(table.slice_work)
     except BaseException as error:
         interrupt(vm, error)
-    return vm.outcome != RUNNING
 
 
 cdef Arguments read_arguments(State L, Vm* vm):
@@ -504,7 +510,7 @@ cdef class Interpreter:
         self.called = Arguments()
         load_api()
         self.functions, self.libraries = {}, {}
-        self.run.vm.owner, self.run.vm.is_late = <void*>self, is_late
+        self.run.vm.owner, self.run.vm.on_tick = <void*>self, on_tick
         if not open_vm(&self.run.vm) or lua.cpcall(self.run.vm.main, open_libraries, NULL):
             raise MemoryError("cannot create a Lua interpreter")
         self.base_bytes = self.run.vm.used_bytes
@@ -567,10 +573,7 @@ cdef class Interpreter:
         meter.work += vm.work
         if self.charged_s:
             self.charge_time()
-        self.meter = None
-        if vm.outcome == INTERRUPTED:
-            error, self.interruption = self.interruption, None
-            raise error
+        self.raise_interruption()
         if vm.outcome == OUT_OF_MEMORY:
             raise over_limit(Limit.SCRIPT_MEMORY, vm.wanted_bytes, vm.script_bytes)
         if status:
@@ -587,9 +590,20 @@ cdef class Interpreter:
         self.charged_s = now_s
         return 0
 
-    cdef void clean_up(self) noexcept:
-        release_text(&self.run.vm)
-        if self.run.vm.used_bytes > 2 * self.base_bytes + IDLE_GARBAGE_BYTES or self.run.vm.outcome == OUT_OF_MEMORY:
-            lua.gc(self.run.vm.main, GC_COLLECT, 0)
+    cdef int raise_interruption(self) except -1:
+        if self.interruption is not None:
+            error, self.interruption = self.interruption, None
+            raise error
+        return 0
+
+    cdef int clean_up(self) except -1:
+        """Free what the last call has left behind. This may pause, so the fiber may be cancelled in it."""
+        cdef Vm* vm = &self.run.vm
+        release_text(vm)
+        if vm.used_bytes > 2 * self.base_bytes + IDLE_GARBAGE_BYTES or vm.outcome == OUT_OF_MEMORY:
+            vm.outcome = ENDED
+            collect_garbage(vm.main, vm, 0)
             if self.libraries:      # their local variables may keep growing
-                self.base_bytes = self.run.vm.used_bytes
+                self.base_bytes = vm.used_bytes
+        self.meter = None
+        return self.raise_interruption()

@@ -16,17 +16,19 @@ cdef enum Outcome:
     RUNNING = 0
     OUT_OF_MEMORY = 1
     INTERRUPTED = 2                 # by a Python exception, which the owner has
+    ENDED = 3                       # only its garbage is left
 
 
 cdef struct Vm:
     State main
     void* owner
-    bint (*is_late)(Vm* vm) noexcept nogil      # called every few milliseconds; if true, the script is interrupted
+    void (*on_tick)(Vm* vm) noexcept nogil      # called every few milliseconds; it may pause, and set `outcome`
     Outcome outcome
     Py_ssize_t work                 # not yet charged to the workspace
     Py_ssize_t next_check
     long clock_ns
     int hook_interval
+    bint has_marker                 # an unreachable object exists, whose finalizer ends the collector's cycle
     int[SIZE_CLASSES] large_blocks
     size_t used_bytes
     size_t script_bytes             # that one script may use
@@ -48,6 +50,10 @@ cdef int run_limited(Vm* vm, Function function, size_t base_bytes) noexcept nogi
 cdef void release_text(Vm* vm) noexcept nogil
 # Raise a Lua error if the script has exceeded a limit or was interrupted.
 cdef void check_limits(State L, Vm* vm) noexcept nogil
+# Run the collector for at most this many short steps. Return whether it has finished a cycle. Raises no Lua error.
+cdef bint step_collector(State L, Vm* vm, size_t steps) noexcept nogil
+# Collect garbage until at most `target_bytes` are in use, or none is left. Raises no Lua error.
+cdef void collect_garbage(State L, Vm* vm, size_t target_bytes) noexcept nogil
 cdef void grow_text(State L, Vm* vm, size_t nbytes) noexcept nogil
 # Compile source text, never bytecode. Push the function and return 0, or push the error.
 cdef int compile_text(State L, const char* text, size_t nbytes, const char* name) noexcept nogil

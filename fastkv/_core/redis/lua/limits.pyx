@@ -3,17 +3,20 @@
 A hook runs at every function call, and after a number of instructions. One instruction can take long, such as the
 comparison of two long strings, but no longer than in proportion to the largest block of memory. So the larger that
 block, the shorter the interval. The hook reads a coarse clock, which costs a few nanoseconds, and has the CPU time
-checked whenever that clock has advanced.
+checked whenever that clock has advanced. The script's fiber may pause then. The allocator does the same, because Lua's
+own functions, such as `string.upper`, run without the hook.
 
 Lua 5.1 does not collect garbage when an allocation fails, and a failure within `coroutine.resume` would end the
 process. So the allocator lets a script exceed its limit, and the hook ends the script if a collection does not help.
+Collecting millions of objects takes seconds, so it is done in steps.
 """
 
+from libc.stdint cimport SIZE_MAX
 from libc.stdlib cimport free, realloc
 from posix.time cimport CLOCK_MONOTONIC_COARSE, clock_gettime, timespec
 
 from fastkv._core.redis.lua.capi cimport (
-    Debug, EVENT_COUNT, Function, GC_COLLECT, GC_RESTART, GC_STOP, MASK_CALL, MASK_COUNT, State, lua,
+    Debug, EVENT_COUNT, Function, GC_RESTART, GC_STOP, MASK_CALL, MASK_COUNT, State, lua,
 )
 
 cdef enum:
@@ -42,17 +45,61 @@ cdef void run_out_of_memory(Vm* vm, size_t excess_bytes) noexcept nogil:
         vm.outcome, vm.wanted_bytes = OUT_OF_MEMORY, vm.script_bytes + excess_bytes
 
 
+cdef inline void check_clock(Vm* vm) noexcept nogil:
+    if coarse_clock() != vm.clock_ns:
+        vm.on_tick(vm)
+        vm.clock_ns = coarse_clock()
+
+
+cdef int finalize_marker(State L) noexcept nogil:
+    vm_of(L).has_marker = False
+    return 0
+
+
+cdef int run_steps(State L) noexcept nogil:
+    """Provoke single steps. LUA_GCSTEP would first catch up with all earlier allocations, which can take a cycle."""
+    cdef Vm* vm = vm_of(L)
+    cdef size_t steps = <size_t>lua.touserdata(L, 1)
+    if not vm.has_marker:
+        lua.createtable(L, 0, 1)
+        define(L, "__gc", finalize_marker)
+        lua.newuserdata(L, 0)
+        lua.insert(L, -2)
+        lua.setmetatable(L, -2)
+        vm.has_marker = True
+    while vm.has_marker and steps:
+        lua.settop(L, 0)
+        lua.gc(L, GC_RESTART, 0)        # a step is now due at the next call that may allocate
+        lua.pushlstring(L, "", 0)
+        check_clock(vm)
+        steps -= 1
+    return 0
+
+
+cdef bint step_collector(State L, Vm* vm, size_t steps) noexcept nogil:
+    cdef size_t limit_bytes = vm.limit_bytes
+    vm.limit_bytes = 0                  # neither the allocator nor the hook may start another collection
+    lua.sethook(L, NULL, 0, 0)
+    if lua.cpcall(L, run_steps, <void*>steps):      # the stack or the heap is exhausted, so the garbage stays
+        pop(L, 1)
+    vm.limit_bytes = limit_bytes
+    lua.sethook(L, hook, MASK_CALL | MASK_COUNT, 1)
+    return not vm.has_marker
+
+
+cdef void collect_garbage(State L, Vm* vm, size_t target_bytes) noexcept nogil:
+    step_collector(L, vm, SIZE_MAX)
+    if vm.used_bytes > target_bytes:    # a cycle that had already begun keeps what it had marked
+        step_collector(L, vm, SIZE_MAX)
+
+
 cdef void check_limits(State L, Vm* vm) noexcept nogil:
-    cdef long now_ns = coarse_clock()
     vm.next_check = vm.work + CHECK_INTERVAL
     if vm.outcome == RUNNING and vm.used_bytes > vm.limit_bytes:
-        lua.gc(L, GC_COLLECT, 0)
+        collect_garbage(L, vm, vm.limit_bytes)
         if vm.used_bytes > vm.limit_bytes:
             run_out_of_memory(vm, vm.used_bytes - vm.limit_bytes)
-    if vm.outcome == RUNNING and now_ns != vm.clock_ns:
-        vm.clock_ns = now_ns
-        if vm.is_late(vm):
-            vm.outcome = INTERRUPTED
+    check_clock(vm)
     if vm.outcome != RUNNING:
         lua.pushnil(L)
         lua.error(L)
@@ -91,6 +138,8 @@ cdef inline size_t padded(size_t nbytes) noexcept nogil:
 cdef void* allocate(void* user, void* block, size_t old_bytes, size_t new_bytes) noexcept nogil:
     cdef Vm* vm = <Vm*>user
     cdef bint is_limited = new_bytes > old_bytes and vm.limit_bytes
+    if is_limited:
+        check_clock(vm)
     if not new_bytes:
         free(block)
         block = NULL

@@ -10,10 +10,11 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memcpy, strcmp
 
 from fastkv._core.redis.lua.capi cimport (
-    ALL_RESULTS, FUNCTION, Function, GC_COLLECT, GLOBALS, NIL, REGISTRY, State, TABLE, UPVALUE, lua,
+    ALL_RESULTS, FUNCTION, Function, GLOBALS, NIL, REGISTRY, State, TABLE, UPVALUE, lua,
 )
 from fastkv._core.redis.lua.limits cimport (
-    RUNNING, Vm, check_limits, compile_text, define, extend, pop, push_text, put, spend, vm_of,
+    BYTES_PER_WORK, RUNNING, Vm, check_limits, collect_garbage, compile_text, define, extend, pop, push_text, put,
+    spend, step_collector, vm_of,
 )
 from fastkv._core.redis.lua.patterns cimport define_patterns
 
@@ -174,10 +175,13 @@ cdef int load(State L) noexcept nogil:
 cdef int collectgarbage(State L) noexcept nogil:
     """Collect garbage or count memory. Ignore the options that would configure the collector for later scripts."""
     cdef const char* option = lua.optlstring(L, 1, "collect", NULL)
-    if not strcmp(option, "count") or not strcmp(option, "step"):
+    if not strcmp(option, "count"):
         return lua.tocfunction(L, UPVALUE)(L)
+    if not strcmp(option, "step"):
+        lua.pushboolean(L, step_collector(L, vm_of(L), 1 + <size_t>max(0, lua.optinteger(L, 2, 0))))
+        return 1
     if not strcmp(option, "collect"):
-        lua.gc(L, GC_COLLECT, 0)
+        collect_garbage(L, vm_of(L), 0)
     lua.pushnumber(L, 0)
     return 1
 
@@ -232,6 +236,28 @@ cdef int remove(State L) noexcept nogil:
     lua.pushnil(L)
     lua.rawseti(L, 1, last)
     return 1
+
+
+cdef int concat(State L) noexcept nogil:
+    cdef Vm* vm = vm_of(L)
+    cdef size_t nbytes = 0, separator_bytes = 0, start = vm.text_bytes
+    cdef const char* separator = lua.optlstring(L, 2, "", &separator_bytes)
+    cdef const char* text
+    cdef int64_t i, first, last
+    lua.checktype(L, 1, TABLE)
+    first, last = <int>lua.optinteger(L, 3, 1), <int>lua.optinteger(L, 4, lua.objlen(L, 1))
+    for i in range(first, last + 1):
+        lua.rawgeti(L, 1, <int>i)
+        text = lua.tolstring(L, -1, &nbytes)
+        if text == NULL:
+            vm.text_bytes = start
+            lua.fail(
+                L, "invalid value (%s) at index %d in table for 'concat'", lua.type_name(L, lua.type(L, -1)), <int>i)
+        put(L, vm, text, nbytes)
+        put(L, vm, separator, separator_bytes if i < last else 0)
+        pop(L, 1)
+        spend(L, vm, 1 + (nbytes + separator_bytes) // BYTES_PER_WORK)
+    return push_text(L, vm, start)
 
 
 cdef int is_less(State L) noexcept nogil:
@@ -330,6 +356,7 @@ cdef void open_standard_libraries(State L) noexcept nogil:
     wrap(L, "setmetatable", call_if_writable)
 
     open_library(L, lua.open_table)
+    define(L, "concat", concat)
     define(L, "insert", insert)
     define(L, "remove", remove)
     wrap(L, "sort", sort)

@@ -118,6 +118,12 @@ return tonumber('5') + 0.5
 return unpack({1, 2})
 return {math.floor(2.5), math.max(1, 2), #tostring({}) > 5, select('#', 1, nil)}
 return table.concat({1, 2}, ',')
+return {table.concat({}), table.concat({1.5, 'b', 'c'}, 7, 2), table.concat({[0] = 1, 2, 3}, nil, 0, 1)}
+return {table.concat({1}, ',', 3, 2), table.concat({[2^31 - 1] = 'x'}, ',', 2^31 - 1, 2^31 - 1)}
+return table.concat({1, {}})
+return table.concat({1}, ',', 1, 2)
+return table.concat('x', {})
+return (('ab'):gsub('.', function(c) pcall(table.concat, {c, {}}) return table.concat({c, c}, '-') end))
 return redis.call('incr', 's', 'x') + 1
 return redis.error_reply('')
 return redis.pcall('set', 'a', -0.0) and redis.call('get', 'a')
