@@ -17,6 +17,7 @@ from fastkv.client.backup import Download
 from fastkv.client.loops import new_event_loop
 from fastkv.client.settings import Settings
 from fastkv.errors import FastKVError, NotDone, Timeout, Unavailable, WrongCluster
+from fastkv.wire.client import RESERVE_CLIENT_ID
 
 T = TypeVar("T")
 
@@ -31,7 +32,10 @@ def fetch_backup(
     The next node is tried if `receive` raises Unavailable or Timeout. Raises Unavailable if no node can create a
     backup, WrongCluster if the nodes belong to another cluster, and any other error from `receive`.
     """
-    settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=client_tls())
+    settings = Settings(
+        connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=client_tls(),
+        client_id=RESERVE_CLIENT_ID,
+    )  # fmt: skip
     settings = replace(settings, credentials=credentials())
     failures: dict[str, FastKVError] = {}
     for address, lag_ms in _run(_rank_sources(parse_endpoints(endpoints))):

@@ -94,10 +94,10 @@ def connect(endpoints: str, **options: Any) -> Client:
     """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
-    return connect_client(endpoints, **{"db": selected_db(), "tls": client_tls() or False, **options})
+    return connect_client(endpoints, use_reserve=True, **{"db": selected_db(), "tls": client_tls() or False, **options})
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:
     """Return an asyncio client."""
     options.setdefault("db", selected_db())
-    return AsyncClient(endpoints, tls=client_tls() or False, credentials=credentials(), **options)
+    return AsyncClient(endpoints, tls=client_tls() or False, credentials=credentials(), use_reserve=True, **options)

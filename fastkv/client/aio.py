@@ -50,7 +50,13 @@ from fastkv.client.watch import Watch, watch_request
 from fastkv.client.watch_stream import ChangeFeed
 from fastkv.codec import Consistency, FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, PreconditionFailed, Unsupported
-from fastkv.wire.client import decode_write_result, encode_append_argument, encode_get, encode_get_as_of
+from fastkv.wire.client import (
+    RESERVE_CLIENT_ID,
+    decode_write_result,
+    encode_append_argument,
+    encode_get,
+    encode_get_as_of,
+)
 
 
 class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
@@ -91,6 +97,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             resent and is applied only once. If False, such a write raises `OutcomeUnknown`.
         from_env: If True, take the endpoints, `db`, `tls`, `cert` and the credentials from the command line's
             `FASTKV_…` environment variables, unless they are given as arguments.
+        use_reserve: If True, connect even to a node that has reached `limits.connections`, if the user has an
+            administrative permission. This is for administrative tools, because the reserve is small.
 
     Raises:
         ValueError: An argument is invalid, or two arguments conflict.
@@ -119,6 +127,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         follow_leader: bool = True,
         exactly_once: bool = True,
         from_env: bool = False,
+        use_reserve: bool = False,
     ) -> None:
         if endpoints is None:
             endpoints = (from_env and endpoints_from_env()) or DEFAULT_ENDPOINT
@@ -137,6 +146,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             tls=create_client_tls(tls, cert),
             follow_leader=follow_leader,
             db=db,
+            client_id=RESERVE_CLIENT_ID if use_reserve else "",
         )
         self._cluster = Cluster(parse_endpoints(endpoints), settings)
         self._sessions = Sessions(self._cluster, max_in_flight) if exactly_once else None

@@ -176,7 +176,7 @@ def _reconnect_with_tls(peer_address: tuple[str, int], host: str, settings: Sett
     connected = socket.create_connection(peer_address, timeout=settings.connect_timeout_s)
     try:
         encrypted = settings.tls.context().wrap_socket(connected, server_hostname=host)
-        hello = encode_hello_body(CLIENT_ROLE, "", settings.cluster, settings.credentials)
+        hello = encode_hello_body(CLIENT_ROLE, settings.client_id, settings.cluster, settings.credentials)
         encrypted.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, hello))
         reader = FrameReader(ANSWER_LIMIT_BYTES)
         while not reader.feed(received := encrypted.recv(ANSWER_LIMIT_BYTES)):

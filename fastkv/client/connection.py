@@ -199,7 +199,9 @@ class Connection(asyncio.BufferedProtocol):
 
     async def _handshake(self) -> None:
         version = DATABASE_MIN_VERSION if self._db else CLIENT_VERSION
-        hello = encode_hello_body(CLIENT_ROLE, "", self._settings.cluster, self._settings.credentials, version=version)
+        hello = encode_hello_body(
+            CLIENT_ROLE, self._settings.client_id, self._settings.cluster, self._settings.credentials, version=version
+        )
         try:
             reply = await self.request(Opcode.HELLO, hello, self._loop.time() + self._settings.hello_timeout_s)
         except ConnectionLostError as lost:

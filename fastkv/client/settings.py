@@ -45,6 +45,8 @@ class Settings:
     """Whether to switch to the leader. If False, only the endpoints are used, and followers forward requests."""
     db: int = 0
     """The database that requests apply to."""
+    client_id: str = ""
+    """The ID in the HELLO."""
 
     @property
     def hello_timeout_s(self) -> float:

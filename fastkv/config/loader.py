@@ -71,6 +71,7 @@ LIBPQ_VARIABLES = {
 PASSWORD = "KV_DB_PASSWORD"
 SERVER_VARIABLES = {
     "KV_REDIS_POP_RECOVERY": "redis_pop_recovery",
+    "KV_REDIS_TIMEOUT": "redis_timeout_s",
     "KV_REDIS_ADVERTISE_ADDRESS": "redis_advertise_address",
     "KV_REDIS_CLUSTER_ADVERTISE_ADDRESS": "redis_cluster_advertise_address",
     "KV_ETCD_ADVERTISE_URL": "etcd_advertise_url",

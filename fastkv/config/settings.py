@@ -22,6 +22,7 @@ KIB = 1024
 MIB = 1024 * KIB
 GIB = 1024 * MIB
 
+MAX_REDIS_TIMEOUT_S = (1 << 31) - 1
 HTTP_PORT_OFFSET = 920
 """The default HTTP port is the binary protocol port minus this offset: 9001 gives 8081."""
 
@@ -190,6 +191,11 @@ class ServerSettings:
         30, "s", 0, 32_767,
         "How long a connection may be silent before the node probes it. If the client's machine answers no probe for "
         "as long again, the connection is closed, which cancels its blocked command. 0: no probes.",
+    )
+    redis_timeout_s: int = integer(
+        0, "s", 0, MAX_REDIS_TIMEOUT_S,
+        "How long a Redis client may be idle before the node closes its connection, like `timeout` in Redis. "
+        "Subscribers and clients that wait for a command are not idle. 0: no limit.",
     )
     redis_reads: str = setting(
         "linearizable",
@@ -427,7 +433,7 @@ class Limits:
     http_body_bytes: int = integer(128 * MIB, "bytes", 1 * KIB, 512 * MIB, "The maximum size of an HTTP request body.")
     connections: int = integer(
         16_384, "connections", 8, 1_000_000,
-        "The maximum number of open connections. HTTP, etcd and all other ports together each have this many.",
+        "The maximum number of client connections. HTTP, etcd and all other ports together each have this many.",
     )
     output_bytes: int = integer(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,

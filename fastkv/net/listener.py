@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import socket
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol
@@ -23,8 +24,10 @@ PEEK_BYTES = 2048
 """Enough for the server name, which is within the first TCP segment of a node's ClientHello."""
 HANDSHAKE_TIMEOUT_S = 5.0
 """The timeout for a connection's first byte, and then for its TLS handshake."""
-MAX_PENDING_CONNECTIONS = 1024
-"""The maximum number of connections waiting for either step. Further connections stay in the accept backlog."""
+MIN_PENDING_CONNECTIONS, MAX_PENDING_CONNECTIONS = 32, 1024
+"""The bounds of `pending_limit`."""
+SILENT_PER_S = 256
+"""How fast a full listener gives up on silent connections, so that they cannot keep a peer in the accept backlog."""
 ACCEPT_RETRY_DELAY_S = 0.1
 """How long to pause after `accept` fails, typically because the process has run out of file descriptors."""
 IDLE_RELOAD_INTERVAL_S = 10.0
@@ -50,6 +53,11 @@ class Listener(Protocol):
         """Wait until the listener is closed."""
 
 
+def pending_limit(connections: int) -> int:
+    """Return how many connections may wait for their first byte or handshake, on a port for this many clients."""
+    return min(max(connections // 16, MIN_PENDING_CONNECTIONS), MAX_PENDING_CONNECTIONS)
+
+
 async def listen(
     factory: ProtocolFactory,
     hosts: Sequence[str],
@@ -60,12 +68,14 @@ async def listen(
     refusal: Callable[[bytes], bytes] = lambda _: b"",
     keepalive_s: int = 0,
     prefers_h2: bool = False,
+    max_pending: int = MAX_PENDING_CONNECTIONS,
 ) -> Listener:
     """Accept connections, creating a protocol for each with `factory`. Raise OSError if the port is in use.
 
     With `certificates`, `factory` serves TLS connections and `plaintext` serves the others. Without `plaintext`, a
     plaintext connection is sent `refusal(received_bytes)` and closed. With `keepalive_s`, the kernel closes a
     connection whose other end has been gone for about twice that time. With `prefers_h2`, TLS negotiates HTTP/2.
+    Beyond `max_pending` connections that have no protocol yet, further ones stay in the accept backlog.
     """
     loop = asyncio.get_running_loop()
     if certificates is None:
@@ -82,7 +92,10 @@ async def listen(
             each.close()
         raise
     _set_keepalive(sockets, keepalive_s)
-    return TlsListener(sockets, factory, certificates, plaintext=plaintext, refusal=refusal, prefers_h2=prefers_h2)
+    return TlsListener(
+        sockets, factory, certificates, plaintext=plaintext, refusal=refusal, prefers_h2=prefers_h2,
+        max_pending=max_pending,
+    )  # fmt: skip
 
 
 def _set_keepalive(listening: Sequence[Any], idle_s: int) -> None:
@@ -106,6 +119,7 @@ class TlsListener:
         plaintext: ProtocolFactory | None,
         refusal: Callable[[bytes], bytes],
         prefers_h2: bool = False,
+        max_pending: int = MAX_PENDING_CONNECTIONS,
     ) -> None:
         self._prefers_h2 = prefers_h2
         self.sockets = sockets
@@ -114,7 +128,10 @@ class TlsListener:
         self._plaintext = plaintext
         self._refusal = refusal
         self._loop = asyncio.get_running_loop()
-        self._pending_slots = asyncio.Semaphore(MAX_PENDING_CONNECTIONS)
+        self._pending_slots = asyncio.Semaphore(max_pending)
+        self._full_at = -math.inf
+        """When the last slot was last taken."""
+        self._patience_s = max_pending / SILENT_PER_S
         self._tasks: set[asyncio.Task[None]] = set()
         for each in sockets:
             each.setblocking(False)
@@ -143,6 +160,8 @@ class TlsListener:
     async def _accept(self, listening: socket.socket) -> None:
         with listening:
             while True:
+                if self._pending_slots.locked():
+                    self._full_at = self._loop.time()
                 await self._pending_slots.acquire()
                 try:
                     accepted, _ = await self._loop.sock_accept(listening)
@@ -151,14 +170,14 @@ class TlsListener:
                     log.warning("cannot accept a connection: %s", error)
                     await asyncio.sleep(ACCEPT_RETRY_DELAY_S)
                 else:
-                    self._spawn(self._attach_protocol(accepted))
+                    self._spawn(self._attach_protocol(accepted, self._loop.time()))
 
-    async def _attach_protocol(self, accepted: socket.socket) -> None:
+    async def _attach_protocol(self, accepted: socket.socket, accepted_at: float) -> None:
         """Detect TLS and attach the matching protocol, which then owns the socket."""
         try:
             try:
                 async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-                    first = await self._first_bytes(accepted)
+                    first = await self._first_bytes(accepted, accepted_at)
             except TimeoutError:
                 if self._plaintext is None:
                     raise
@@ -187,12 +206,21 @@ class TlsListener:
         finally:
             self._pending_slots.release()
 
-    async def _first_bytes(self, accepted: socket.socket) -> bytes:
-        """Return the first bytes without consuming them; empty if the other side has closed the connection."""
+    async def _first_bytes(self, accepted: socket.socket, accepted_at: float) -> bytes:
+        """Return the first bytes without consuming them; empty if the other side has closed the connection.
+
+        Raise TimeoutError if the connection stays silent while others wait for its slot.
+        """
         readable = asyncio.Event()
         self._loop.add_reader(accepted, readable.set)
         try:
-            await readable.wait()
+            while not readable.is_set():
+                try:
+                    async with asyncio.timeout(self._patience_s):
+                        await readable.wait()
+                except TimeoutError:
+                    if self._full_at >= accepted_at and not readable.is_set():
+                        raise
         finally:
             self._loop.remove_reader(accepted)
         return accepted.recv(PEEK_BYTES, socket.MSG_PEEK)

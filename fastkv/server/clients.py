@@ -1,4 +1,4 @@
-"""Connects the clients of all APIs to the diagnostics: the list of clients, the slow log, and new rate limits."""
+"""Connects the clients of all APIs to the diagnostics: the list of clients, the slow log, and their limits."""
 
 from __future__ import annotations
 
@@ -10,10 +10,12 @@ from fastkv._core.frontend.base_connection import BaseConnection
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv.api.binary.server import BinaryServer
+from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import HttpServer
 from fastkv.api.http.request import Request
 from fastkv.api.redis.server import RedisServer
 from fastkv.net.peer_address import format_address, network_of
+from fastkv.server.idle_timeout import IdleTimeout
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.diagnostics.slow_log import SlowClient
 from fastkv.service.interface import Service
@@ -34,10 +36,15 @@ class Clients:
     ) -> None:
         self._service, self._binary, self._redis, self._http, self._etcd = service, binary, redis, http, etcd
         self._slow_log = service.diagnostics.slow_log
+        self.limits: dict[str, ConnectionLimit] = {"binary": redis.limit, "http": http.limit}
+        if etcd is not None:
+            self.limits |= {"etcd": etcd.limit, "etcd_http": etcd.gateway.limit}
 
     def connect(self) -> None:
         """Register the callbacks."""
         self._service.diagnostics.list_clients = self._describe_all
+        self._service.diagnostics.client_problems = lambda: [limit.problem for limit in self.limits.values()]
+        IdleTimeout(self._service.diagnostics.settings, self._binary, self._redis).start()
         self._service.diagnostics.settings.on_change("limits.", self._renew_rate_limiters)
         self._slow_log.connect(self._service.commands.stats.slow, self._on_slow_frame)
         self._slow_log.connect(self._http.requests.slow, self._on_slow_request)

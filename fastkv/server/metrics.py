@@ -88,6 +88,8 @@ class NodeStats:
     defragmentations: int = 0
     memory_budget_bytes: int = 0
     clients_evicted: int = 0
+    connections_available: Mapping[str, int] = field(default_factory=dict)
+    connections_refused: Mapping[str, int] = field(default_factory=dict)
 
 
 class NodeMetrics(Collector):
@@ -226,6 +228,12 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     for kind, count in sorted(stats.connections.items()):
         connections.add_metric((kind,), count)
     yield connections
+    available = GaugeMetricFamily(f"{PREFIX}_connections_available", "Room in limits.connections.", labels=("api",))
+    refused = CounterMetricFamily(f"{PREFIX}_connections_refused", "Refusals at limits.connections.", labels=("api",))
+    for api, count in stats.connections_available.items():
+        available.add_metric((api,), count)
+        refused.add_metric((api,), stats.connections_refused[api])
+    yield from (available, refused)
 
     totals: Counter[tuple[str, str]] = Counter(dict.fromkeys(_PREINITIALIZED, 0))
     durations: dict[str, Distribution] = {}

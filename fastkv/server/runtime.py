@@ -82,7 +82,7 @@ def run(config: NodeConfig) -> int:
     try:
         if notice := check_first_start(config):
             log.warning("%s", notice)
-        connections = fd_limit.raise_limit(config.limits.connections, etcd=bool(config.server.etcd_port))
+        connections = fd_limit.raise_limit(config)
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
         return uvloop.run(_serve(config))
     except FastKVError as error:
@@ -201,10 +201,7 @@ class Runtime:
         )
         self._history_transfer = HistoryTransfer(self.node, parts.history_files, self.service.peers)
         backups = BackupServer(self.node, self.store, bytes_per_s=config.backup.max_bytes_per_s)
-        self.redis = RedisServer(
-            config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption,
-            backups=backups,
-        )  # fmt: skip
+        self.redis = RedisServer(config, self.node, self.service, encryption=encryption, backups=backups)
         self.binary = BinaryServer(
             config,
             self.node,
@@ -226,7 +223,8 @@ class Runtime:
 
             self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, backups, encryption)
             self.etcd.gateway.render_metrics = EtcdMetrics(self._stats, self.etcd).render
-        Clients(self.service, self.binary, self.redis, self.http, self.etcd).connect()
+        self._clients = Clients(self.service, self.binary, self.redis, self.http, self.etcd)
+        self._clients.connect()
         self.service.authenticator.on_switched.append(self._on_auth_switched)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
@@ -461,6 +459,8 @@ class Runtime:
                 "http": len(self.http.connections),
                 **({"etcd": len(self.etcd.connections) + len(self.etcd.gateway.connections)} if self.etcd else {}),
             },
+            connections_available={api: limit.available for api, limit in self._clients.limits.items()},
+            connections_refused={api: limit.refused for api, limit in self._clients.limits.items()},
             fsync_seconds=Distribution(DISK_BOUNDS_S, *self.log.fsync_seconds),
             checkpoint_seconds=self._checkpoint_seconds,
             commit_seconds=self._commit_seconds,

@@ -648,7 +648,7 @@ class NodeService:
         storage_problems += [*quota_problems(node), _inaccessible_databases(node)]
         tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
         peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
-        return [node.alarm, *peer_problems, *storage_problems]
+        return [node.alarm, *peer_problems, *storage_problems, *self.diagnostics.client_problems()]
 
     def tls_failures(self) -> list[str]:
         """Describe what is wrong with this node's certificate, and each link that TLS prevents."""

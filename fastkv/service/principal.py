@@ -32,6 +32,11 @@ class Caller:
         return self.rights is None or permission in self.rights
 
     @property
+    def is_administrator(self) -> bool:
+        """Whether the caller has any administrative permission."""
+        return self.rights is None or bool(self.rights)
+
+    @property
     def may_read_everything(self) -> bool:
         """Whether the caller may read all keys of all databases."""
         return self.grants is None or self.grants.covers_everything(KeyAccess.READS)

@@ -21,7 +21,14 @@ from fastkv.net.happy_eyeballs import AllFailed, race
 from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 from fastkv.service.encoded import Deliver
-from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, ScanRequest, decode_hello_reply, encode_hello_body
+from fastkv.wire.client import (
+    ANSWER_LIMIT_BYTES,
+    CLIENT_ROLE,
+    RESERVE_CLIENT_ID,
+    ScanRequest,
+    decode_hello_reply,
+    encode_hello_body,
+)
 
 TIMEOUT_S = 5.0
 _HEADER = struct.Struct("<IBBHQ")
@@ -103,7 +110,8 @@ class ScanForwarder:
         """Connect to a node and complete the HELLO handshake."""
         reader, writer = await self._open(numeric, port)
         try:
-            writer.write(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", self._cluster)))
+            hello = encode_hello_body(CLIENT_ROLE, RESERVE_CLIENT_ID, self._cluster)
+            writer.write(encode_frame(Opcode.HELLO, 0, 0, 0, hello))
             status, payload = await self._read_response(reader)
             if status != Status.OK:
                 raise ConnectionRefusedError(payload.decode(errors="replace"))

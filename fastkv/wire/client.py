@@ -31,6 +31,8 @@ PEER_ROLE = 2
 URGENT_PEER_ROLE = 3
 """A node's second connection to a peer, for frames that must not queue behind large ones."""
 PEER_ROLES = frozenset({PEER_ROLE, URGENT_PEER_ROLE})
+RESERVE_CLIENT_ID = "fastkv-admin"
+"""The ID with which a client asks to be admitted beyond `limits.connections`."""
 CLIENT_VERSION = 1
 """The version that a client announces: the lowest that it needs, so that servers of every release accept it."""
 

@@ -58,6 +58,8 @@ PROMISED = {
     "history_disk_bytes": "gauge",
     "log_lines_lost_total": "counter",
     "connections": "gauge",
+    "connections_available": "gauge",
+    "connections_refused_total": "counter",
     "snapshot_open": "gauge",
     "snapshots_installed_total": "counter",
     "snapshot_sent_bytes_total": "counter",

@@ -9,11 +9,15 @@ from pathlib import Path
 import pytest
 
 import fastkv
+from fastkv.api.connection_limit import RESERVE
 from fastkv.chaos.ports import free_ports
 from fastkv.client.addresses import Address
+from fastkv.config import Limits, NodeConfig
 from fastkv.loadgen import runner
 from fastkv.server.fd_limit import RESERVED, raise_limit
 from tests.e2e.cluster import Node, eventually
+
+CONFIG = NodeConfig(limits=Limits(connections=10_000))
 
 
 @pytest.fixture
@@ -28,14 +32,14 @@ def limits(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, int]]:
 @pytest.mark.parametrize("hard", [1_000_000, resource.RLIM_INFINITY])
 def test_the_soft_limit_is_raised_as_far_as_it_is_needed(limits: list[tuple[int, int]], hard: int) -> None:
     limits.append((1024, hard))
-    assert raise_limit(10_000) == 10_000
-    assert limits[-1] == (20_000 + RESERVED, hard)
+    assert raise_limit(CONFIG) == 10_000
+    assert limits[-1] == (2 * (10_000 + RESERVE) + RESERVED, hard)
 
 
 @pytest.mark.parametrize("soft", [50_000, resource.RLIM_INFINITY])
 def test_a_limit_that_is_high_enough_is_left_alone(limits: list[tuple[int, int]], soft: int) -> None:
     limits.append((soft, resource.RLIM_INFINITY))
-    assert raise_limit(10_000) == 10_000
+    assert raise_limit(CONFIG) == 10_000
     assert len(limits) == 1
 
 
@@ -43,11 +47,11 @@ def test_a_low_hard_limit_bounds_the_connections_and_is_logged(
     limits: list[tuple[int, int]], caplog: pytest.LogCaptureFixture
 ) -> None:
     limits.append((1024, 4096))
-    assert raise_limit(10_000) == (4096 - RESERVED) // 2
+    assert raise_limit(CONFIG) == (4096 - RESERVED) // 2 - RESERVE
     assert limits[-1] == (4096, 4096)
     assert "ulimit -Hn" in caplog.text
     limits.append((100, 100))
-    assert raise_limit(10_000) == 1
+    assert raise_limit(CONFIG) == 1
 
 
 @pytest.mark.e2e
@@ -63,7 +67,7 @@ def test_a_node_with_few_files_refuses_connections_and_keeps_writing(tmp_path: P
             kv.put("before", "1")
             with pytest.raises(ConnectionError, match=r"limits\.connections"):
                 _connect_for_ever(address, held)
-            assert len(held) == (400 - RESERVED) // 2 - 1
+            assert len(held) == (400 - RESERVED) // 2 - RESERVE - 1
             assert kv.put("after", "2") > 1
             held.pop().close()
             eventually(lambda: _can_connect(address), within_s=60, what="room for another one")

@@ -35,6 +35,8 @@ def figures(**changed: Any) -> NodeStats:
         "disk_bytes": 1 << 33,
         "disk_free_bytes": 1 << 32,
         "connections": {"client": 5, "peer": 2, "http": 1},
+        "connections_available": {"binary": 3},
+        "connections_refused": {"binary": 0},
     }
     return NodeStats(**{**plain, **changed})
 

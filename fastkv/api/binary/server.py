@@ -25,7 +25,7 @@ from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.certificates import common_name
-from fastkv.net.listener import Listener, listen
+from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
@@ -36,6 +36,7 @@ from fastkv.wire.client import (
     CLIENT_ROLE,
     PEER_ROLE,
     PEER_ROLES,
+    RESERVE_CLIENT_ID,
     URGENT_PEER_ROLE,
     Hello,
     HelloReply,
@@ -53,9 +54,6 @@ _PEER_REQUEST = int(Opcode.PEER_REQUEST)
 _PEER_REPLY = int(Opcode.PEER_REPLY)
 
 HELLO_TIMEOUT_S = 5.0
-REFUSAL_WAIT_S = 1.0
-"""How long a connection beyond `limits.connections` may take to show which protocol its error must use."""
-MAX_REFUSALS_WAITING = 64
 REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
 """The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
 TLS_REQUIRED_FRAME = encode_frame(
@@ -73,10 +71,6 @@ class BatchTracing(Protocol):
 
 def _tls_required_error(received: bytes) -> bytes:
     return TLS_REQUIRED_REPLY if is_resp(received) else TLS_REQUIRED_FRAME
-
-
-def _refuse_over_limit(connection: BinaryConnection) -> None:
-    connection.close_with_error(Status.OVERLOADED, "too many connections to this node (limits.connections)")
 
 
 class BinaryServer:
@@ -113,8 +107,7 @@ class BinaryServer:
         self._encryption = encryption
         self._server: Listener | None = None
         self._hello_timers: dict[BinaryConnection, asyncio.TimerHandle] = {}
-        self._refused: set[BinaryConnection] = set()
-        """Connections beyond the limit whose protocol is not known yet."""
+        self._limit = redis.limit
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
         self._watches = BinaryWatches(service, node.ingress.request_wake)
@@ -129,6 +122,7 @@ class BinaryServer:
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
             refusal=_tls_required_error, keepalive_s=self._config.server.tcp_keepalive_s,
+            max_pending=pending_limit(self._config.limits.connections),
         )  # fmt: skip
 
     def drop_removed(self) -> None:
@@ -153,7 +147,7 @@ class BinaryServer:
     async def close(self) -> None:
         """Stop listening, notify clients that their unanswered requests were not done, and close every connection."""
         self.stop_accepting()
-        for connection in [*self.connections, *self._refused]:
+        for connection in list(self.connections):
             connection.send_goodbye()
         if self._server is not None:
             await self._server.wait_closed()
@@ -182,26 +176,17 @@ class BinaryServer:
             connection.abort()
             return
         loop = asyncio.get_running_loop()
-        count = len(self.connections) + len(self._redis.connections)
-        if count <= self._config.limits.connections or self._redis.idle.evict():
-            self._hello_timers[connection] = loop.call_later(HELLO_TIMEOUT_S, self._on_hello_timeout, connection)
-        elif len(self._refused) < MAX_REFUSALS_WAITING:
-            self.connections.remove(connection)
-            self._refused.add(connection)
-            self._hello_timers[connection] = loop.call_later(REFUSAL_WAIT_S, _refuse_over_limit, connection)
-        else:
-            _refuse_over_limit(connection)
+        self._limit.add(connection, lambda: connection.role != Role.UNKNOWN)
+        self._hello_timers[connection] = loop.call_later(HELLO_TIMEOUT_S, self._on_hello_timeout, connection)
 
     def _on_hello_timeout(self, connection: BinaryConnection) -> None:
-        if connection.silent:       # possibly a Redis client, which need not send anything
-            self._redis.idle.add(connection)
-        else:
+        if not connection.silent:       # a Redis client need not send anything
             connection.abort()
 
     def connection_lost(self, connection: BinaryConnection) -> None:
         """Release the backups, watches and timer of a closed connection."""
         self.connections.discard(connection)
-        self._refused.discard(connection)
+        self._limit.remove(connection)
         self._disks.pop(connection, None)
         self._backups.on_disconnect(connection)
         self._watches.on_disconnect(connection)
@@ -219,9 +204,6 @@ class BinaryServer:
 
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         """Handle the first frame: authenticate the client or peer, and accept or reject it."""
-        if connection in self._refused:
-            _refuse_over_limit(connection)
-            return
         try:
             hello = decode_hello(body)
         except ValueError as error:
@@ -252,9 +234,11 @@ class BinaryServer:
             )
         elif hello.role in PEER_ROLES:
             self._accept_peer(connection, request_id, hello, version)
+        elif hello.id != RESERVE_CLIENT_ID and not self._admit(connection):
+            return      # before the costly check of a password
         elif self._encryption is not None and self._encryption.is_any_node(connection.ssl_object):
             # Another node, which forwards a request that it has already authorized.
-            self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)
+            self._accept_client(connection, request_id, hello, version, UNRESTRICTED)
         else:
             secured = connection.ssl_object
             certificate_name = common_name(secured.getpeercert()) if secured else ""
@@ -268,11 +252,27 @@ class BinaryServer:
                     status = RETRYABLE_FAILURES.get(reason, Status.UNAUTHENTICATED)
                     connection.close_with_error(status, "; ".join([reason, *causes[:1]]))
                 else:
-                    self._accept_hello(connection, request_id, hello, version, caller)
+                    self._accept_client(connection, request_id, hello, version, caller)
 
             is_local = is_local_client(connection.get_extra_info)
             credentials = hello.credentials.decode(errors="replace")
             self._service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
+
+    def _admit(self, connection: BinaryConnection) -> bool:
+        """Return whether a client is within the connection limit. Refuse it otherwise."""
+        if connection not in self._limit.reserve or self._limit.admit(connection):
+            return True
+        connection.close_with_error(Status.OVERLOADED, "too many connections to this node (limits.connections)")
+        return False
+
+    def _accept_client(
+        self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller
+    ) -> None:
+        if connection in self._limit.reserve and caller.is_administrator:
+            self._limit.protect(connection)
+        elif not self._admit(connection):
+            return
+        self._accept_hello(connection, request_id, hello, version, caller)
 
     def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:
@@ -282,6 +282,7 @@ class BinaryServer:
                 return
             self._drop_peer(hello.id)       # only the newest link from a node is kept
         self._disks[connection] = hello.disk
+        self._limit.remove(connection)
         self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)
         if hello.role == PEER_ROLE:
             self._on_peer(hello.id)
@@ -451,5 +452,4 @@ class BinaryServer:
     def _cancel_hello_timer(self, connection: BinaryConnection) -> None:
         timer = self._hello_timers.pop(connection, None)
         if timer is not None:
-            self._redis.idle.discard(connection)
             timer.cancel()

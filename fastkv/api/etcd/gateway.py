@@ -16,8 +16,8 @@ from fastkv.api.etcd.metrics import UNCOUNTED
 from fastkv.api.etcd.schema import METHODS
 from fastkv.api.http.auth import AUTH_CHALLENGE
 from fastkv.api.http.protocol import HttpProtocol
-from fastkv.api.http.request import SERIAL_OP
-from fastkv.api.http.responses import JSON, METRICS, HttpError, head
+from fastkv.api.http.request import SERIAL_OP, Request
+from fastkv.api.http.responses import METRICS, HttpError
 from fastkv.api.http.routes import reject_cross_origin
 from fastkv.api.http.server import HttpServer
 from fastkv.service.authentication import RETRYABLE_FAILURES
@@ -40,6 +40,12 @@ _CODES = {
 
 class Gateway(HttpServer):
     """The HTTP server of the etcd port, which listens for it."""
+
+    API = "etcd HTTP/1.1"
+    MONITORING_PATHS = frozenset({*probes.ROUTES, b"/metrics"})
+    ADMINISTRATIVE_PREFIXES = tuple(
+        prefix + service for prefix in PREFIXES for service in (b"auth/", b"cluster/", b"maintenance/")
+    )
 
     def __init__(self, context: Context) -> None:
         super().__init__(context.service, context.service.config.limits)
@@ -69,14 +75,12 @@ class Gateway(HttpServer):
             if call.caller is caller:
                 call.finish(*auth.REVOKED)
 
-    def overloaded_response(self) -> bytes:
-        """Return the response for a connection that exceeds the connection limit."""
-        body = error_body(*errors.TOO_MANY_REQUESTS)
-        return head(429, JSON, len(body), date=self.date_line, keep_alive=False) + body
-
     def handle(self, request: GatewayRequest) -> None:
         """Dispatch a request."""
         request.op = SERIAL_OP
+        if self.limit.reserve and isinstance(request, Request) and not self._admit(request):
+            request.respond(429, error_body(*errors.TOO_MANY_REQUESTS))
+            return
         try:
             self._route(request)
         except HttpError as error:

@@ -15,6 +15,7 @@ from fastkv._core.grpc import nghttp2
 from fastkv._core.grpc.call import Endpoint
 from fastkv._core.grpc.connection import GrpcCall, GrpcConnection
 from fastkv.api.binary.backup_sender import BackupServer
+from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.etcd import (
     auth,
     cluster,
@@ -40,7 +41,7 @@ from fastkv.api.etcd.schema import METHODS
 from fastkv.api.http.responses import JSON
 from fastkv.config import bind_addresses
 from fastkv.errors import ConfigError
-from fastkv.net.listener import MAX_PENDING_CONNECTIONS, Listener, listen
+from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import network_of
 from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Service
@@ -66,13 +67,16 @@ PREFACE = b"PRI "
 """The first bytes of an HTTP/2 connection."""
 FIRST_BYTES_TIMEOUT_S = 5.0
 TICK_S = 0.25
-REPLACEABLE_AFTER_S = 5.0
-"""When a connection that has made no authenticated call may be closed to admit a new one."""
 SHUTDOWN_NOTICE_S = 0.25
 """How long calls are still accepted after the first GOAWAY: more than a round trip."""
 DRAIN_CHECK_S = 0.01
 WAITING_METHODS = frozenset(METHODS[name].path.encode() for name in ("Lock/Lock", "Election/Campaign"))
 """The methods that, like streams, may take any time."""
+MONITORING_PATHS = Gateway.MONITORING_PATHS | {METHODS["Health/Check"].path.encode()}
+ADMINISTRATIVE_PREFIXES = (
+    b"/etcdserverpb.Auth/", b"/etcdserverpb.Cluster/", b"/etcdserverpb.Maintenance/", *Gateway.ADMINISTRATIVE_PREFIXES,
+)  # fmt: skip
+"""Both are served beyond `limits.connections`."""
 
 
 class ProtocolDetector(asyncio.Protocol):
@@ -85,17 +89,18 @@ class ProtocolDetector(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._timer = asyncio.get_running_loop().call_later(FIRST_BYTES_TIMEOUT_S, self._transport.abort)
-        silent = self._server.silent
-        if len(silent) >= MAX_PENDING_CONNECTIONS:
-            silent.pop(next(iter(silent))).abort()
-        silent[self] = self._transport
+        self._server.limit.add(self)
+
+    def abort(self) -> None:
+        """Close the connection immediately."""
+        self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_waiting()
 
     def _stop_waiting(self) -> None:
         self._timer.cancel()
-        self._server.silent.pop(self, None)
+        self._server.limit.remove(self)
 
     def data_received(self, data: bytes) -> None:
         self._received += data
@@ -127,10 +132,8 @@ class EtcdServer:
         self._timer: asyncio.TimerHandle | None = None
         self._empty = asyncio.Event()
         self.connections: set[GrpcConnection] = set()
-        self._replaceable: dict[GrpcConnection, float] = {}
-        """When each connection was opened, oldest first, until it is seen to have made an authenticated call."""
-        self.silent: dict[ProtocolDetector, asyncio.Transport] = {}
-        """The connections whose protocol is not known yet, oldest first."""
+        self.limit = ConnectionLimit(config.limits.connections, "etcd gRPC")
+        """It also counts the connections whose protocol is not known yet."""
         self._is_stopping = False
         error_of = partial(auth.error_of, service)
         self.endpoint = Endpoint(ingress, outbox, error_of, message_limit_bytes=config.limits.client_frame_bytes)
@@ -169,6 +172,7 @@ class EtcdServer:
             detector, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=detector if encryption is not None and encryption.allow_plaintext else probes,
             keepalive_s=self._service.config.server.tcp_keepalive_s, prefers_h2=True,
+            max_pending=pending_limit(self._service.config.limits.connections),
         )  # fmt: skip
 
     def on_leadership_change(self, term: int, *, has_leader: bool) -> None:
@@ -218,7 +222,7 @@ class EtcdServer:
     def on_auth_switched(self) -> None:
         """Check every further call by the new rule, and end the streams that began under the old one."""
         for connection in self.connections:
-            connection.trust(auth.default_caller(self._service, connection.get_extra_info))
+            self._reset_trust(connection)
         for call in [*self._open_calls(), *self.gateway.streams]:
             if call.handler.streams_responses:
                 call.finish(*auth.REVOKED)
@@ -266,38 +270,45 @@ class EtcdServer:
     # -- called by gRPC connections ------------------------------------------------------------------------------------
 
     def connection_made(self, connection: GrpcConnection) -> None:
-        """Register a connection, or refuse it if there are too many."""
+        """Register a connection."""
         self.connections.add(connection)
         connection.address = self._service.addresses.of(network_of(connection.get_extra_info))
-        if (caller := auth.default_caller(self._service, connection.get_extra_info)) is not None:
-            connection.trust(caller)
-        limit = self._service.config.limits.connections
+        self.limit.add(connection, lambda: connection.is_trusted and connection.has_calls)
+        self._reset_trust(connection)
         if self._is_stopping:
             connection.send_goaway()
-        elif len(self.connections) > limit and not self._replace_connection():
-            connection.refuse(f"fastkv: too many connections; limits.connections is {limit}")
-        else:
-            self._replaceable[connection] = time.monotonic()
         if self._timer is None:
             self._tick()
 
-    def _replace_connection(self) -> bool:
-        """Close the oldest connection that has made no authenticated call in time. Return whether there was one."""
-        while self._replaceable:
-            connection, opened_at = next(iter(self._replaceable.items()))
-            if time.monotonic() - opened_at < REPLACEABLE_AFTER_S:
-                break
-            del self._replaceable[connection]
-            if not (connection.is_trusted and connection.has_calls):
-                connection.refuse("fastkv: too many connections, and this one has made no authenticated call")
-                connection.abort()
-                return True
-        return False
+    def _reset_trust(self, connection: GrpcConnection) -> None:
+        """Discard a connection's known callers. In the reserve it has none, so that every call reaches `_admit`."""
+        is_client = connection not in self.limit.reserve
+        connection.trust(auth.default_caller(self._service, connection.get_extra_info) if is_client else None)
+
+    def _admit(self, connection: GrpcConnection, call: GrpcCall) -> bool:
+        """Return whether the connection limit allows a call. If not, tell the client to send it elsewhere."""
+        path = (call.path or b"").partition(b"?")[0]
+        if connection not in self.limit.reserve or path in MONITORING_PATHS:
+            return True
+        if path.startswith(ADMINISTRATIVE_PREFIXES):
+            self.limit.protect(connection)
+        elif self.limit.admit(connection):
+            self._reset_trust(connection)
+        else:
+            limit = self._service.config.limits.connections
+            connection.refuse(f"fastkv: too many connections; limits.connections is {limit}", call)
+            return False
+        return True
+
+    def _continue_call(self, connection: GrpcConnection, call: GrpcCall, caller: Caller) -> None:
+        connection.authenticated(call, caller)
+        if connection in self.limit.reserve:
+            self._reset_trust(connection)
 
     def connection_lost(self, connection: GrpcConnection) -> None:
         """Unregister a closed connection."""
         self.connections.discard(connection)
-        self._replaceable.pop(connection, None)
+        self.limit.remove(connection)
         if not self.connections:
             self._empty.set()
 
@@ -307,10 +318,12 @@ class EtcdServer:
 
     def open_http(self, connection: GrpcConnection, call: GrpcCall) -> None:
         """Continue a plain HTTP request. Valid credentials make the connection trusted, so the body may be large."""
+        if not self._admit(connection, call):
+            return
         certificate, get_extra_info = connection.get_extra_info("peercert"), connection.get_extra_info
 
         def on_result(caller: Caller | None, reason: str) -> None:
-            connection.authenticated(call, caller or ANONYMOUS)
+            self._continue_call(connection, call, caller or ANONYMOUS)
 
         if connection.is_trusted or not (certificate or (call.token and not self._service.config.tls.verify_clients)):
             on_result(None, "")
@@ -326,5 +339,6 @@ class EtcdServer:
 
     def authenticate(self, connection: GrpcConnection, call: GrpcCall) -> None:
         """Identify the caller by the call's token or the connection's certificate."""
-        on_caller = partial(connection.authenticated, call)
-        auth.authenticate(self._service, call, call.token, connection.get_extra_info, on_caller)
+        if self._admit(connection, call):
+            on_caller = partial(self._continue_call, connection, call)
+            auth.authenticate(self._service, call, call.token, connection.get_extra_info, on_caller)

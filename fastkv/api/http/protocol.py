@@ -57,14 +57,11 @@ class Server(ServerContext, Protocol):
     now: float
     """The event-loop time of the last tick, in seconds."""
 
-    def admit(self, connection: HttpProtocol) -> bool:
-        """Register a new connection. Return False if the connection limit is reached."""
+    def register(self, connection: HttpProtocol) -> None:
+        """Register a new connection."""
 
     def unregister(self, connection: HttpProtocol) -> None:
         """Unregister a closed connection."""
-
-    def overloaded_response(self) -> bytes:
-        """Return the response for a connection that exceeds the connection limit."""
 
     def handle(self, request: Request) -> None:
         """Dispatch a request to its handler."""
@@ -113,10 +110,7 @@ class HttpProtocol(asyncio.Protocol):
         self.network = network_of(transport.get_extra_info)
         self.is_local = is_local_client(transport.get_extra_info)
         self._transport.set_write_buffer_limits(high=OUTPUT_HIGH_BYTES, low=OUTPUT_LOW_BYTES)
-        if not self.server.admit(self):
-            self._stop_reading()
-            self._transport.write(self.server.overloaded_response())
-            self._transport.close()
+        self.server.register(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None

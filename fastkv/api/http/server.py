@@ -6,14 +6,16 @@ import asyncio
 import logging
 from email.utils import formatdate
 
+from fastkv.api.connection_limit import ConnectionLimit
+from fastkv.api.http import console
 from fastkv.api.http.parser import BodyBudget
 from fastkv.api.http.protocol import HttpProtocol, State
 from fastkv.api.http.request import Context, Request, RequestTracer
-from fastkv.api.http.responses import JSON, RETRY_AFTER, HttpError, head
-from fastkv.api.http.routes import handle
+from fastkv.api.http.responses import RETRY_AFTER, HttpError
+from fastkv.api.http.routes import PROBES, handle
 from fastkv.config import Limits, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
-from fastkv.net.listener import Listener, listen
+from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Service
 from fastkv.service.request_metrics import RequestMetrics
@@ -38,6 +40,11 @@ TIME_LIMITS_S = {
 class HttpServer:
     """The HTTP server of one node. `requests` holds its request metrics, and `connections` its open connections."""
 
+    API = "HTTP"
+    MONITORING_PATHS = frozenset({*PROBES, *console.FILES, b"/metrics"})
+    ADMINISTRATIVE_PREFIXES: tuple[bytes, ...] = (b"/cluster/", b"/defrag")
+    """Both are served beyond `limits.connections`."""
+
     def __init__(
         self,
         service: Service,
@@ -52,6 +59,7 @@ class HttpServer:
         self.requests = requests or RequestMetrics()
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
+        self.limit = ConnectionLimit(limits.connections, self.API)
         share_bytes = min(MemoryBudget.of(limits.memory_bytes).client_bytes, BODIES_LIMIT_BYTES)
         self.body_budget = BodyBudget(max(share_bytes, limits.http_body_bytes))
         self.disconnects = QueuedCalls()
@@ -75,6 +83,7 @@ class HttpServer:
             certificates=encryption.ports if encryption else None,
             plaintext=lambda: HttpProtocol(self, probes_only=encryption is not None and not encryption.allow_plaintext),
             keepalive_s=self._context.service.config.server.tcp_keepalive_s,
+            max_pending=pending_limit(self.limits.connections),
         )  # fmt: skip
         self.start_ticking()
 
@@ -124,30 +133,40 @@ class HttpServer:
         """The cluster time, which determines when keys expire."""
         return self._context.service.time_ms
 
-    def admit(self, connection: HttpProtocol) -> bool:
-        """Register a new connection. Return False if the connection limit is reached."""
-        if len(self.connections) >= self.limits.connections:
-            return False
+    def register(self, connection: HttpProtocol) -> None:
+        """Register a new connection."""
         self.connections.add(connection)
-        return True
+        self.limit.add(connection)
 
     def unregister(self, connection: HttpProtocol) -> None:
         """Unregister a closed connection."""
         self.connections.discard(connection)
+        self.limit.remove(connection)
         if not self.connections:
             self._empty.set()
-
-    def overloaded_response(self) -> bytes:
-        """Return the response for a connection that exceeds the connection limit."""
-        error = HttpError(429, "OVERLOADED", "too many connections (limits.connections); retry or use another node")
-        body = error.body()
-        return head(429, JSON, len(body), date=self.date_line, headers=RETRY_AFTER, keep_alive=False) + body
 
     def handle(self, request: Request) -> None:
         """Dispatch a request to its handler."""
         if self.tracing is not None:
             self.tracing.begin(request)
-        handle(self._context, request)
+        if self.limit.reserve and not self._admit(request):
+            text = "too many connections (limits.connections); retry or use another node"
+            request.fail(HttpError(429, "OVERLOADED", text, headers=RETRY_AFTER))
+        else:
+            handle(self._context, request)
+
+    def _admit(self, request: Request) -> bool:
+        """Return whether the connection limit allows a request. If not, close its connection after the responses."""
+        connection = request.connection
+        if connection not in self.limit.reserve or request.path in self.MONITORING_PATHS:
+            return True
+        if request.path.startswith(self.ADMINISTRATIVE_PREFIXES):
+            self.limit.protect(connection)
+        elif not self.limit.admit(connection):
+            assert isinstance(connection, HttpProtocol)
+            connection.shutdown()
+            return False
+        return True
 
     # -- timeouts ------------------------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
-from fastkv.api.idle_connections import IdleConnections
+from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately, observe
@@ -25,7 +25,7 @@ from fastkv.api.redis.replies import CommandError, Reply, encode
 from fastkv.api.redis.script_sharing import ScriptSharing
 from fastkv.api.redis.session import SUBSCRIPTION_COMMANDS, ClientRegistry, Session
 from fastkv.config import NodeConfig, bind_addresses
-from fastkv.net.listener import Listener, listen
+from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.interface import Service
@@ -36,14 +36,17 @@ from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)
 
-AUTH_TIMEOUT_S = 5.0
-"""How long a connection may stay unauthenticated before a new connection can take its place."""
 CLOSE_POLL_S = 0.01
 CANCEL_TIMEOUT_S = 0.5
 """How long a node that cannot serve waits for the leader to confirm that a blocked command is cancelled."""
 CURSOR_CHANNEL = b"\0scan-cursors"
 """The internal channel on which nodes share the keys of their SCAN cursors."""
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
+HANDSHAKE_COMMANDS = frozenset(
+    b"auth client|setinfo client|setname client|maint_notifications command hello info quit select".split()
+)
+ADMINISTRATIVE_COMMANDS = frozenset(b"acl client config latency slowlog".split())
+"""Both are served beyond `limits.connections`. PING is not, so that health checks send clients to another node."""
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
 QUEUED_REPLY = encode(multi.QUEUED, 2)
@@ -60,7 +63,7 @@ WRITE_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].writes or
 
 
 class RedisServer:
-    """The Redis server of one node. `others()` returns how many other connections count towards the same limit."""
+    """The Redis server of one node."""
 
     def __init__(
         self,
@@ -68,7 +71,6 @@ class RedisServer:
         node: Node,
         service: Service,
         *,
-        others: Callable[[], int],
         encryption: NodeTls | None = None,
         backups: BackupServer | None = None,
     ) -> None:
@@ -84,14 +86,12 @@ class RedisServer:
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
         self._failover = FailoverMonitor(service, self._clients.sessions.values(), self._disconnect)
         self.pops = self._clients.pops
-        self.idle = IdleConnections()
-        """The connections that have not identified themselves, including those of the binary protocol port."""
-        self._others = others
+        self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
+        """Shared with the binary protocol, on whose port Redis clients arrive too."""
         self._encryption = encryption
         self._listeners: list[Listener] = []
         self._closing = False
         self._ticking = False
-        self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._next_changes: dict[RedisConnection, list[bytes] | None] = {}
         """The next command of each running `_change_subscriptions`."""
@@ -106,6 +106,7 @@ class RedisServer:
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
             plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
             refusal=lambda _: TLS_REQUIRED_REPLY, keepalive_s=self._config.server.tcp_keepalive_s,
+            max_pending=pending_limit(self._config.limits.connections),
         )  # fmt: skip
         self._listeners.append(listener)
 
@@ -168,13 +169,11 @@ class RedisServer:
         session = self.connections[connection] = self._clients.add_session(connection)
         self._clients.script_messages.start()
         connection.session = session
+        self.limit.add(connection, lambda: session.caller is not ANONYMOUS)
         if not self._ticking:
             self._tick()
         if self._closing:
             connection.abort()
-        elif len(self.connections) + self._others() > self._config.limits.connections and not self.idle.evict():
-            self._clients.rejected_connections += 1
-            self._reject(connection, MAX_CLIENTS_ERROR)
         elif self._config.tls.verify_clients and not session.certificate:
             self._reject(connection, NO_CERTIFICATE)
         else:
@@ -184,8 +183,6 @@ class RedisServer:
                     session.set_caller(caller or ANONYMOUS)
 
             self._failover.start()
-            loop = asyncio.get_running_loop()
-            self._auth_timers[connection] = loop.call_later(AUTH_TIMEOUT_S, self.idle.add, connection)
             connecting = True
             session.identify("", on_result)
             connecting = False
@@ -194,7 +191,7 @@ class RedisServer:
     def connection_lost(self, connection: RedisConnection) -> None:
         """Release the session of a closed connection."""
         self._clients.remove_session(self.connections.pop(connection))
-        self._cancel_auth_timer(connection)
+        self.limit.remove(connection)
 
     def input_closed(self, connection: RedisConnection) -> None:
         """Cancel the blocked command of a client that has closed its sending side, or the whole connection."""
@@ -206,6 +203,10 @@ class RedisServer:
         Return its reply if that is ready. Otherwise the next command waits for `finish_command`.
         """
         session, error = self.connections[connection], None
+        if connection in self.limit.reserve and not self._admit(connection, arguments):
+            self._clients.rejected_connections += 1
+            self._reject(connection, MAX_CLIENTS_ERROR)
+            return None
         if status != Status.OK:
             error = over_limit(status, connection.oversized_bytes, session.service.config.limits.client_frame_bytes)
         was_queueing = session.queue is not None
@@ -290,6 +291,17 @@ class RedisServer:
 
     # -- helpers -----------------------------------------------------------------------------------------------------
 
+    def _admit(self, connection: RedisConnection, arguments: list[bytes]) -> bool:
+        """Return whether a connection in the reserve may execute a command."""
+        name = arguments[0].lower()
+        if name in HANDSHAKE_COMMANDS or b"|".join(arguments[:2]).lower() in HANDSHAKE_COMMANDS:
+            return True
+        if name not in ADMINISTRATIVE_COMMANDS:
+            return self.limit.admit(connection)
+        if connection.session.caller.is_administrator:
+            self.limit.protect(connection)
+        return True
+
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
@@ -367,12 +379,14 @@ class RedisServer:
             return
         for connection in list(self.connections):
             connection.tick(COMMAND_TIMEOUT_TICKS)
+            if connection.finished:     # TLS would keep its place for 30 s, until the client confirms the close
+                connection.abort()
 
     def _sync_session(self, connection: RedisConnection, session: Session) -> None:
         """Pass the session's caller, protocol and modes on to the compiled connection."""
         anonymous = session.caller is ANONYMOUS
         mode = (
-            Mode.FAST_PATH * session.fast_path_allowed
+            Mode.FAST_PATH * (session.fast_path_allowed and connection not in self.limit.reserve)
             | Mode.TRANSACTIONS * (not session.watched and not session.failed_watches)
             | Mode.STALE_READS * session.stale
             | Mode.KEEPS_POPS * self._config.server.redis_pop_recovery
@@ -382,8 +396,6 @@ class RedisServer:
         )
         connection.label = session.label
         self._observe(connection, session)
-        if not anonymous:
-            self._cancel_auth_timer(connection)
 
     def _observe(self, connection: RedisConnection, session: Session) -> None:
         is_observed = self._clients.monitor.is_recording or session.tracker is not None
@@ -396,12 +408,6 @@ class RedisServer:
     def _reject(self, connection: RedisConnection, text: str) -> None:
         connection.push(encode(CommandError(text), 2))
         connection.close()
-
-    def _cancel_auth_timer(self, connection: RedisConnection) -> None:
-        timer = self._auth_timers.pop(connection, None)
-        if timer is not None:
-            self.idle.discard(connection)
-            timer.cancel()
 
 
 def _bad_request(text: str) -> bytes:

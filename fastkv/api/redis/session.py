@@ -220,6 +220,8 @@ class Session:
         self.address = self.service.addresses.of(network_of(connection.get_extra_info))
         """The rate limiter for the client's address."""
         self.started_at = time.monotonic()
+        self.served_s = 0
+        """When the node last sent a message or kept the client waiting, for the idle timeout."""
         local = connection.get_extra_info("sockname")
         port, server = local[1] if isinstance(local, tuple) else None, self.service.config.server
         self.on_sentinel_port, self.on_cluster_port = port == server.sentinel_port, port == server.redis_cluster_port
@@ -582,6 +584,7 @@ class Session:
     def push_message(self, message: bytes) -> None:
         """Send a pub/sub message. As in Redis, disconnect a slow client before its output exhausts the memory."""
         limit_bytes = self.service.config.limits.subscriber_bytes
+        self.served_s = int(time.monotonic())
         if self.connection.unread + len(self._unconfirmed or b"") > limit_bytes:
             self.drop_subscriber(f"its unread messages exceed limits.subscriber_bytes ({limit_bytes})")
         elif self._unconfirmed is not None:

@@ -58,6 +58,7 @@ class Diagnostics:
         self._config, self._node, self._peers = config, node, peers
         self.settings, self.slow_log, self.latency = LiveSettings(config), SlowLog(), LatencyMonitor()
         self.list_clients: Callable[[], Iterable[Json]] = tuple
+        self.client_problems: Callable[[], Iterable[str]] = tuple
         hot = hot_keys.HotKeys(self._node.machine.table)
         self.sources: dict[str, Callable[[Json], Json]] = {
             "slowlog": self.slow_log.report,
@@ -169,7 +170,12 @@ class Diagnostics:
     async def _configure(self, request: Json) -> Json:
         if not isinstance(given := request.get("settings"), dict):
             raise ValueError('"settings" must be an object such as {"logging.level": "debug"}')
-        results = await self.gather("settings", {name: parse_setting(name, value) for name, value in given.items()})
+        changes = {name: parse_setting(name, value) for name, value in given.items()}
+        results = {     # a node of an earlier release ignores a setting that it lacks, which is then off
+            node: values
+            for node, values in (await self.gather("settings", changes)).items()
+            if all(name in values or not value for name, value in changes.items())
+        }
         return {"settings": dict(sorted(results.items())), "missing": self.missing(results)}
 
 

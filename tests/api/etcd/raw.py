@@ -29,7 +29,7 @@ class RawClient:
         self.h2 = h2.connection.H2Connection()
         self.h2.initiate_connection()
         self.statuses, self.resets, self.data = {}, {}, defaultdict(bytes)
-        self.goaway = None
+        self.goaway = self.last_stream = None
         self.pongs = 0
         self.sync()
 
@@ -81,3 +81,4 @@ class RawClient:
                 self.pongs += 1
             case h2.events.ConnectionTerminated():
                 self.goaway = event.error_code, event.additional_data or b""
+                self.last_stream = event.last_stream_id

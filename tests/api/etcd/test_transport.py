@@ -30,14 +30,13 @@ pytestmark = pytest.mark.e2e
 CHECK = "Health/Check"
 EMPTY = framed(b"")
 OK = (0, "")
-CONNECTIONS = 8
 VALUE_BYTES = 100_000
 READ = framed(pb.RangeRequest(key=b"large").SerializeToString())
 
 
 @pytest.fixture(scope="module")
 def node():
-    limits = {"connections": CONNECTIONS, "output_bytes": 1 << 18}
+    limits = {"output_bytes": 1 << 18}
     with TemporaryCluster(etcd=True, settings={"limits": limits}) as cluster:
         with cluster.connect() as kv:
             kv.put("large", bytes(VALUE_BYTES))
@@ -133,19 +132,6 @@ def test_unread_results_of_writes_are_bounded_and_reported_as_outcome_unknown(cl
     client.sync()
     client.read_until(lambda: client.statuses)
     assert set(client.statuses.values()) == {errors.TIMEOUT}
-
-
-def test_connections_beyond_the_limit_are_told_why(node):
-    clients = []
-    try:
-        while len(clients) <= CONNECTIONS and not (clients and clients[-1].goaway):
-            clients.append(RawClient(node.etcd_url))
-            if not clients[-1].goaway:
-                assert clients[-1].status_of(clients[-1].start(CHECK, EMPTY)) == OK
-        assert b"limits.connections" in clients[-1].goaway[1]
-    finally:
-        for each in clients:
-            each.socket.close()
 
 
 def test_calls_are_in_the_metrics_and_the_overview(node, client):

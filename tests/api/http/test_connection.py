@@ -355,11 +355,12 @@ def test_connections_are_bounded(make_api: MakeApi) -> None:
     open_ones = [api.connect() for _ in range(8)]
     api.until(lambda: len(api.server.connections) == 8)
     with api.connect() as refused:
+        refused.sendall(b"GET /kv/k HTTP/1.1\r\nHost: test\r\n\r\n")
         ((status, body),) = split_responses(receive_all(refused))
     assert status == 429
     assert b'"code":"OVERLOADED"' in body
     open_ones.pop().close()
     api.until(lambda: len(api.server.connections) == 7)
-    assert api.request("GET", "/livez").status == 200
+    assert api.request("GET", "/").status == 200
     for connection in open_ones:
         connection.close()

@@ -63,7 +63,7 @@ class Served:
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits, server=replace(NodeConfig().server, **server))
         self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
-        self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0, encryption=tls)
+        self.server = RedisServer(self.config, self.bench.node, self.service, encryption=tls)
 
     @property
     def port(self) -> int:

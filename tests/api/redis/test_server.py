@@ -85,6 +85,7 @@ def test_connections_over_the_limit_get_an_error():
                 client.send("DEL k")
                 assert await client.answer() == 0
             more = await served.connect()
+            more.send("PING")
             assert str(await more.answer()) == "ERR max number of clients reached"
             assert await more.ended()
 
@@ -143,7 +144,7 @@ def test_a_client_that_does_not_read_is_not_read(monkeypatch):
 
 
 def test_unauthenticated_clients_give_way_at_the_connection_limit(monkeypatch):
-    monkeypatch.setattr(module, "AUTH_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("fastkv.api.connection_limit.REPLACEABLE_AFTER_S", 0)
 
     async def scenario():
         async with serving(Limits(connections=1)) as served:
@@ -151,8 +152,6 @@ def test_unauthenticated_clients_give_way_at_the_connection_limit(monkeypatch):
                 served.service, "authenticate", lambda _, __, known, **___: known(None, "say who you are")
             )
             silent = await served.connect()
-            while not served.server.idle._connections:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
             silent.send("PING")
             assert str(await silent.answer()).startswith("NOAUTH")
             new = await served.connect()

@@ -10,12 +10,14 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv._core.state.capacity.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.info import counters, memory_settings
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
+from fastkv.config.settings import MAX_REDIS_TIMEOUT_S
 from fastkv.service.diagnostics import live_settings
 
 NOTIFICATIONS = "notify-keyspace-events"
@@ -23,6 +25,7 @@ EVENT_CLASSES = b"Ag$lshzxeKEtmdn"
 LIVE_SETTINGS = {
     "loglevel": "logging.level", "slowlog-log-slower-than": "logging.slow_log_us",
     "slowlog-max-len": "logging.slow_log_entries", "latency-monitor-threshold": "logging.latency_spike_ms",
+    "timeout": live_settings.REDIS_TIMEOUT,
     **{name: name for name in live_settings.NAMES if name.startswith("limits.")},
 }  # fmt: skip
 LOG_LEVELS = {"verbose": "debug", "notice": "info"}
@@ -50,7 +53,6 @@ def _values(session: Session) -> Mapping[str, object]:
         "save": "",
         "stream-node-max-entries": 100,
         "tcp-keepalive": session.service.config.server.tcp_keepalive_s,
-        "timeout": 0,
     }
 
 
@@ -77,6 +79,9 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
         if shown == NOTIFICATIONS:      # always on, so any selection of events is already in effect
             if value.translate(None, EVENT_CLASSES):
                 raise _invalid(shown, f"Invalid event class character. Use '{EVENT_CLASSES.decode()}'.")
+        elif shown == "timeout":        # anyone may confirm its value, as libraries do when they start
+            if (seconds := _parse_timeout(value)) != values[shown] or session.caller.has_permission("members"):
+                live[LIVE_SETTINGS[shown]] = seconds
         elif shown in LIVE_SETTINGS:
             live[LIVE_SETTINGS[shown]] = _parse_live(shown, printable(value.lower()))
         elif shown == "maxmemory":
@@ -101,6 +106,13 @@ def _parse_live(name: str, text: str) -> object:
         return live_settings.parse_setting(LIVE_SETTINGS[name], LOG_LEVELS.get(text, text))
     except ValueError as error:
         raise _invalid(name, str(error)) from None
+
+
+def _parse_timeout(text: bytes) -> int:
+    seconds = parse_int64(text, str(_invalid("timeout", "argument couldn't be parsed into an integer")))
+    if not 0 <= seconds <= MAX_REDIS_TIMEOUT_S:
+        raise _invalid("timeout", f"argument must be between 0 and {MAX_REDIS_TIMEOUT_S} inclusive")
+    return seconds
 
 
 def _invalid(name: str, reason: str) -> CommandError:
