@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from fastkv.cli.client_factory import connect
+from fastkv.cli.client_factory import connect, selected_db
 from fastkv.cli.node_status import member_addresses
-from fastkv.cli.options import DATABASE, Seconds, cluster_options, endpoints_option, json_option
+from fastkv.cli.options import Seconds, cluster_options, db_option, endpoints_option, json_option
 from fastkv.cli.output import exit_on_error, exit_status_for, format_size, print_error, print_json, print_table
 from fastkv.errors import FastKVError
 
@@ -44,12 +44,10 @@ def list_quotas(endpoints: str, timeout_s: float, as_json: bool) -> None:
 
 @quota.command(name="set")
 @click.argument("size", required=False)
-@click.option("--db", type=DATABASE, metavar="N", help="The database. Without it, the quota is for the whole cluster.")
+@db_option("The database. Without it, the quota is for the whole cluster.")
 @click.option("--policy", type=click.Choice(POLICIES), help="Which keys the database evicts to stay within the quotas.")
 @cluster_options
-def set_quota(
-    size: str | None, db: int | None, policy: str | None, endpoints: str, timeout_s: float, as_json: bool
-) -> None:
+def set_quota(size: str | None, policy: str | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Set a quota of SIZE, such as 500MiB, or an eviction policy. A SIZE of 0 removes the quota.
 
     At its quota, a database evicts keys if it has a policy, and otherwise refuses the writes that add data.
@@ -60,6 +58,7 @@ def set_quota(
       fastkv quota set 1GiB --db 1 --policy allkeys-lru
       fastkv quota set 0 --db 1 --policy noeviction
     """
+    db = selected_db()
     if size is None and policy is None:
         raise click.UsageError("give a SIZE, --policy, or both")
     if policy is not None and db is None:
