@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -129,13 +130,13 @@ def node(
       fastkv cert node node-1 --config cluster.yaml --host db1.example.com
       fastkv cert node "*" --cluster fastkv --host kv.example.com
     """
-    from fastkv.config import load_file
+    from fastkv.config import config_path, load_file
     from fastkv.net.ca import LONGEST_SERVER_VALIDITY, CertificateAuthority
 
     if days >= LONGEST_SERVER_VALIDITY.days:
         click.echo(f"warning: Safari requires --days below {LONGEST_SERVER_VALIDITY.days}", err=True)
     with exit_on_error(as_json=as_json):
-        configured = load_file(config)[0].cluster
+        configured = load_file(config_path(config, os.environ))[0].cluster
     own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if node_id in (name, "*")]
     if config is not None and not own_hosts:
         raise click.BadParameter(f"node {node_id!r} not found in {config}", param_hint="NODE_ID")
