@@ -12,6 +12,7 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import HttpServer
+from fastkv.api.http.logged_target import logged_target
 from fastkv.api.http.request import Request
 from fastkv.api.redis.server import RedisServer
 from fastkv.net.peer_address import format_address, network_of
@@ -24,8 +25,6 @@ from fastkv.service.request_metrics import op_of
 
 if TYPE_CHECKING:
     from fastkv.api.etcd.server import EtcdServer
-
-MAX_TARGET_BYTES = 256
 
 
 class Clients:
@@ -83,7 +82,7 @@ class Clients:
         self._slow_log.add("binary", _client_of(connection, connection.caller), _words(op_of(opcode), key), took_us)
 
     def _on_slow_request(self, request: Request, took_us: int) -> None:
-        target = (request.path + b"?" + request.query).removesuffix(b"?")[:MAX_TARGET_BYTES]
+        target = logged_target(request.path, request.query)
         self._slow_log.add("http", _client_of(request.connection, request.caller), [request.method, target], took_us)
 
     def _on_slow_call(self, call: Any, key: bytes, took_us: int) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 
 from fastkv.api.http import cluster, elements, kv, routes, scan, watch
+from fastkv.api.http.logged_target import KNOWN_PARAMS
 from fastkv.api.http.long_poll import MAX_WAIT_S, WAIT_S
 from fastkv.api.http.params import MAX_IDEMPOTENCY_KEY_BYTES, MAX_KEY_BYTES, MAX_LEASE, MAX_REVISION, MAX_TTL_S
 from fastkv.config.loader import NODE_ID
@@ -46,6 +47,10 @@ def parameters(operation_id: str) -> dict[str, dict[str, Any]]:
 
 def test_the_document_has_the_routes_of_the_node() -> None:
     assert {f"{method} {path}" for method, path, _ in operations()} == {*cluster.ENDPOINTS, "GET /"}
+
+
+def test_the_slow_log_shows_every_parameter() -> None:
+    assert {name for _, _, each in operations() for name in parameters(each["operationId"])} <= KNOWN_PARAMS
 
 
 def test_operation_names_match_the_metrics() -> None:

@@ -14,7 +14,10 @@ PUBLIC_WORDS = {b"auth": 1, b"hello": 2, b"acl": 2, b"config": 2, b"sentinel": 2
 
 def redact(arguments: list[bytes]) -> list[bytes]:
     """Return a known command without the arguments that may be secret."""
-    count = PUBLIC_WORDS.get(arguments[0].lower(), len(arguments))
+    name = arguments[0].lower()
+    count = PUBLIC_WORDS.get(name, len(arguments))
+    if name == b"hello" and arguments[1:2] not in ([b"2"], [b"3"]):
+        count = 1
     return arguments[:count] + [b"(redacted)"] * (len(arguments) - count)
 
 
