@@ -96,6 +96,12 @@ def test_rates_are_over_the_times_of_the_counters(modules: Page) -> None:
     assert found == [(None, None), (10, 20), (20, 40)]
 
 
+def test_rates_include_the_requests_that_are_not_timed(modules: Page) -> None:
+    views = [view(at, ("a", at, [1, 0, 0])) for at in (1000, 2000)]
+    views[1]["members"][0]["load"] |= {"read_count": 4, "write_count": 9}
+    assert samples(modules, *views)[-1] == (3, 7)
+
+
 def test_a_counter_reset_does_not_give_a_negative_rate(modules: Page) -> None:
     found = samples(
         modules,

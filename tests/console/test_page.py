@@ -315,3 +315,12 @@ def test_landmarks_and_names(cluster: Cluster, page: Page) -> None:
         assert ("region", title) in named
     unnamed = [role for role, name in named if role in {"button", "link", "searchbox", "textbox"} and not name]
     assert unnamed == []
+
+
+def test_the_page_works_with_a_trailing_slash(page: Page, node: Node) -> None:
+    assert node.request("PUT", "/kv/slash?db=1", b"v")[0] == 201
+    page.go(f"http://127.0.0.1:{node.http_port}/console/?db=1")
+    page.until_text("#live", "Live")
+    page.until_text("#list", "slash")
+    assert set(page.js("performance.getEntriesByType('resource').map((each) => each.responseStatus)")) <= {0, 200}
+    assert node.request("DELETE", "/kv/slash?db=1")[0] == 200

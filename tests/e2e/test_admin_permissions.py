@@ -156,9 +156,11 @@ def test_only_an_administrator_sets_maxmemory(node: Node) -> None:
         assert admin.config_set("maxmemory", "0")
 
 
-def test_http_routes(node: Node) -> None:
-    table = {path: route for path, route in routes.ROUTES.items() if path not in {*HTTP_KEYS, *console.FILES}}
+@pytest.mark.parametrize("slash", [b"", b"/"])
+def test_http_routes(node: Node, slash: bytes) -> None:
+    table = {path: route for path, route in routes.ROUTES.items() if path not in {*HTTP_KEYS, *console.BY_PATH}}
     table |= {b"/cluster/members/node-9": routes.MEMBER, b"/cluster/members/node-9/promote": routes.PROMOTION}
+    table = {path + slash: route for path, route in table.items()}
     allowed = {
         name
         for path, route in table.items()

@@ -47,17 +47,22 @@ class StaticFile(NamedTuple):
     gzipped: bytes
 
 
+def _compress(content_type: bytes, content: bytes) -> StaticFile:
+    return StaticFile(content_type, content, gzip.compress(content, mtime=0))
+
+
 def _load_files() -> dict[bytes, StaticFile]:
     files = {}
     for path in sorted(DIRECTORY.iterdir()):
         route = "/console" if path.name == PAGE else f"/console/{path.name}"
-        content = path.read_bytes()
-        files[route.encode()] = StaticFile(TYPES[path.suffix], content, gzip.compress(content, mtime=0))
+        files[route.encode()] = _compress(TYPES[path.suffix], path.read_bytes())
     return files
 
 
 FILES = _load_files()
 """The static files by URL path."""
+BY_PATH = FILES | {b"/console/": _compress(TYPES[".html"], FILES[b"/console"].content.replace(b'="console/', b'="'))}
+"""Adds the page with links relative to `/console/`. A redirect would loop behind a proxy that appends the slash."""
 
 
 def page(context: Context, request: Request) -> None:
@@ -65,7 +70,7 @@ def page(context: Context, request: Request) -> None:
     Params(request.query, ("db",))      # the page reads it
     if not context.service.config.console.enabled:
         raise HttpError(404, "NOT_FOUND", "the console is disabled: console.enabled is false")
-    content_type, content, gzipped = FILES[request.path]
+    content_type, content, gzipped = BY_PATH[request.path]
     headers = HEADERS
     if _accepts_gzip(request.headers.get(b"accept-encoding", b"")):
         content = gzipped

@@ -74,11 +74,18 @@ ROUTES: dict[bytes, Route] = {
     b"/livez": _route(GET=("livez", cluster.livez)),
     b"/readyz": _route(GET=("readyz", cluster.readyz)),
     b"/metrics": _route(GET=("metrics", cluster.metrics)),
-    **{path: _route(GET=("console", console.page)) for path in console.FILES},
+    **{path: _route(GET=("console", console.page)) for path in console.BY_PATH},
 }
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """Health probes. Load balancers and orchestrators call these without authenticating."""
 _SAFE: Final = frozenset({b"GET", b"HEAD"})
+
+
+def _is_slash_significant(request: Request) -> bool:
+    """Return whether the slash at the end of a request's path changes its meaning."""
+    if request.path == leases.PREFIX:
+        return request.method != b"POST"        # `GET /lease/$UNSET` must not look like a live lease
+    return request.path in ROUTES or request.path.startswith((KEY_PREFIX, elements.PREFIX, consumer_groups.PREFIX))
 
 
 def _find(path: bytes) -> Route | None:
@@ -103,6 +110,8 @@ def handle(context: Context, request: Request) -> None:
     try:
         if request.failure is not None:
             raise request.failure
+        if request.path.endswith(b"/") and not _is_slash_significant(request):
+            request.path = request.path.rstrip(b"/")        # before the checks of permissions, which go by the path
         if request.connection.probes_only and request.path not in PROBES:
             raise HttpError(400, "INVALID_REQUEST", "this port requires TLS: use https://")
         route = _find(request.path)

@@ -119,7 +119,7 @@ def test_head(api: HttpApi, path: str) -> None:
     assert int(answer.headers["Content-Length"]) > 0
 
 
-@pytest.mark.parametrize("path", ["/nowhere", "/KV/a", "/kv2", "/cluster", "/cluster/status/", "//", "*", "/health/x"])
+@pytest.mark.parametrize("path", ["/nowhere", "/KV/a", "/kv2", "/cluster", "/cluster/", "//", "*", "/health/x"])
 @pytest.mark.parametrize("method", ["GET", "PUT", "OPTIONS"])
 def test_no_such_route(api: HttpApi, path: str, method: str) -> None:
     received = api.raw(f"{method} {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())

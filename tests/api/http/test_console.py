@@ -104,7 +104,7 @@ def test_gzip_is_served_if_accepted(api: HttpApi) -> None:
 
 
 def test_other_console_paths_are_not_found(api: HttpApi) -> None:
-    for path in ("/console/", "/console/..", "/console/%2e%2e/kv", "/console/nothing.js", "/console/index.html"):
+    for path in ("/console/..", "/console/%2e%2e/kv", "/console/nothing.js", "/console/index.html"):
         assert api.request("GET", path).status == 404, path
     assert api.request("POST", "/console").status == 405
     assert api.request("HEAD", "/console").status == 200
@@ -113,7 +113,7 @@ def test_other_console_paths_are_not_found(api: HttpApi) -> None:
 
 def test_the_console_can_be_disabled(api: HttpApi) -> None:
     api.service.config = switched(enabled=False)
-    for path in console.FILES:
+    for path in console.BY_PATH:
         answer = api.request("GET", path.decode())
         assert (answer.status, answer.json["code"]) == (404, "NOT_FOUND")
         assert "console.enabled" in answer.json["error"]

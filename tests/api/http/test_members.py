@@ -56,7 +56,7 @@ def test_errors_from_the_node(api: HttpApi, status: int, expected: int, code: st
         ("POST", "/cluster/leader", b'{"id": "d"}', "INVALID_PARAMETER"),
         ("GET", "/cluster/members?all=1", b"", "INVALID_PARAMETER"),
         ("DELETE", "/cluster/members/%zz", b"", "INVALID_PARAMETER"),
-        ("DELETE", "/cluster/members/", b"", "NOT_FOUND"),
+        ("DELETE", "/cluster/members/", b"", "METHOD_NOT_ALLOWED"),
         ("DELETE", "/cluster/members/a/b", b"", "NOT_FOUND"),
         ("DELETE", "/cluster/members/%2F", b"", "NOT_FOUND"),
         ("POST", "/cluster/members//promote", b"", "NOT_FOUND"),

@@ -2,6 +2,7 @@
 
 import { percent } from './bytes.js';
 
+const ROOT = new URL('..', import.meta.url);
 const OVERVIEW_TIMEOUT_MS = 3000;
 const TIMEOUT_MS = 15000;
 
@@ -29,7 +30,7 @@ async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   let body;
   try {
     const init = { cache: 'no-store', credentials: 'same-origin', ...options, signal: AbortSignal.any(signals) };
-    response = await fetch(new URL(path, document.baseURI), init);
+    response = await fetch(new URL(path, ROOT), init);
     body = parse(await response.text());
   } catch (error) {
     if (options.signal?.aborted) throw error;
@@ -84,7 +85,7 @@ const bounds = (range) => Object.entries(range).filter(([, value]) => value?.len
  */
 export function watch({ db, prefix, end }, after, { onChange, onClose, onConnection }) {
   const path = `watch?${queryIn(db, { keys_only: 'true', from: after + 1 })}${bounds({ prefix, end })}`;
-  const source = new EventSource(new URL(path, document.baseURI));
+  const source = new EventSource(new URL(path, ROOT));
   // Not `open`, which also fires if the node is unavailable and ends the stream immediately.
   source.addEventListener('progress', () => onConnection(true));
   source.onmessage = (event) => onChange(parse(event.data), Number(event.lastEventId));
