@@ -30,7 +30,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "lookalikes": set(),
     "redaction": set(),
     "file_kinds": set(),
-    "config": {"errors", "lookalikes", "redaction", "version"},
+    "config": {"errors", "lookalikes", "rdb", "redaction", "version"},
     "nonblocking_stream": set(),
     "logging_setup": {"nonblocking_stream", "config", "redaction"},
     "raft": {"_core", "raft_log_types"},

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from fastkv.config.fields import OFF, integer, optional_path, setting
 from fastkv.config.parsers import Rule, clean_text, read_host, read_verbatim
 from fastkv.lookalikes import find_lookalike
+from fastkv.rdb.target import normalize_target
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 KIB = 1024
@@ -204,6 +205,15 @@ class ServerSettings:
             "The read consistency of Redis clients until they send READONLY or READWRITE. A stale read is served from "
             "this node's state and may miss writes from other connections.",
             choices=("linearizable", "stale"),
+        ),
+    )
+    redis_rdb_target: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "The server for which DUMP and RDB files are encoded, such as redis-7.2 or valkey-9.1. With auto, most "
+            "data suits every server, and the rest needs a recent Redis.",
+            read=normalize_target,
         ),
     )
     redis_pop_recovery: bool = setting(

@@ -4,10 +4,11 @@ It writes version 10, that of Redis 7.0, which all later releases of Redis and V
 sorted sets have the plain encodings, a count followed by the elements, so a collection of any size can be streamed.
 A stream exists only as a sequence of *nodes*. Each is a listpack of a few entries, whose IDs are relative to the first.
 
-Only the TTLs of hash fields need a later version, of which Redis 7.4 and Valkey 9 each have their own.
+The TTLs of hash fields need a later version, of which Redis 7.4 and Valkey 9 each have their own.
 
-Listpacks have two forms under that version. They differ for a cell of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes,
-whose size takes one byte more in Redis 7.0 than in Valkey 9.1. Each treats the other form as corrupt.
+Listpacks have two forms. They differ for an *unportable* cell, of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes, whose
+size takes one byte less since Redis 8.8 and Valkey 9.1. A server loads the wrong form, and aborts when it reads the
+cell. Without a target, such data therefore gets the form and the version of Redis 8.8, which the others refuse to load.
 """
 
 cimport cython
@@ -36,10 +37,13 @@ cdef enum:
     CHUNK_BYTES = 64 << 10
     NODE_BYTES = 4096               # Redis' default `stream-node-max-bytes`
     LISTPACK_HEADER_BYTES = 6
+    LONG_STRING_HEADER_BYTES = 5
     UNKNOWN_CELL_COUNT = 0xFFFF
     SAME_FIELDS = 2                 # a flag of a stream entry
     VERSION = 10
     FIELD_TTL_VERSION = 12
+    SHORT_SIZES_VERSION = 14
+    VALKEY_VERSION = 80
     VALKEY_EXPIRING_HASH = 22
     EXPIRING_HASH = 24
     LIBRARY = 245
@@ -77,7 +81,7 @@ def crc64(const uint8_t[::1] data not None, uint64_t crc=0):
 
 @cython.final
 cdef class RdbWriter:
-    """Writes one file or one payload, which `write` receives in chunks.
+    """Writes one file or one payload, which `write` receives in chunks. `target` is a `rdb.target.Target`.
 
     It holds one element at a time, or one node of a stream. The methods raise CorruptCollection, or what `write` or
     `pages` raises.
@@ -89,28 +93,37 @@ cdef class RdbWriter:
     cdef uint64_t crc
     cdef int db
     cdef bint for_valkey                # where the two differ
+    cdef bint has_short_sizes           # the form of listpacks
     cdef int64_t lag_ms                 # added to each deadline
     cdef readonly Py_ssize_t unportable     # the cells so far that differ between the two forms
 
-    def __init__(self, write, Pages pages not None, *, bint for_valkey=False, lag_ms=0):
+    def __init__(self, write, Pages pages not None, *, target=None, lag_ms=0):
         self.write, self.pages, self.out, self.db = write, pages, WriteBuffer(), -1
-        self.for_valkey, self.lag_ms = for_valkey, lag_ms
+        self.for_valkey, self.lag_ms = target is not None and target.is_valkey, lag_ms
+        self.has_short_sizes = target is None or target.has_short_sizes
+
+    cdef int version_for(self, bint has_field_ttls, bint is_unportable) noexcept:
+        if self.for_valkey:
+            return VALKEY_VERSION if has_field_ttls else VERSION
+        if is_unportable and self.has_short_sizes:
+            return SHORT_SIZES_VERSION
+        return FIELD_TTL_VERSION if has_field_ttls else VERSION
 
     def write_payload(self, uint8_t key_type, bytes data not None):
         """Write the reply of DUMP for a string or the head of a collection."""
         self.out.put_u8(record_kind(self, key_type, data))
         write_value(self, key_type, data)
-        self.end_payload(FIELD_TTL_VERSION if first_field_deadline(key_type, borrow(data)) else VERSION)
+        self.end_payload(self.version_for(first_field_deadline(key_type, borrow(data)) != 0, self.unportable > 0))
 
     def end_payload(self, int version=VERSION):
         """Write the end of a payload."""
         self.out.put_u16(version)
         write_checksum(self)
 
-    def begin_file(self, *, bint has_field_ttls=False):
+    def begin_file(self, *, bint has_field_ttls=False, bint is_unportable=False):
         """Write the header of a file."""
-        cdef int version = FIELD_TTL_VERSION if has_field_ttls else VERSION
-        self.out.write(b"VALKEY080" if has_field_ttls and self.for_valkey else b"REDIS%04d" % version)
+        cdef int version = self.version_for(has_field_ttls, is_unportable)
+        self.out.write((b"VALKEY%03d" if version == VALKEY_VERSION else b"REDIS%04d") % version)
 
     def write_library(self, bytes source not None):
         """Write a library of functions."""
@@ -256,6 +269,26 @@ cdef int write_expiring_hash(RdbWriter writer, Collection fields, uint64_t first
 
 # -- streams -----------------------------------------------------------------------------------------------------------
 
+cdef inline bint has_two_forms(Py_ssize_t cell_bytes) noexcept:
+    return cell_bytes + 1 in (1 << 14, 1 << 21, 1 << 28)
+
+
+def is_unportable_stream(bytes head not None, Pages pages not None):
+    """Return whether a stream has an unportable cell."""
+    cdef Tree entries = as_stream(None, open_head(head, pages)).entries
+    cdef Py_ssize_t position
+    cdef Node path = None
+    cdef Key fields
+    for position in range(entries.count):
+        path = advance(entries, path, position)
+        fields = entries.value(path)
+        if fields.nbytes > NODE_BYTES:
+            for cell in unpack_fields(key_bytes(fields)):
+                if has_two_forms(LONG_STRING_HEADER_BYTES + len(cell)):
+                    return True
+    return False
+
+
 @cython.final
 @cython.internal
 cdef class Listpack:
@@ -295,9 +328,9 @@ cdef class Listpack:
 
     cdef int end_cell(self, Py_ssize_t nbytes) except -1:
         cdef int shift = 7 * ((nbytes >= 1 << 7) + (nbytes >= 1 << 14) + (nbytes >= 1 << 21) + (nbytes >= 1 << 28))
-        if nbytes + 1 in (1 << 14, 1 << 21, 1 << 28):
+        if has_two_forms(nbytes):
             self.writer.unportable += 1
-            shift += 0 if self.writer.for_valkey else 7
+            shift += 0 if self.writer.has_short_sizes else 7
         self.out.put_u8(<uint8_t>(nbytes >> shift))
         while shift:
             shift -= 7

@@ -6,14 +6,15 @@ import json
 import logging
 from collections.abc import Callable
 
-from fastkv._core.codes import PRIVATE_DB
+from fastkv._core.codes import PRIVATE_DB, KeyType
 from fastkv._core.internal_key import internal_key, split_key
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.commands.functions import SOURCE_PREFIX
-from fastkv._core.redis.rdb_writer import RdbWriter
+from fastkv._core.redis.rdb_writer import RdbWriter, is_unportable_stream
 from fastkv._core.redis.workspace import Pages
 from fastkv._core.state.leases import Leases
 from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
+from fastkv.rdb.target import Target
 from fastkv.storage.lmdb.backup_stream import PinnedCheckpoint
 
 log = logging.getLogger(__name__)
@@ -23,24 +24,45 @@ TIMER_PREFIX = internal_key(PRIVATE_DB, b"x")
 
 
 class _CheckpointPages(Pages):
-    def __init__(self, checkpoint: PinnedCheckpoint) -> None:
-        self._checkpoint = checkpoint
+    def __init__(self, checkpoint: PinnedCheckpoint, on_read: Callable[[], object] = lambda: None) -> None:
+        self._checkpoint, self._on_read = checkpoint, on_read
 
     def read(self, key: bytes) -> bytes | None:
+        self._on_read()
         for _, record in self._checkpoint.records(key, key + b"\0"):
             return record.value
         return None
 
 
+def has_field_ttls(checkpoint: PinnedCheckpoint) -> bool:
+    """Return whether a field of any hash has a TTL."""
+    return any(checkpoint.records(TIMER_PREFIX, prefix_end(TIMER_PREFIX)))
+
+
+def has_unportable_stream(checkpoint: PinnedCheckpoint, on_progress: Callable[[], object]) -> bool:
+    """Return whether the encoding of any stream depends on the target. This reads all keys and streams."""
+    pages = _CheckpointPages(checkpoint, on_progress)
+    for _, record in checkpoint.records(b"", internal_key(PRIVATE_DB, b"")):
+        on_progress()
+        if record.key_type == KeyType.TYPE_STREAM and is_unportable_stream(record.value, pages):
+            return True
+    return False
+
+
 def write_rdb(
-    checkpoint: PinnedCheckpoint, write: Callable[[bytes], object], *, time_ms: int, wall_ms: int, for_valkey: bool
+    checkpoint: PinnedCheckpoint,
+    write: Callable[[bytes], object],
+    *,
+    time_ms: int,
+    wall_ms: int,
+    target: Target | None,
+    is_unportable: bool,
 ) -> None:
     """Write all keys. `time_ms` and `wall_ms` are the cluster time and the wall clock at the same moment."""
     # Deadlines count in cluster time. Correcting only whole seconds keeps them exact while the two clocks agree.
     lag_ms = int((wall_ms - time_ms) / 1000) * 1000
-    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint), for_valkey=for_valkey, lag_ms=lag_ms), 0, 0
-    has_field_ttls = any(checkpoint.records(TIMER_PREFIX, prefix_end(TIMER_PREFIX)))
-    writer.begin_file(has_field_ttls=has_field_ttls)
+    writer, keys, leased = RdbWriter(write, _CheckpointPages(checkpoint), target=target, lag_ms=lag_ms), 0, 0
+    writer.begin_file(has_field_ttls=has_field_ttls(checkpoint), is_unportable=is_unportable)
     writer.write_field(b"ctime", b"%d" % (wall_ms // 1000))
     for _, library in checkpoint.records(SOURCE_PREFIX, prefix_end(SOURCE_PREFIX)):
         writer.write_library(library.value)
@@ -50,14 +72,15 @@ def write_rdb(
             deadline_ms, leased = _lease_deadline_ms(checkpoint, record.lease, time_ms), leased + 1
         writer.write_key(*split_key(internal), record.key_type, record.value, deadline_ms)
         keys += 1
-    summary = {"keys": keys, "leased": leased, "unportable": writer.unportable}
-    if has_field_ttls and not for_valkey:
+    reader = str(target or "Redis 8.8 or later")
+    summary = {"keys": keys, "leased": leased, "unportable": writer.unportable, "target": reader}
+    if target is None and not is_unportable and has_field_ttls(checkpoint):
         summary["field_ttls"] = True
         log.warning("wrote an RDB file: %s", FIELD_TTLS)
     writer.write_field(SUMMARY_FIELD, json.dumps(summary).encode())
     writer.end_file()
     if writer.unportable:       # redis-cli cannot show a warning
-        log.warning("wrote an RDB file: %s", UNPORTABLE.format(count=writer.unportable))
+        log.warning("wrote an RDB file: %s", UNPORTABLE.format(count=writer.unportable, target=reader))
 
 
 def _lease_deadline_ms(checkpoint: PinnedCheckpoint, lease_id: int, time_ms: int) -> int:

@@ -11,6 +11,7 @@ from functools import partial
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
+from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
@@ -28,6 +29,7 @@ from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.tls import NodeTls
 from fastkv.node import Node
+from fastkv.rdb.target import parse_target
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER
@@ -74,6 +76,7 @@ class RedisServer:
         encryption: NodeTls | None = None,
         backups: BackupServer | None = None,
     ) -> None:
+        set_dump_target(parse_target(config.server.redis_rdb_target))
         self._config = config
         self._node = node
         self._delayed_s = 0.0

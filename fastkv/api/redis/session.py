@@ -16,6 +16,7 @@ from fastkv._core.codes import PIPELINING_MIN_VERSION, Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.binary.backup_sender import BackupServer
+from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import ClientPause, PauseMode
 from fastkv.api.redis.denial_log import Denial, DenialLog
 from fastkv.api.redis.diagnostics.command_stats import CommandStats
@@ -247,7 +248,7 @@ class Session:
         self._deadline: float | None = None
         self.library = self.library_version = b""
         """Set by CLIENT SETINFO."""
-        self.sync_options: set[bytes] = set()
+        self.sync_options: dict[bytes, str] = {}
         """What the client has declared with REPLCONF."""
         self.subscriptions: dict[SubscriptionKind, dict[bytes, Cleanup]] = {CHANNEL: {}, PATTERN: {}, SHARD_CHANNEL: {}}
         """The subscriptions, each with its cleanup function; see `pubsub_registry` and `keyspace_notifications`."""
@@ -304,7 +305,7 @@ class Session:
     @property
     def label(self) -> bytes:
         """The client's address, user and name, for the slow log of whichever node executes a command."""
-        return f"{self.peer} {self.caller.name} ".encode() + self.name
+        return f"{self.peer} {escape_name(self.caller.name)} ".encode() + self.name
 
     def _labelled(self, request: CommandRequest) -> CommandRequest:
         is_supported = self.service.protocol_version >= PIPELINING_MIN_VERSION

@@ -27,6 +27,7 @@ from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, exi
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
+from fastkv.rdb.target import VALKEY, normalize_target
 
 REPORT_EVERY = 1000
 MAX_REPORTED_KEYS = 10
@@ -39,6 +40,13 @@ FILE_SUFFIXES = (".csv", ".jsonl", ".rdb")
 """A single argument with one of these may be FILE. `.json` is missing because many keys end in it."""
 
 
+def _parse_target(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
+    try:
+        return None if text is None else normalize_target(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r} {error}") from None
+
+
 @click.command()
 @click.argument("prefix", default="")
 @click.argument("file", type=NonEmptyPath(dir_okay=False, allow_dash=True), required=False)
@@ -48,9 +56,10 @@ FILE_SUFFIXES = (".csv", ".jsonl", ".rdb")
                    "Default: csv or rdb if FILE ends in .csv or .rdb, otherwise json.")  # fmt: skip
 @click.option("--raw", is_flag=True,
               help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
-@click.option("--valkey", "for_valkey", is_flag=True,
-              help="With --format rdb: encode streams and the TTLs of fields as Valkey 9.1 does, instead of as Redis. "
-                   "A warning appears if that makes a difference.")  # fmt: skip
+@click.option("--target", metavar="SERVER-VERSION", callback=_parse_target,
+              help="With --format rdb: the server that will load the file, such as redis-7.2 or valkey:9.1.0. "
+                   "Default: the node's server.redis_rdb_target.")  # fmt: skip
+@click.option("--valkey", "for_valkey", is_flag=True, help=f"The same as --target {VALKEY}.")
 @consistency_option
 @db_option("Export only this database. [default: all]")
 @cluster_options
@@ -59,6 +68,7 @@ def export(
     file: Path | None,
     kind: str | None,
     raw: bool,
+    target: str | None,
     for_valkey: bool,
     consistency: ConsistencyName,
     endpoints: str,
@@ -89,7 +99,7 @@ def export(
     Example:
       fastkv export > all.jsonl
       fastkv export all.csv
-      fastkv export --format rdb dump.rdb
+      fastkv export --format rdb --target redis-7.2 dump.rdb
       fastkv export settings/ settings.csv
     """
     if file is None and prefix and kind == "rdb":       # this format has no PREFIX
@@ -105,12 +115,14 @@ def export(
         raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
-    if for_valkey and kind != "rdb":
-        raise click.UsageError("--valkey requires --format rdb")
+    if (for_valkey or target) and kind != "rdb":
+        raise click.UsageError(f"{'--target' if target else '--valkey'} requires --format rdb")
+    if for_valkey and target:
+        raise click.UsageError("--valkey cannot be combined with --target; remove --valkey")
     if kind == "rdb":
         if is_partial:
             raise click.UsageError(RDB_HAS_ALL_KEYS)
-        _export_rdb(file, endpoints, timeout_s, for_valkey=for_valkey, as_json=as_json)
+        _export_rdb(file, endpoints, timeout_s, target=str(VALKEY) if for_valkey else target, as_json=as_json)
         return
     count = left_out = changed = 0
     with (
@@ -171,14 +183,14 @@ def export(
         sys.exit(Exit.FAILED)
 
 
-def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, for_valkey: bool, as_json: bool) -> None:
+def _export_rdb(file: Path, endpoints: str, timeout_s: float, *, target: str | None, as_json: bool) -> None:
     with (
         exit_on_error(as_json=as_json),
         RespClient(endpoints, timeout_s) as resp,
         _open_output(file) as out,
         progress_bar("export", quiet=as_json) as report,
     ):
-        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None), for_valkey=for_valkey)
+        summary = download_rdb(resp, out, lambda nbytes: report(nbytes, None), target=target)
     for warning in summary.warnings:
         click.echo(f"warning: {warning}", err=True)
     if as_json:

@@ -12,10 +12,11 @@ from fastkv.cli.import_export.resp_client import Connection, Interrupted, RespCl
 from fastkv.errors import FastKVError, PermissionDenied, Unauthenticated, Unavailable, Unsupported
 from fastkv.rdb import FIELD_TTLS, SUMMARY_FIELD, UNPORTABLE
 from fastkv.rdb.cursor import Cursor
+from fastkv.rdb.target import VALKEY
 
 TAIL_BYTES = 256
 """The end of the file, which contains the summary."""
-ERRORS: dict[str, type[FastKVError]] = {"NOPERM": PermissionDenied, "NOAUTH": Unauthenticated}
+ERRORS: dict[str, type[FastKVError]] = {"NOPERM": PermissionDenied, "NOAUTH": Unauthenticated, "ERR": Unsupported}
 WARNINGS = {
     "leased": "Redis has no leases, so the keys with a lease ({count:,}) expire when it would have",
     "unportable": UNPORTABLE,
@@ -30,13 +31,15 @@ class Summary(NamedTuple):
     warnings: list[str]
 
 
-def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object], *, for_valkey: bool) -> Summary:
+def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], object], *, target: str | None) -> Summary:
     """Write the file to `out`, and report the bytes so far. Another node is tried only if nothing was written."""
 
     def download(connection: Connection) -> bytes:
         nbytes, tail = 0, b""
-        if for_valkey:
+        if target == str(VALKEY):
             connection.call("REPLCONF", "capa", "fastkv-valkey")
+        elif target is not None:
+            connection.call("REPLCONF", "fastkv-target", target)
         try:
             for chunk in connection.sync():
                 out.write(chunk)
@@ -56,12 +59,15 @@ def download_rdb(client: RespClient, out: BinaryIO, report: Callable[[int], obje
         code, _, text = str(error).partition(" ")
         if text.startswith("unknown command"):
             raise Unsupported("the node's release cannot write an RDB file; upgrade it") from None
+        if text.startswith("Unrecognized REPLCONF"):
+            raise Unsupported(f"the node's release cannot write an RDB file for {target}; upgrade it") from None
         raise ERRORS.get(code, Unavailable)(f"the node refused the RDB transfer: {text}") from None
-    return _read_summary(tail)
+    return _read_summary(tail, target)
 
 
-def _read_summary(tail: bytes) -> Summary:
+def _read_summary(tail: bytes, target: str | None) -> Summary:
     cursor = Cursor(BytesIO(tail.rpartition(SUMMARY_FIELD)[2]))
     counts = json.loads(cursor.string())
-    warnings = [text.format(count=counts[name]) for name, text in WARNINGS.items() if counts.get(name)]
+    target = counts.get("target", target or "redis-7.0")    # release 0.4 does not report it
+    warnings = [text.format(count=counts[name], target=target) for name, text in WARNINGS.items() if counts.get(name)]
     return Summary(counts["keys"], warnings)

@@ -23,7 +23,7 @@ from fastkv.cli import cli
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.redis.real_redis import RealRedis, installed, request
+from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, installed, request
 from tests.cli.import_export.command import fastkv as fastkv_command
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.redis_collections import DEADLINE_MS, contents, fill, raw_redis
@@ -31,6 +31,7 @@ from tests.fixtures.features import wait_for_version
 from tests.storage.postgres.server import PASSWORD
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.needs("redis-cli"), pytest.mark.xdist_group("cli-rdb")]
+each_server = pytest.mark.parametrize("program", ["redis-server", *NEWER_SERVERS])
 
 ABORTED = "backup transfer aborted"
 START_SYNC = request((b"replconf", b"capa", b"eof", b"rdb-only", b"1")) + request((b"sync",))
@@ -67,10 +68,10 @@ def redis_cli_rdb(node: Node, file: Path) -> subprocess.CompletedProcess[str]:
 
 
 @contextmanager
-def loaded(directory: Path) -> Iterator[Any]:
+def loaded(directory: Path, program: str = "redis-server") -> Iterator[Any]:
     """Start a Redis on the `dump.rdb` in a directory, if it has one."""
     with (
-        closing(RealRedis(directory, 16, ["--sanitize-dump-payload", "yes"])),
+        closing(RealRedis(directory, 16, ["--sanitize-dump-payload", "yes"], program)),
         raw_redis(f"unix://{directory}/redis.sock", single_connection_client=True) as execute,
     ):
         yield execute
@@ -128,14 +129,72 @@ def test_a_leased_key_expires_with_a_warning(call: Any, follower: Node, tmp_path
         assert 90_000 < real("TTL", "lock") <= 100_001
 
 
-def test_a_stream_value_with_two_encodings_gets_a_warning(call: Any, follower: Node, tmp_path: Path) -> None:
-    value = b"x" * 16_378
-    call("XADD", "stream", "1-1", "f", value)
-    for name, options, size in (("dump.rdb", [], b"\0\xff\xff"), ("new.rdb", ["--valkey"], b"\x7f\xff")):
-        assert "streams have values (1) of a length" in export(follower, "", tmp_path / name, *options).stderr
-        assert value + size in (tmp_path / name).read_bytes()
-    with loaded(tmp_path) as real:
-        assert contents(real) == contents(call)
+def version_of(program: str) -> str:
+    return subprocess.check_output([program, "--version"], text=True)
+
+
+def add_unportable_stream(call: Any) -> None:
+    call("XADD", "unportable", "1-1", "f", b"x" * 16_378)
+    call("XADD", "unportable", "2-1", b"f" * 2_097_146, "x")
+
+
+@each_server
+def test_the_target_reads_every_value(call: Any, follower: Node, tmp_path: Path, program: str) -> None:
+    add_unportable_stream(call)
+    call("HSET", "hash", "f", "v")
+    result = export(follower, "", tmp_path / "dump.rdb", "--target", version_of(program))
+    assert "streams have values (2) of a length" in result.stderr
+    with loaded(tmp_path, program) as real:
+        for command in ("XRANGE unportable - +", "XREVRANGE unportable + -", "HGETALL hash"):
+            assert real(*command.split()) == call(*command.split())
+
+
+@each_server
+def test_without_a_target_a_server_reads_or_refuses(call: Any, follower: Node, tmp_path: Path, program: str) -> None:
+    add_unportable_stream(call)
+    payload, entries = call("DUMP", "unportable"), call("XRANGE", "unportable", "-", "+")
+    with closing(RealRedis(tmp_path, program=program)) as server:
+        reply = server(b"restore", b"k", b"0", payload)
+        assert reply.startswith(b"+OK" if program == REDIS_8 else b"-ERR DUMP payload version")
+        assert server(b"xrange", b"k", b"-", b"+").startswith(b"*")
+    call("RESTORE", "unportable", 0, payload, "REPLACE")
+    file = tmp_path / "dump.rdb"
+    assert "the file is for Redis 8.8 or later" in export(follower, "", file).stderr
+    result = CliRunner().invoke(cli, ["import", str(file), "--dry-run", "--endpoints", follower.endpoint])
+    assert result.stdout.startswith("0 new, 0 replaced, 1 unchanged"), result.output
+    if program == REDIS_8:
+        with loaded(tmp_path, program) as real:
+            assert real("XRANGE", "unportable", "-", "+") == entries
+    else:
+        command = [program, "--port", "0", "--unixsocket", "redis.sock"]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+        assert "Can't handle RDB format version" in done.stdout
+
+
+@each_server
+def test_the_setting_names_the_target_of_dump_and_redis_cli(tmp_path: Path, program: str) -> None:
+    extra = f"server: {{redis_rdb_target: '{version_of(program).strip()}'}}"
+    with running_cluster(tmp_path, 1, extra=extra) as single, raw_redis(node := single.leader()) as ours:
+        wait_for_version(node, PROTOCOL_VERSION)
+        add_unportable_stream(ours)
+        ours("HSET", "hash", "f", "v")
+        reads = [("XRANGE", "unportable", "-", "+")]
+        if program != "redis-server":
+            ours("HPEXPIREAT", "hash", DEADLINE_MS, "FIELDS", 1, "f")
+            reads.append(("HPEXPIRETIME", "hash", "FIELDS", 1, "f"))
+        assert redis_cli_rdb(node, tmp_path / "dump.rdb").returncode == 0
+        with loaded(tmp_path, program) as real:
+            for name, key, *rest in reads:
+                real("RESTORE", "copy", 0, ours("DUMP", key), "REPLACE")
+                assert real(name, key, *rest) == real(name, "copy", *rest) == ours(name, key, *rest)
+
+
+def test_a_target_without_field_ttls_is_refused(call: Any, follower: Node, tmp_path: Path) -> None:
+    call("HSET", "hash", "f", "v")
+    call("HEXPIRE", "hash", 1000, "FIELDS", 1, "f")
+    result = export(follower, "", tmp_path / "dump.rdb", "--target", "Valkey 8.1")
+    assert (result.exit_code, (tmp_path / "dump.rdb").exists()) == (2, False)
+    assert "which valkey-8.1 cannot load" in result.stderr
 
 
 @pytest.mark.parametrize("options", [["prefix", "-"], ["--db", "1"], ["--consistency", "stale"]])

@@ -1,1 +1,3 @@
-"""Only Cython code uses this module."""
+from fastkv.rdb.target import Target
+
+def set_dump_target(target: Target | None) -> None: ...

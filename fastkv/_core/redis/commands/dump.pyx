@@ -63,13 +63,22 @@ cdef class Payload:
         self.chunks.append(chunk)
 
 
+cdef object dump_target = None
+
+
+def set_dump_target(target):
+    """Set the `rdb.target.Target`, or None, for which DUMP encodes values in this process."""
+    global dump_target
+    dump_target = target
+
+
 cdef int dump(Context c, Arguments arguments) except -1:
     cdef Value value = c.get(arguments.at(1))
     if value is None:
         return c.reply.null()
     cdef Payload payload = Payload()
     payload.c, payload.chunks = c, []
-    RdbWriter(payload.add, c.workspace).write_payload(value.key_type, value.data)
+    RdbWriter(payload.add, c.workspace, target=dump_target).write_payload(value.key_type, value.data)
     return c.reply.bulk(b"".join(payload.chunks))
 
 

@@ -20,9 +20,10 @@ from collections.abc import Callable, Sequence
 from fastkv.api.binary.backup_sender import STALLED_S, BackupServer
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.rdb_file import write_rdb
+from fastkv.api.redis.rdb_file import has_field_ttls, has_unportable_stream, write_rdb
 from fastkv.api.redis.replies import NO_REPLY, OK, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
+from fastkv.rdb.target import VALKEY, normalize_target, parse_target
 from fastkv.storage.lmdb.backup_stream import Encoder, PinnedCheckpoint
 
 log = logging.getLogger(__name__)
@@ -31,9 +32,13 @@ CHUNK_BYTES = 128 << 10
 MARK_BYTES = 40
 KEEPALIVE_S = 1.0
 POLL_S = 0.002
-FOR_VALKEY = b"fastkv-valkey"
-CAPABILITIES = {b"eof", FOR_VALKEY}
-"""As in Redis, any other is ignored."""
+TARGET = b"fastkv-target"
+CAPABILITIES = {b"eof": {b"eof": "1"}, b"fastkv-valkey": {TARGET: str(VALKEY)}}
+"""The options that each capability sets. As in Redis, any other is ignored."""
+NO_FIELD_TTLS = (
+    "ERR hashes have fields with a TTL, which {target} cannot load; choose a target from redis-7.4 or valkey-9.0 on, "
+    "or remove the TTLs with HPERSIST"
+)
 NO_REPLICAS = (
     "ERR fastkv does not support Redis replicas; for a copy of the data, use `fastkv export --format rdb`, or "
     "`redis-cli --rdb` of Redis 6.2 or later"
@@ -46,9 +51,14 @@ async def replconf(session: Session, arguments: Sequence[bytes]) -> Reply:
         raise CommandError("ERR syntax error")
     for option, value in zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True):
         if option == b"rdb-only":
-            (session.sync_options.add if value == b"1" else session.sync_options.discard)(option)
+            session.sync_options[option] = "1" if value == b"1" else ""
         elif option == b"capa":
-            session.sync_options |= CAPABILITIES & {value.lower()}
+            session.sync_options |= CAPABILITIES.get(value.lower(), {})
+        elif option == TARGET:
+            try:
+                session.sync_options[option] = normalize_target(printable(value))
+            except ValueError as error:
+                raise CommandError(f"ERR the target '{printable(value)}' {error}") from None
         elif option in (b"listening-port", b"ip-address"):
             raise CommandError(NO_REPLICAS)
         else:
@@ -63,7 +73,7 @@ async def psync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SYNC: send a consistent RDB file of all databases, and close the connection."""
-    if not session.sync_options >= {b"rdb-only", b"eof"}:
+    if not (session.sync_options.get(b"rdb-only") and session.sync_options.get(b"eof")):
         raise CommandError(NO_REPLICAS)
     if session.subscription_count:
         raise CommandError("ERR SYNC is not allowed on a connection with subscriptions; unsubscribe first")
@@ -77,14 +87,32 @@ async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _encoder(session: Session) -> Encoder:
     time_ms, wall_ms = session.service.time_ms, time.time_ns() // 1_000_000
-    mark, for_valkey = secrets.token_hex(MARK_BYTES // 2).encode(), FOR_VALKEY in session.sync_options
+    mark = secrets.token_hex(MARK_BYTES // 2).encode()
+    target = parse_target(session.sync_options.get(TARGET, session.service.config.server.redis_rdb_target))
 
     def encode(checkpoint: PinnedCheckpoint, write: Callable[[bytes], object]) -> None:
+        if target is not None and not target.has_field_ttls and has_field_ttls(checkpoint):
+            write(f"-{NO_FIELD_TTLS.format(target=target)}\r\n".encode())
+            return
+        is_unportable = target is None and has_unportable_stream(checkpoint, _keepalive(write))
         write(b"$EOF:%b\r\n" % mark)
-        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, for_valkey=for_valkey)
+        write_rdb(checkpoint, write, time_ms=time_ms, wall_ms=wall_ms, target=target, is_unportable=is_unportable)
         write(mark)
 
     return encode
+
+
+def _keepalive(write: Callable[[bytes], object]) -> Callable[[], None]:
+    """Return a function that writes an empty line if the client has waited for a while."""
+    sent_at = time.monotonic()
+
+    def send_if_due() -> None:
+        nonlocal sent_at
+        if (now := time.monotonic()) - sent_at >= KEEPALIVE_S:
+            sent_at = now
+            write(b"\n")
+
+    return send_if_due
 
 
 async def _open_transfer(session: Session, backups: BackupServer) -> socket.socket:

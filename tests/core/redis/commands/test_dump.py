@@ -10,7 +10,9 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
+from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv._core.redis.rdb_writer import crc64
+from fastkv.rdb.target import parse_target
 from fastkv.service.principal import Caller
 from tests.core.redis.differential import Comparison, installed, kind_only, parse, unordered, unordered_pairs
 from tests.core.redis.key_commands import KEYS, TIMES, expiry_command, moment, other_type
@@ -149,7 +151,9 @@ def group_times(call):
 
 @installed
 @pytest.mark.parametrize("direction", ["from Redis", "to Redis"])
-def test_a_payload_has_the_whole_value(comparison, direction):
+def test_a_payload_has_the_whole_value(comparison, direction, request):
+    set_dump_target(parse_target("redis-7.0"))
+    request.addfinalizer(lambda: set_dump_target(None))
     servers = [caller_of(comparison.redis), caller_of(comparison.local)]
     source, target = servers if direction == "from Redis" else reversed(servers)
     fill_with_extremes(source)
