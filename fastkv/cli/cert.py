@@ -187,8 +187,9 @@ def renew(name: str, if_needed: bool, days: int, directory: Path, as_json: bool)
     from fastkv.net.ca import CertificateAuthority
 
     with _certificate_errors(as_json=as_json):
-        renewed = CertificateAuthority.open(directory).renew(name, days, if_needed=if_needed)
-    path = directory / f"{name}.crt"
+        authority = CertificateAuthority.open(directory)
+        renewed = authority.renew(name, days, if_needed=if_needed)
+    path = authority.path_of(name)
     if as_json:
         print_json({"certificate": str(path), "renewed": renewed})
     else:

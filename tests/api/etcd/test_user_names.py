@@ -69,6 +69,7 @@ def test_a_password_works_on_every_api(nodes, name):
         assert kv.get(f"{name}/k").value == b"v"
     with redis_client(nodes, name, password) as session:
         assert session.acl_whoami() == name
+        assert session.client_info()["user"] == name.replace(" ", r"\x20")
 
 
 @each_name

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION, Status
+from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
@@ -43,7 +44,7 @@ def _format_client(session: Session) -> str:
         "omem": connection.unread,
         "tot-mem": connection.buffered_bytes,
         "cmd": (connection.last_command or b"NULL").decode(),
-        "user": user_name(session).decode(),
+        "user": escape_name(user_name(session).decode()),
         "redir": redirect_of(session),
         "resp": session.protocol,
         "lib-name": session.library.decode(),
