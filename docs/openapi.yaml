@@ -1660,6 +1660,7 @@ components:
         database_limit: {type: integer, minimum: 1, description: The setting limits.databases}
         log_bytes: {type: integer, minimum: 0}
         engine: {enum: [lmdb, postgres]}
+        refuses_writes: {type: boolean, description: Whether a full disk or quota or a fault makes writes fail}
         certificate_days_left: {type: number, description: "With TLS: days until the earliest certificate expiry"}
         problems: {type: array, items: {type: string}}
         snapshot:

@@ -637,6 +637,7 @@ class NodeService:
             "database_limit": node.database_limit,
             "log_bytes": node.log_bytes,
             "engine": self.config.storage.engine,
+            "refuses_writes": node.refuses_writes or bool(node.disk_problem or node.full_scopes),
             "problems": [text for text in self._problems(node) if text],
             "snapshot": node.fetch_progress,
             **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),

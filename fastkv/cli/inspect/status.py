@@ -22,7 +22,7 @@ HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision",
 def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
     """Show each node's health and the current leader.
 
-    Exit status: 0 all nodes are healthy, 1 a node has a problem, 4 no leader.
+    Exit status: 0 all nodes are healthy, 1 a node has a problem such as a full disk or quota, 4 no leader.
 
     \b
     Example:
@@ -63,6 +63,7 @@ def _node(endpoint: str, result: dict[str, Any] | FastKVError, known_id: str | N
 
     health = result["health"]
     failed = [name for name, passed in health["checks"].items() if not passed]
+    is_degraded = health["status"] == "ok" and (health.get("refuses_writes") or health.get("one_way_links"))
     return {
         "id": result["local_node_id"],
         "address": endpoint,
@@ -71,7 +72,7 @@ def _node(endpoint: str, result: dict[str, Any] | FastKVError, known_id: str | N
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
         "engine": health.get("engine"),     # older releases do not report it
         "databases": health.get("databases"),
-        "health": health["status"],
+        "health": "degraded" if is_degraded else health["status"],
         "problems": [*(f"check {name!r} failed" for name in failed), *health["problems"]],
     }
 
