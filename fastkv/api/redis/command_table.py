@@ -15,6 +15,7 @@ from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.context import Command as EngineCommand
 from fastkv._core.redis.context import CommandTrait
 from fastkv._core.redis.key_specs import NO_KEYS, KeyRange
+from fastkv.api.redis.limits import MAX_SESSION_ARGUMENTS
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
 
@@ -44,6 +45,8 @@ class Command(NamedTuple):
     group: bool = False
     topic: str = "server"
     """The group of a session command in COMMAND DOCS."""
+    max_arguments: int | None = MAX_SESSION_ARGUMENTS
+    """How many arguments may follow the first word of a session command. None if it handles them in slices."""
 
     @property
     def in_engine(self) -> bool:
@@ -102,7 +105,11 @@ class Command(NamedTuple):
 
     def accepts_count(self, count: int) -> bool:
         """Return whether the command accepts `count` arguments, including its name."""
-        return count == self.arity if self.arity >= 0 else count >= -self.arity
+        return count == self.arity if self.arity >= 0 else count >= -self.arity and not self.exceeds_limit(count)
+
+    def exceeds_limit(self, count: int) -> bool:
+        """Return whether `count` arguments, including the name, are more than `max_arguments` allows."""
+        return self.on_session is not None and self.max_arguments is not None and count - 1 > self.max_arguments
 
 
 commands.load()
@@ -143,6 +150,11 @@ def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
             group = name.decode().upper()
             raise CommandError(f"ERR unknown subcommand '{printable(arguments[1])}'. Try {group} HELP.")
     if not command.accepts_count(len(arguments)):
+        if command.arity < 0 and command.exceeds_limit(len(arguments)):
+            raise CommandError(
+                f"ERR too many arguments for '{command.name}' command: {len(arguments) - 1}; pass at most "
+                f"{command.max_arguments} at a time"
+            )
         raise CommandError(f"ERR wrong number of arguments for '{command.name}' command")
     return command
 

@@ -22,8 +22,11 @@ MAX_PEER_PATTERNS_BYTES = 1 << 20
 """The channels and the patterns of one other node whose subscribers this node counts."""
 SUBSCRIPTION_BYTES = 64
 """The overhead counted for each subscription, in addition to its name."""
+MAX_SUBSCRIPTIONS = MAX_CHANNELS_BYTES // SUBSCRIPTION_BYTES
 MAX_NAME_BYTES = 1024
 """The maximum length of a client name or library name."""
+MAX_SESSION_ARGUMENTS = 20_000
+"""For a command that is implemented in Python, where each argument stalls the node for a few microseconds."""
 MAX_LOOKUPS = 256
 """The maximum number of arguments of COMMAND INFO, COMMAND DOCS and CONFIG GET."""
 

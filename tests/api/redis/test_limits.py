@@ -7,6 +7,7 @@ import tracemalloc
 import pytest
 
 from fastkv.api.redis import limits
+from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.api.redis.replies import OK, CommandError
 from tests.api.redis.conftest import LIMITS, Client
 
@@ -123,3 +124,16 @@ def test_a_subscriber_whose_pattern_takes_too_many_steps_is_disconnected(conn: C
 def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(conn: Client) -> None:
     conn("MULTI")
     assert is_error(conn("CLIENT REPLY SKIP"), "not allowed inside a transaction")
+
+
+def test_a_command_in_python_limits_its_arguments_or_handles_them_in_slices(conn: Client) -> None:
+    variadic = {name: each for name, each in COMMANDS.items() if each.on_session and each.arity < 0 and not each.group}
+    sliced = set(b"unsubscribe punsubscribe sunsubscribe pubsub|numsub pubsub|shardnumsub".split())
+    arguments = [b"id"] * 140_000
+    for name in sorted(variadic.keys() - sliced):
+        assert is_error(conn(*name.split(b"|"), *arguments), f"too many arguments for '{name.decode()}'"), name
+    assert conn("RESET") == "RESET"
+    assert conn("CLIENT", "KILL", *["TYPE", "master"] * 9000) == 0
+    assert conn("MULTI") == OK
+    assert is_error(conn("INFO", *arguments), "too many arguments")
+    assert is_error(conn("EXEC"), "EXECABORT")

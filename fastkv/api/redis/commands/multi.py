@@ -252,6 +252,6 @@ COMMANDS = (
     Command("multi", 1, on_session=begin, queueable=False),
     Command("exec", 1, on_session=execute, queueable=False),
     Command("discard", 1, on_session=discard, queueable=False),
-    with_session("watch", watch)._replace(queueable=False),
+    with_session("watch", watch)._replace(queueable=False, max_arguments=limits.MAX_WATCHED_KEYS),
     Command("unwatch", 1, on_session=unwatch),
 )

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Protocol
@@ -32,8 +32,9 @@ MEMORY_SHARE = 32
 KEY_BYTES, READER_BYTES = 384, 64
 """The memory of the table for each key, besides its length, and for each of its readers."""
 MAX_PENDING_KEYS = 1000
+MAX_COMMAND_KEYS = 10_000
 MAX_EVENTS_BYTES = 1 << 20
-"""Beyond either, it is cheaper to drop the whole cache."""
+"""Beyond any of these, it is cheaper to drop the whole cache."""
 ALL_CHANGES = WatchFilter(b"", internal_key(PRIVATE_DB, b""), notifications=sum(1 << event for event in EVENT_NAMES))
 
 
@@ -155,8 +156,11 @@ class Invalidations:
 
     # -- the table ---------------------------------------------------------------------------------------------------
 
-    def track(self, tracker: Tracker, db: int, keys: Iterable[bytes]) -> None:
+    def track(self, tracker: Tracker, db: int, keys: Sequence[bytes]) -> None:
         """Remember that a client reads keys. If the table is full, invalidate its oldest keys."""
+        if len(keys) > MAX_COMMAND_KEYS:
+            self._notify(tracker, None)
+            return
         for key in keys:
             if len(key) <= MAX_KEY_BYTES and tracker.may_read(db, key):
                 readers = self.readers.setdefault(key, set())
@@ -166,8 +170,11 @@ class Invalidations:
             while self._nbytes > self.limit_bytes:
                 self._invalidate(next(iter(self.readers)))
 
-    def anticipate(self, tracker: Tracker, keys: Iterable[bytes]) -> None:
+    def anticipate(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
         """Invalidate what a client is about to write, with the reply. A follower may reply before it applies that."""
+        if len(keys) > MAX_COMMAND_KEYS:
+            self._notify(tracker, None)
+            return
         for key in keys:
             if tracker.client.id in self.readers.get(key, ()) or key.startswith(tracker.prefixes):
                 self._notify(tracker, key)

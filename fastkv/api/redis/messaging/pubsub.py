@@ -24,7 +24,7 @@ from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.commands.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
-from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.limits import MAX_SUBSCRIPTIONS, ReplyBudget
 from fastkv.api.redis.messaging import invalidations
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
@@ -175,12 +175,17 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
 
     No message may precede the confirmation of its subscription. `dispatch` shares the changes whose reply it sends.
     """
-    if count <= SMALL_STEPS or session.in_exec or session.replies_off:
+    if count <= SMALL_STEPS:
         return ReplySequence(changes)
+    held: list[Reply] = []
     while session.is_open and (chunk := ReplySequence(islice(changes, SMALL_STEPS))):
-        session.connection.push(encode(await session.share_subscriptions(chunk, ends_command=False), session.protocol))
+        if session.in_exec:
+            held.append(EncodedReply(encode(chunk, session.protocol)))
+        elif not session.replies_off:
+            shared = await session.share_subscriptions(chunk, ends_command=False)
+            session.connection.push(encode(shared, session.protocol))
         await pause()
-    return NO_REPLY
+    return ReplySequence(held) if held else NO_REPLY
 
 
 async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -272,18 +277,18 @@ async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 COMMANDS = (
-    Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True),
+    Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True, max_arguments=MAX_SUBSCRIPTIONS),
     with_session("publish", publish),
     Command("pubsub", -2, group=True),
     Command("pubsub|channels", -2, on_session=channels),
     Command("pubsub|numpat", 2, on_session=patterns),
-    Command("pubsub|numsub", -2, on_session=numsub),
+    Command("pubsub|numsub", -2, on_session=numsub, max_arguments=None),
     Command("pubsub|shardchannels", -2, on_session=shard_channels),
-    Command("pubsub|shardnumsub", -2, on_session=shard_numsub),
-    Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True),
+    Command("pubsub|shardnumsub", -2, on_session=shard_numsub, max_arguments=None),
+    Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True, max_arguments=None),
     with_session("spublish", spublish),
-    Command("ssubscribe", -2, on_session=ssubscribe, while_subscribed=True),
-    Command("subscribe", -2, on_session=subscribe, while_subscribed=True),
-    Command("sunsubscribe", -1, on_session=sunsubscribe, while_subscribed=True),
-    Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True),
+    Command("ssubscribe", -2, on_session=ssubscribe, while_subscribed=True, max_arguments=MAX_SUBSCRIPTIONS),
+    Command("subscribe", -2, on_session=subscribe, while_subscribed=True, max_arguments=MAX_SUBSCRIPTIONS),
+    Command("sunsubscribe", -1, on_session=sunsubscribe, while_subscribed=True, max_arguments=None),
+    Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True, max_arguments=None),
 )

@@ -55,6 +55,21 @@ def test_the_mode_selects_the_keys(options, reads, expected):
     run(scenario)
 
 
+def test_a_command_with_too_many_keys_to_track_empties_the_cache(monkeypatch):
+    monkeypatch.setattr("fastkv.api.redis.messaging.invalidations.MAX_COMMAND_KEYS", 2)
+
+    async def scenario():
+        async with serving() as served:
+            client = await tracking(served)
+            for command in ("EXISTS a b c", "DEL a b c"):
+                client.send(command)
+                while await client.answer() != 0:       # an early invalidation does not count
+                    continue
+                assert await invalidated(client) == [None]
+
+    run(scenario)
+
+
 def test_a_cache_that_ignores_early_invalidations_is_never_left_stale():
     async def scenario():
         async with serving() as served:

@@ -47,3 +47,11 @@ def test_messages_to_many_subscribers_are_sent_in_chunks_and_in_order(conn: Clie
     conn._loop.run_until_complete(publish())
     conn.settle()
     assert {subscriber.connection.pushed for subscriber in subscribers[:-1]} == {first}
+
+
+def test_a_transaction_confirms_many_subscriptions_in_order(conn) -> None:
+    names = [b"%d" % number for number in range(1200)]
+    conn("MULTI")
+    conn("SUBSCRIBE", *names)
+    confirmations = [encode([b"subscribe", name, count], 2) for count, name in enumerate(names, 1)]
+    assert encode(conn("EXEC"), 2) == b"*1\r\n" + b"".join(confirmations)
