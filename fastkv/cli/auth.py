@@ -9,6 +9,7 @@ import time
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.import_export.expiry import LATEST_S
@@ -119,6 +120,7 @@ def role() -> None:
 @click.option("--write", multiple=True, metavar="KEYS", help="Allow writing and deleting a key or prefix. Repeatable.")
 @click.option(
     "--db", "databases", multiple=True, type=click.IntRange(0, LAST_DB), metavar="N",
+    envvar="FASTKV_DB", show_envvar=True,
     help="Apply --read and --write to this database only. Repeatable. Without it, '*' covers every database, and "
     "other keys are in database 0.",
 )  # fmt: skip
@@ -148,7 +150,8 @@ def set_role(
       fastkv role set watcher --read '*' --right status
       fastkv role set cache --db 1 --read '*' --write '*'
     """
-    if databases and not (read or write):
+    is_explicit = click.get_current_context().get_parameter_source("databases") is ParameterSource.COMMANDLINE
+    if is_explicit and not (read or write):
         raise click.UsageError("--db requires --read or --write; a --right always applies to the whole cluster")
 
     def ranges(patterns: tuple[str, ...]) -> list[Any]:

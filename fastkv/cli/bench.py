@@ -13,9 +13,17 @@ from typing import Any
 
 import click
 
-from fastkv.cli.client_factory import async_client, loadgen_options
+from fastkv.cli.client_factory import async_client, loadgen_options, selected_db
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import NumberRange, Quantity, Seconds, consistency_option, endpoints_option, json_option
+from fastkv.cli.options import (
+    NumberRange,
+    Quantity,
+    Seconds,
+    consistency_option,
+    db_option,
+    endpoints_option,
+    json_option,
+)
 from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
@@ -52,6 +60,7 @@ CLEANUP_TIMEOUT_S = 30.0
 @click.option("--keep", is_flag=True, help="Keep the keys that the run creates, for use by later runs.")
 @click.option("--redis", is_flag=True, help="Use the Redis protocol (GET, SET, MSET). Not supported for ycsb-e.")
 @consistency_option
+@db_option()
 @endpoints_option
 @json_option
 def bench(
@@ -96,23 +105,27 @@ def bench(
 
     total = count if count is not None else (DEFAULT_COUNT if seconds is None else runner.UNLIMITED_COUNT)
     mix, distribution = runner.MIXES[workload]
-    client_options = loadgen_options()
+    client_options, db = loadgen_options(), selected_db() or 0
     try:
         operations = (RedisWorkload if redis else Workload)(
             mix, distribution=distribution, keys=keys, value_bytes=value_bytes, seed=seed,
-            consistency=int(consistency_code(consistency)),
+            consistency=int(consistency_code(consistency)), db=db,
         )  # fmt: skip
     except ValueError as error:
         fail(str(error), "USAGE", Exit.USAGE, as_json=as_json)
     with exit_on_error(as_json=as_json):
         leader = str(leader_address(endpoints, LEADER_TIMEOUT_S))
+        if db:      # the client checks that the database exists; the generator does not
+            asyncio.run(_current_revision(endpoints))
         writes = fill_first or not WRITES.isdisjoint(mix)
         with deleting_created_keys(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
             try:
                 if fill_first:
                     with progress_bar("fill", quiet=as_json) as report:
                         filled = lambda done: report(done, keys)  # noqa: E731
-                        runner.fill(leader, keys=keys, value_bytes=value_bytes, on_progress=filled, **client_options)
+                        runner.fill(
+                            leader, keys=keys, value_bytes=value_bytes, db=db, on_progress=filled, **client_options
+                        )
                 bound = None if total == runner.UNLIMITED_COUNT else total
                 with progress_bar(workload, quiet=as_json) as report:
                     result = runner.run(

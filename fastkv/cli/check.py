@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import NonEmptyPath, check_endpoints, config_option, json_option, timeout_option
+from fastkv.cli.options import NonEmptyPath, check_endpoints, config_option, json_option, timeout_option, tls_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 from fastkv.cli.stages import Stage, show_stages
 from fastkv.config import load_config
@@ -82,8 +82,10 @@ def _tables(identity: dict[str, Any] | None, config: Path | None, stage: Stage) 
     "--endpoints",
     callback=lambda context, parameter, value: value and check_endpoints(context, parameter, value),
     metavar="HOST:PORT,…",
-    help="Binary protocol addresses of the other nodes, used to remove and re-add this member if necessary.",
+    help="Binary protocol addresses of the other nodes, used to remove and re-add this member if necessary. "
+    "FASTKV_ENDPOINTS does not apply, because this option changes the membership.",
 )
+@tls_options
 @timeout_option
 @json_option
 def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, as_json: bool) -> None:
@@ -102,7 +104,11 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
       fastkv repair data/cluster/node-2 --yes --endpoints localhost:9001,localhost:9003
     """
     require_server()
+    from fastkv.cli.client_factory import client_tls
     from fastkv.offline.report import repair as repair_directory
+
+    if endpoints:
+        client_tls()        # report an invalid certificate before any file is moved
 
     def decide(report: dict[str, Any]) -> bool:
         if not as_json:

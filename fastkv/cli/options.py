@@ -143,11 +143,16 @@ _tls_options = (
 )  # fmt: skip
 
 
-def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --endpoints and the TLS options --ca, --cert and --key, which `client_factory` reads."""
-    for option in reversed((_endpoints, *_tls_options)):
+def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --ca, --cert and --key, which `client_factory` reads."""
+    for option in reversed(_tls_options):
         command = option(command)
     return command
+
+
+def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --endpoints and the TLS options."""
+    return _endpoints(tls_options(command))
 
 
 def db_option(text: str = "The number of the database. [default: 0]") -> Callable[..., Any]:

@@ -29,6 +29,9 @@ class Address(NamedTuple):
         """
         _reject_credentials(text)
         text = text.strip()
+        if "/" in text:
+            hint = "not a URL; select a database with --db or db="
+            raise ValueError(f"invalid endpoint {text!r}: expected host:port, {hint}")
         if text.isascii() and text.isdigit():
             text = f"localhost:{text}"
         if text.startswith("["):

@@ -10,10 +10,12 @@ from fastkv.wire.credentials import auth_arguments
 LINE_LIMIT_BYTES = 1024
 
 
-def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool) -> None:
-    """Authenticate with HELLO-style credentials, and select the read mode. Raises ConnectionError if refused."""
+def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool, db: int = 0) -> None:
+    """Authenticate as HELLO does, and select the database and the read mode. Raises ConnectionError if refused."""
     if credentials:
         _call(client, b"AUTH", *auth_arguments(credentials))
+    if db:
+        _call(client, b"SELECT", b"%d" % db)
     _call(client, b"READONLY" if stale else b"READWRITE")
 
 

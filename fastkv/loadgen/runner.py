@@ -58,7 +58,7 @@ def connect(
             connected.settimeout(None)      # OpenSSL needs a blocking socket for the handshake
             client = TlsSocket(connected, tls)
         if isinstance(workload, RedisWorkload):
-            redis_handshake(client, credentials, stale=workload.stale)
+            redis_handshake(client, credentials, stale=workload.stale, db=workload.db)
         else:
             client.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", "", credentials)))
             opcode, _, status, _, body = _read_response(client)
@@ -125,6 +125,7 @@ def fill(
     keys: int = 100_000,
     key_bytes: int = 16,
     value_bytes: int = 128,
+    db: int = 0,
     connections: int = 16,
     depth: int = 64,
     max_seconds: float = 600.0,
@@ -133,7 +134,7 @@ def fill(
     credentials: bytes = b"",
 ) -> dict[str, Any]:
     """Write every key once, in order."""
-    inserts = Workload({"insert": 1.0}, keys=0, key_bytes=key_bytes, value_bytes=value_bytes)
+    inserts = Workload({"insert": 1.0}, keys=0, key_bytes=key_bytes, value_bytes=value_bytes, db=db)
     return run(
         endpoints, inserts, connections=connections, depth=depth, count=keys, max_seconds=max_seconds,
         on_progress=on_progress, tls=tls, credentials=credentials,

@@ -10,13 +10,17 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import fastkv
+from fastkv.version import PROTOCOL_VERSION
+from tests.e2e import users
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
+from tests.e2e.credentials import PASSWORD
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e]
 
@@ -193,6 +197,23 @@ def test_a_node_with_a_corrupt_log_becomes_a_new_member(cluster: Cluster) -> Non
     serving_again(cluster)
     with fastkv.connect(endpoints, timeout=30) as kv:
         eventually(lambda: roles(kv) == dict.fromkeys(cluster.nodes, "voter"), within_s=LIMIT_S, what="its vote")
+
+
+def test_repair_reaches_a_cluster_with_tls(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with contextmanager(users.started)(tmp_path_factory, PROTOCOL_VERSION, users="") as cluster:
+        odd, other = cluster.followers()
+        with users.as_admin(odd) as kv:
+            for _ in range(10):
+                kv.put("k", "v" * 3000)
+                kv.get("k")
+        assert odd.stop() == 0
+        damage_log(odd)
+        for name, value in {"CA": str(users.authority_of(odd)), "USER": "admin", "PASSWORD": PASSWORD}.items():
+            monkeypatch.setenv(f"FASTKV_{name}", value)
+        repaired = fastkv_command("repair", str(odd.data_path), "--yes", "--endpoints", other.endpoint)
+        assert odd.node_id in {member["id"] for member in repaired["added"]}
 
 
 def rejected_as_other_member(node: Node) -> bool:

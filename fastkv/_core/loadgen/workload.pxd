@@ -35,6 +35,7 @@ cdef class Workload:
     cdef bytes value
     cdef const char* value_at               # points into `value`, for use without the GIL
     cdef uint8_t consistency
+    cdef readonly uint8_t db
     cdef uint64_t random_state
     cdef uint64_t written                   # number of values written
     # the Zipf distribution over `zipf_keys` ranks

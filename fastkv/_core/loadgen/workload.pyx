@@ -40,7 +40,7 @@ cdef class Workload:
 
     def __init__(
         self, mix, *, str distribution="uniform", uint64_t keys=100_000, int key_bytes=16, int value_bytes=128,
-        int consistency=0, uint64_t seed=1,
+        int consistency=0, uint64_t seed=1, uint8_t db=0,
     ):
         cdef int kind
         cdef double total = sum(mix.values())
@@ -67,7 +67,7 @@ cdef class Workload:
         self.keys = self.visible = keys
         self.key_bytes = key_bytes
         self.value_bytes = value_bytes
-        self.consistency = consistency
+        self.consistency, self.db = consistency, db
         self.random_state = seed
         if self.distribution != UNIFORM:
             self.grow(keys)
@@ -146,7 +146,7 @@ cdef class Workload:
     cdef size_t write_get(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
         """Write the frame of a GET, and return its length. The other `write_` functions do the same."""
         cdef size_t body_bytes = GET_HEADER_BYTES + self.key_bytes
-        write_header(at, body_bytes, Opcode.GET, request_id)
+        write_header(at, body_bytes, Opcode.GET, self.db, request_id)
         at += FRAME_HEADER_BYTES
         at[0] = self.consistency
         at[1] = 0
@@ -156,7 +156,7 @@ cdef class Workload:
 
     cdef size_t write_put(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
         cdef uint8_t* end = self.write_put_body(at + FRAME_HEADER_BYTES, number)
-        write_header(at, end - at - FRAME_HEADER_BYTES, Opcode.PUT, request_id)
+        write_header(at, end - at - FRAME_HEADER_BYTES, Opcode.PUT, self.db, request_id)
         return end - at
 
     cdef uint8_t* write_put_body(self, uint8_t* at, uint64_t number) noexcept nogil:
@@ -185,12 +185,12 @@ cdef class Workload:
             store_u32(step, <uint32_t>(end - step - STEP_HEADER_BYTES))
             store_u32(step + 4, Opcode.PUT)     # the opcode and three zero bytes
             step = end
-        write_header(at, step - at - FRAME_HEADER_BYTES, Opcode.TXN, request_id)
+        write_header(at, step - at - FRAME_HEADER_BYTES, Opcode.TXN, self.db, request_id)
         return step - at
 
     cdef size_t write_scan(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
         cdef size_t body_bytes = SCAN_HEADER_BYTES + self.key_bytes
-        write_header(at, body_bytes, Opcode.SCAN, request_id)
+        write_header(at, body_bytes, Opcode.SCAN, self.db, request_id)
         at += FRAME_HEADER_BYTES
         memset(at, 0, SCAN_HEADER_BYTES)
         at[0] = self.consistency
@@ -225,9 +225,9 @@ cdef class Workload:
         return KINDS[op.kind], op.number, bytes(buf[:nbytes])
 
 
-cdef void write_header(uint8_t* at, size_t body_bytes, uint8_t opcode, uint64_t request_id) noexcept nogil:
+cdef void write_header(uint8_t* at, size_t body_bytes, uint8_t opcode, uint8_t db, uint64_t request_id) noexcept nogil:
     store_u32(at, <uint32_t>body_bytes)
     at[4] = opcode
     at[5] = 0
-    store_u16(at + 6, 0)
+    store_u16(at + 6, db)
     store_u64(at + 8, request_id)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from fastkv.cli.options import cluster_options
+from fastkv.cli.options import data_options
 from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
 from fastkv.errors import FastKVError, OutcomeUnknown
 
@@ -23,7 +23,7 @@ PREFIX = "fastkv-inspect-test/"
 
 
 @click.command(name="test")
-@cluster_options
+@data_options
 def smoke_test(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Write a key through each node, read it on every node, and delete it.
 

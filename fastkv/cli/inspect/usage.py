@@ -8,10 +8,10 @@ from operator import itemgetter
 
 import click
 
-from fastkv.cli.client_factory import connect
+from fastkv.cli.client_factory import connect, selected_db
 from fastkv.cli.inspect.activity import Row, limit_option
 from fastkv.cli.inspect.formatting import text_of
-from fastkv.cli.options import DATABASE, cluster_options
+from fastkv.cli.options import cluster_options, db_option
 from fastkv.cli.output import (
     argument_bytes,
     as_fields,
@@ -30,10 +30,10 @@ BY_SIZE = itemgetter("bytes")
 
 @click.command()
 @click.argument("prefix", default="")
-@click.option("--db", type=DATABASE, metavar="N", help="Measure only this database.")
+@db_option("Measure only this database. [default: all]")
 @limit_option(1000)
 @cluster_options
-def usage(prefix: str, db: int | None, limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
+def usage(prefix: str, limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Show the live bytes by database and by the next part of the keys after PREFIX, and the biggest keys.
 
     It reads every key with the prefix on one node, but not the elements of collections.
@@ -46,6 +46,7 @@ def usage(prefix: str, db: int | None, limit: int, endpoints: str, timeout_s: fl
     databases: dict[int, Row] = {}
     prefixes: dict[tuple[int, str], Row] = {}
     biggest: list[Row] = []
+    db = selected_db()
     with (
         exit_on_error(as_json=as_json),
         connect(endpoints, timeout=timeout_s) as kv,
