@@ -232,25 +232,25 @@ def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Sessio
     """Return the filters of CLIENT KILL and the value of SKIPME."""
     if len(options) % 2:
         raise CommandError(SYNTAX_ERROR)
-    filters: list[Callable[[Session], bool]] = []
+    filters: dict[tuple[str, bytes], Callable[[Session], bool]] = {}    # a repeated filter is tried only once
     skip_me = True
     for name, value in zip(options[::2], options[1::2], strict=True):
         match name.lower(), value.lower():
             case b"id", _:
-                filters.append(_with_id(parse_int64(value, "ERR client-id should be greater than 0")))
-            case b"type", _:
-                filters.append(_of_type(value))
+                filters["id", value] = _with_id(parse_int64(value, "ERR client-id should be greater than 0"))
+            case b"type", kind:
+                filters["type", kind] = _of_type(value)
             case b"user", _:
-                filters.append(_of_user(value))
+                filters["user", value] = _of_user(value)
             case b"addr", _:
-                filters.append(_with_address("peername", value))
+                filters["addr", value] = _with_address("peername", value)
             case b"laddr", _:
-                filters.append(_with_address("sockname", value))
+                filters["laddr", value] = _with_address("sockname", value)
             case b"skipme", b"yes" | b"no":
                 skip_me = value.lower() == b"yes"
             case _:
                 raise CommandError(SYNTAX_ERROR)
-    return filters, skip_me
+    return list(filters.values()), skip_me
 
 
 def _with_id(client: int) -> Callable[[Session], bool]:
