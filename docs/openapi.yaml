@@ -1663,6 +1663,10 @@ components:
         refuses_writes: {type: boolean, description: Whether a full disk or quota or a fault makes writes fail}
         certificate_days_left: {type: number, description: "With TLS: days until the earliest certificate expiry"}
         problems: {type: array, items: {type: string}}
+        one_way_links:
+          type: array
+          description: The peers from which this node receives, but to which it cannot send
+          items: {$ref: "#/components/schemas/NodeId"}
         snapshot:
           type: [object, "null"]
           properties:

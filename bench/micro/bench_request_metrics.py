@@ -39,7 +39,7 @@ def node_stats() -> NodeStats:
         membership=Membership.of(map(Member, ("node-1", "node-2", "node-3"))),
         newest_version=1, cluster_version=1, peers={}, status_age_ms={}, lags={}, base_index=0, last_index=10,
         durable_index=10, commit_index=10, applied_index=9, log_bytes=1 << 26, log_has_space=True, revision=9, keys=100,
-        state_hash=7, store_keeps_up=True, store_away="", views_open=0, proposals_pending=4, proposals_failed=1,
+        state_hash=7, store_away="", views_open=0, proposals_pending=4, proposals_failed=1,
         refuses_writes=False, snapshots_installed=0, snapshot_bytes_sent=0, snapshot_bytes_received=0,
         fetch_progress=None, alarm="", refusal="", identity_warnings=(), fetch_problem="", time_known=True, leases=2,
         keys_expiring_by_db={0: 3}, history_disk_bytes=1 << 20,

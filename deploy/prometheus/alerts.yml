@@ -53,6 +53,30 @@ groups:
             (check the network to their binary protocol ports) or the cluster rejects it (see its log).
           runbook: "docs/failures.md#fastkvnodewithoutleader"
 
+      - alert: FastkvNodeNotReady
+        expr: fastkv_server_ready == 0 and fastkv_server_has_leader == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has a leader, but is not ready"
+          description: >-
+            This node may not count towards a majority, so stopping another node can stop the cluster.
+            What to do: read "failed" and "problems" in its /health.
+          runbook: "docs/failures.md#fastkvnodenotready"
+
+      - alert: FastkvOneWayLink
+        expr: fastkv_peer_link_one_way == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} cannot send to {{ $labels.peer }}"
+          description: >-
+            These two nodes cannot form a majority together, so stopping another node can stop the cluster.
+            What to do: read "problems" in its /health. Check the peer's address and any firewall between them.
+          runbook: "docs/failures.md#fastkvonewaylink"
+
       - alert: FastkvTwoLeaders
         expr: sum by (job) (fastkv_server_is_leader) > 1
         for: 1m

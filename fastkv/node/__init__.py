@@ -4,7 +4,7 @@
   produces frames and responses.
 * `requests/` takes writes, reads and watches to their results, and `redis/` does so for Redis commands.
 * `replication/` executes Raft's work, `cluster/` follows the members, and `clocks/` keeps the time.
-* `status` reports the node's state as plain values.
+* `status` reports the node's state as plain values, and `readiness` decides whether it keeps up with the cluster.
 * `interfaces` defines what a node needs from its environment.
 
 The server runs a node on uvloop and real disks. The simulator runs the same code on a virtual clock, network and disk.

@@ -21,6 +21,9 @@ class Transport(Protocol):
     def flush(self) -> None:
         """Send the queued frames, with one write per link."""
 
+    def is_responsive(self, node_id: str) -> bool:
+        """Return whether the link to a peer is up, and its frames are known to arrive."""
+
     @property
     def reached(self) -> Mapping[str, str]:
         """The address of each peer whose link is up."""

@@ -33,8 +33,10 @@ from fastkv.node.cluster.eligibility import LeaderEligibility
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.cluster.members import Members
+from fastkv.node.cluster.one_way_links import OneWayLinks
 from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
+from fastkv.node.readiness import ReadinessTracker
 from fastkv.node.redis.command_leader import CommandLeader
 from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.redis.pop_recovery import PopRecovery
@@ -196,11 +198,17 @@ class Node:
             parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installer,
             self._eligibility, self.commands,
         )  # fmt: skip
+        self._one_way_links = OneWayLinks(transport, parameters.status_expiry_ticks)
+        self._readiness = ReadinessTracker(
+            raft, machine, transport,
+            staleness=self._staleness, long_work=self._long_work, fetch=self._fetch, tick_ms=parameters.tick_ms,
+        )  # fmt: skip
         self._status = StatusBuilder(
             parameters, raft, machine, log, self.ingress,
             gossip=self._gossip, members=self._members, versions=self.versions, writes=self._writes,
             hash_checker=self._hash_checker, snapshots=self._snapshots, fetch=self._fetch, installer=self._installer,
             time=self.time, watches=self.watches, commands=self.commands, admission=self._admission,
+            readiness=self._readiness, one_way_links=self._one_way_links,
         )  # fmt: skip
         if raft.restoring:
             self._hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
@@ -249,6 +257,7 @@ class Node:
             self._admin.expire(self._request_now)
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
+        self._readiness.update()
         self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
         self._installer.trim(self.disk_budget.limit_bytes, awaits_follower=self._admission.awaits_follower(self.now))
         if raft.log.nbytes_in_memory > self.parameters.log_memory_bytes:
@@ -320,6 +329,7 @@ class Node:
             self.commands.handle_reply(request_id, code, body)
         elif opcode == Opcode.PEER_STATUS:
             status = self._gossip.handle_status(node_id, body, self.now)
+            self._one_way_links.handle_status(node_id, self.now)
             if status.time is not None:
                 self.time.handle_status(node_id, status.time, status.clocks)
             self._long_work.handle_status(node_id, status, self.now)
@@ -347,6 +357,7 @@ class Node:
     def refused_by(self, node_id: str, status: int, text: str) -> None:
         """Handle a peer's rejection of this node's connection."""
         self._members.refused_by(node_id, status, text)
+        self._one_way_links.refused_by(node_id, text)
         self._wake()
 
     def _removed(self, text: str) -> None:

@@ -18,8 +18,10 @@ from fastkv.node.cluster.eligibility import reason_name
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.cluster.members import Members
+from fastkv.node.cluster.one_way_links import OneWayLinks
 from fastkv.node.cluster.versions import VersionTracker
 from fastkv.node.interfaces import NodeParameters, PeerStatus
+from fastkv.node.readiness import Readiness, ReadinessTracker
 from fastkv.node.redis.command_path import CommandPath
 from fastkv.node.replication.snapshot_install import SnapshotInstaller
 from fastkv.node.replication.snapshots import SnapshotFetcher, SnapshotServer
@@ -94,8 +96,6 @@ class NodeStatus:
     keys_evicted: Mapping[int, int] = field(default_factory=dict)
     """The evictions that this node has applied, by database."""
     state_hash: int
-    store_keeps_up: bool
-    """Whether checkpoints are written as fast as the state changes."""
     store_away: str
     """Why checkpoints do not reach PostgreSQL; empty if they do, or if PostgreSQL is not used."""
     views_open: int
@@ -137,6 +137,23 @@ class NodeStatus:
     """Advice about each member whose ID another node may be using."""
     fetch_problem: str
     """The last error of the snapshot fetch in progress."""
+    one_way_links: Mapping[str, str] = field(default_factory=dict)
+    """Advice about each peer from which this node receives, but to which it cannot send."""
+
+    readiness: Readiness = field(default_factory=Readiness)
+
+    @property
+    def checks(self) -> dict[str, bool]:
+        """The health checks, all of which a ready node passes."""
+        return {
+            "leader": self.readiness.has_leader,
+            "log": self.log_has_space,
+            "checkpoint": self.readiness.store_keeps_up,
+            "state": not self.alarm,
+            "membership": not self.refusal,
+            "caught_up": self.readiness.is_caught_up,
+            "voter": self.readiness.has_joined,
+        }
 
 
 class StatusBuilder:
@@ -162,6 +179,8 @@ class StatusBuilder:
         fetch: SnapshotFetcher,
         installer: SnapshotInstaller,
         admission: AdmissionControl,
+        readiness: ReadinessTracker,
+        one_way_links: OneWayLinks,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -180,6 +199,8 @@ class StatusBuilder:
         self._fetch = fetch
         self._installer = installer
         self._admission = admission
+        self._readiness = readiness
+        self._one_way_links = one_way_links
 
     def build(self, now: int) -> NodeStatus:
         """Return the status at tick `now`."""
@@ -224,7 +245,6 @@ class StatusBuilder:
             full_scopes=tuple(quotas.full_scopes),
             keys_evicted=quotas.evicted_by_db,
             state_hash=machine.state_hash,
-            store_keeps_up=not machine.over_limit,
             store_away=machine.store_away,
             views_open=len(machine.scan_views),
             time_known=self._time.known,
@@ -248,6 +268,8 @@ class StatusBuilder:
             refusal="" if raft.leader else self._members.refusal,
             identity_warnings=tuple(self._members.identity_warnings),
             fetch_problem=fetch.problem if fetch.active else "",
+            one_way_links=self._one_way_links.problems(now),
+            readiness=self._readiness.check(),
         )
 
     def _lags(self) -> dict[str, int]:

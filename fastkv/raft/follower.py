@@ -21,6 +21,7 @@ def follow(raft: Raft, message: Message) -> None:
         raft.become_follower(raft.term, message.frm)
     raft.elapsed = raft.since_leader = 0
     raft.leader_message_tick = raft.ticks
+    raft.leader_commit = max(raft.leader_commit, message.commit)
     raft.low_water = max(raft.low_water, message.low_water)
     if raft.restoring:
         raft.next_ready.snapshot_wanted = raft.restoring
@@ -83,6 +84,7 @@ def acknowledge(raft: Raft, to: str, index: int) -> None:
 def handle_heartbeat(raft: Raft, message: Message) -> None:
     """Handle a heartbeat. Reply immediately, because the reply promises nothing about the disk."""
     follow(raft, message)
+    raft.match_index = message.index
     # Entries that this member acknowledged in this term match, even if it has since restarted and lost track.
     raft.verified_index = max(raft.verified_index, message.index)
     raft.commit_to(min(message.commit, raft.verified_index))

@@ -104,6 +104,10 @@ class Raft:
         """The minimum index of the snapshot that this member needs to continue; 0 if it needs none."""
         self.verified_index = 0
         """The last index known to match the current leader's log. It bounds a follower's commit index."""
+        self.leader_commit = 0
+        """The highest commit index that a leader has sent. It may be beyond this member's log."""
+        self.match_index = 0
+        """The last entry for which the current leader counts this follower, according to its heartbeats."""
         self.low_water = 0
         """Every member has the entries up to this index, so none will request them again."""
         self.votes: dict[str, bool] = {}
@@ -393,7 +397,7 @@ class Raft:
             self.since_leader = self.parameters.election_ticks      # no other leader's lease depends on this node
         self.role = self._passive_role()
         self.leader = leader_id
-        self.verified_index = 0
+        self.verified_index = self.match_index = 0
         self.elapsed = 0
         self.reset_election_timeout()
 

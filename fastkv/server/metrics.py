@@ -130,6 +130,7 @@ class NodeMetrics(Collector):
 def _consensus(stats: NodeStats) -> Iterator[Metric]:
     node = stats.node
     yield _gauge("server_has_leader", "1 while a leader is known.", bool(node.leader))
+    yield _gauge("server_ready", "1 while /readyz succeeds.", all(node.checks.values()))
     yield _gauge("server_is_leader", "1 while this node is the leader.", node.role == LEADER)
     yield _counter("server_leader_changes", "Leader changes seen by this node.", stats.leader_changes)
     leaderships = CounterMetricFamily(
@@ -157,6 +158,12 @@ def _consensus(stats: NodeStats) -> Iterator[Metric]:
     for peer, seconds in stats.peer_round_trip_seconds.items():
         round_trips.add_metric((peer,), seconds)
     yield round_trips
+    one_way = GaugeMetricFamily(
+        f"{PREFIX}_peer_link_one_way", "1 while this node receives from a peer but cannot send to it.", labels=("peer",)
+    )
+    for peer in node.membership.peers_of(node.node_id):
+        one_way.add_metric((peer,), peer in node.one_way_links)
+    yield one_way
 
 
 def _storage(stats: NodeStats) -> Iterator[Metric]:

@@ -185,6 +185,10 @@ class TracedLinks:
         """Flush the underlying transport."""
         self._links.flush()
 
+    def is_responsive(self, node_id: str) -> bool:
+        """Return whether frames reach a peer; see `Transport.is_responsive`."""
+        return self._links.is_responsive(node_id)
+
     @property
     def reached(self) -> Mapping[str, str]:
         """The addresses of the linked peers; see `Transport.reached`."""

@@ -55,7 +55,7 @@ class Service(Protocol):
 
     @property
     def ready(self) -> bool:
-        """Whether the node can serve: a leader is known and storage works. Equals `health()["status"] == "ok"`."""
+        """Whether the node serves current reads and counts towards a quorum: `health()["status"] == "ok"`."""
 
     @property
     def auth_required(self) -> bool:

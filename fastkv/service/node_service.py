@@ -562,8 +562,8 @@ class NodeService:
 
     @property
     def ready(self) -> bool:
-        """Whether this node can serve: a leader is known and storage works."""
-        return all(_checks(self._node.status()).values())
+        """Whether this node passes all health checks."""
+        return all(self._node.status().checks.values())
 
     def leader(self) -> tuple[str, str]:
         """Return the leader's ID and binary protocol address, or two empty strings if no leader is known."""
@@ -620,7 +620,7 @@ class NodeService:
     def health(self) -> dict[str, Any]:
         """Return the body of GET /health."""
         node = self._node.status()
-        checks = _checks(node)
+        checks = node.checks
         return {
             "status": "ok" if all(checks.values()) else "unavailable",
             "checks": checks,
@@ -639,6 +639,7 @@ class NodeService:
             "engine": self.config.storage.engine,
             "refuses_writes": node.refuses_writes or bool(node.disk_problem or node.full_scopes),
             "problems": [text for text in self._problems(node) if text],
+            "one_way_links": list(node.one_way_links),
             "snapshot": node.fetch_progress,
             **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),
         }
@@ -649,6 +650,7 @@ class NodeService:
         storage_problems += [*quota_problems(node), _inaccessible_databases(node)]
         tls_problems = [*self.tls_failures(), *(self._encryption.warnings if self._encryption else ())]
         peer_problems = [node.refusal, *node.identity_warnings, *tls_problems, *self._unreachable_peers(node)]
+        peer_problems += [*node.one_way_links.values(), node.readiness.problem]
         return [node.alarm, *peer_problems, *storage_problems, *self.diagnostics.client_problems()]
 
     def tls_failures(self) -> list[str]:
@@ -727,14 +729,3 @@ def _inaccessible_databases(node: NodeStatus) -> str:
         f"database {last} has keys, but limits.databases is {node.database_limit}, so clients of this node cannot "
         f"access them; set it to at least {last + 1}"
     )
-
-
-def _checks(node: NodeStatus) -> dict[str, bool]:
-    """Return the health checks that a node must pass to serve."""
-    return {
-        "leader": bool(node.leader),
-        "log": node.log_has_space,
-        "checkpoint": node.store_keeps_up,
-        "state": not node.alarm,
-        "membership": not node.refusal,
-    }

@@ -113,6 +113,23 @@ CASES: dict[str, list[Fires | Quiet]] = {
         ),
         Quiet("5m", {on("fastkv_server_has_leader", "n1"): "1 1 1 0 1 0 1 1"}),
     ],
+    "FastkvNodeNotReady": [
+        Fires(
+            "15m",
+            {on("fastkv_server_ready", "n1"): "0+0x20", on("fastkv_server_has_leader", "n1"): "1+0x20"},
+            {HEAD: "n1 of fastkv has a leader, but is not ready"},
+        ),
+        Quiet("15m", {on("fastkv_server_ready", "n1"): "0+0x20", on("fastkv_server_has_leader", "n1"): "0+0x20"}),
+        Quiet("5m", {on("fastkv_server_ready", "n1"): "0+0x20", on("fastkv_server_has_leader", "n1"): "1+0x20"}),
+    ],
+    "FastkvOneWayLink": [
+        Fires(
+            "5m",
+            {on("fastkv_peer_link_one_way", "n1", peer="node-2"): "1+0x9"},
+            {'{instance="n1",peer="node-2"}': "n1 of fastkv cannot send to node-2"},
+        ),
+        Quiet("5m", {on("fastkv_peer_link_one_way", "n1", peer="node-2"): "0 0 0 1 0 1 0"}),
+    ],
     "FastkvTwoLeaders": [
         Fires("5m", leaders("1+0x9", "1+0x9", "0+0x9"), {"{}": "fastkv has 2 nodes that claim to be the leader"}),
         Quiet("5m", leaders("1+0x9", "0 0 0 0 1 0 0 0", "0+0x9")),

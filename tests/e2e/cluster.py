@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 import yaml
 
 from fastkv.chaos.ports import free_ports
+from fastkv.cli.local_cluster.readiness import has_started
 from fastkv.config.settings import RaftSettings
 
 Result = TypeVar("Result")
@@ -189,7 +190,7 @@ class Cluster:
         return ",".join(node.endpoint for node in self)
 
     def start(self) -> None:
-        """Start all nodes and wait for a leader."""
+        """Start all nodes, and wait until they have a leader and have caught up with it."""
         first, *others = self
         is_new = not first.data_path.exists()
         first.start()
@@ -200,6 +201,10 @@ class Cluster:
         for node in others:
             node.start()
         self.leader()
+        eventually(
+            lambda: all(has_started(node.request("GET", "/health")[1]) for node in self if node.running),
+            within_s=START_TIMEOUT_S, what=f"the nodes to catch up; logs in {self.directory}",
+        )  # fmt: skip
 
     def close(self) -> None:
         for node in self:

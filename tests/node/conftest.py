@@ -43,6 +43,9 @@ class Wire:
         self.sent.append((node_id, frame))
         return True
 
+    def is_responsive(self, node_id: str) -> bool:
+        return node_id not in self.down
+
     def flush(self) -> None:
         self.flushes += 1
 

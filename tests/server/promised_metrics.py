@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 PROMISED = {
+    "server_ready": "gauge",
+    "peer_link_one_way": "gauge",
     "server_has_leader": "gauge",
     "server_is_leader": "gauge",
     "server_leader_changes_total": "counter",

@@ -123,6 +123,10 @@ class Links:
         world.network.send(process.node_id, node_id, line, frame)
         return True
 
+    def is_responsive(self, node_id: str) -> bool:
+        """Return whether there is a link. Pings are not simulated."""
+        return node_id in self._up
+
     @property
     def reached(self) -> dict[str, str]:
         """The addresses of the peers that have a link."""

@@ -9,8 +9,12 @@ from fastkv.api.etcd.http2_request import GatewayRequest
 from fastkv.api.etcd.maintenance import CLUSTER_VERSION, VERSION, local_alarms
 
 TEXT = b"text/plain; charset=utf-8"
-READY_CHECKS = {"data_corruption": "state", "serializable_read": "state", "linearizable_read": "leader"}
-"""The check of the HTTP port for each of etcd's."""
+READY_CHECKS = {
+    "data_corruption": ("state",),
+    "serializable_read": ("state",),
+    "linearizable_read": ("leader", "caught_up"),
+}
+"""The checks of the HTTP port for each of etcd's."""
 
 
 def version(context: Context, request: GatewayRequest) -> None:
@@ -19,12 +23,12 @@ def version(context: Context, request: GatewayRequest) -> None:
 
 
 def health(context: Context, request: GatewayRequest) -> None:
-    """Handle `GET /health`. `exclude` ignores an alarm, and `serializable=true` ignores the lack of a leader."""
+    """Handle `GET /health`. `exclude` ignores an alarm, and `serializable=true` asks only for stale reads."""
     query = parse_qsl(request.query.decode("latin-1"))
     node = context.service.status()
     reasons = [f"ALARM {name}" for name in local_alarms(context, node) if ("exclude", name) not in query]
-    if not node.leader and ("serializable", "true") not in query:
-        reasons.append("RAFT NO LEADER")
+    if ("serializable", "true") not in query and not (node.readiness.has_leader and node.readiness.is_caught_up):
+        reasons.append("RANGE ERROR: this node has not caught up" if node.leader else "RAFT NO LEADER")
     if reasons:
         request.respond_json(503, {"health": "false", "reason": reasons[0]})
     else:
@@ -50,11 +54,12 @@ def livez(context: Context, request: GatewayRequest) -> None:
 def readyz(context: Context, request: GatewayRequest) -> None:
     """Handle `GET /readyz` with the checks of the HTTP port, and `GET /readyz/CHECK` with one of etcd's."""
     checks = context.service.health()["checks"]
-    etcd_checks = {name: checks[source] for name, source in READY_CHECKS.items()}
+    etcd_checks = {name: all(checks[each] for each in sources) for name, sources in READY_CHECKS.items()}
     if name := request.path.decode().removeprefix("/readyz").removeprefix("/"):
         _report({name: etcd_checks[name]}, request)
     else:
-        _report(etcd_checks | {name: checks[name] for name in checks if name not in READY_CHECKS.values()}, request)
+        covered = {each for sources in READY_CHECKS.values() for each in sources}
+        _report(etcd_checks | {name: checks[name] for name in checks if name not in covered}, request)
 
 
 ROUTES = {

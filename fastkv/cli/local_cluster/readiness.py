@@ -35,14 +35,6 @@ def fetch_status(address: HostPort, timeout_s: float = PROBE_TIMEOUT_S) -> Statu
     return status if isinstance(status, dict) else None
 
 
-def fetch_all(addresses: Mapping[str, HostPort]) -> dict[str, Status | None]:
-    """Fetch every node's view concurrently, so that unresponsive nodes cost only one timeout."""
-    if not addresses:
-        return {}
-    with ThreadPoolExecutor(len(addresses)) as pool:
-        return dict(zip(addresses, pool.map(fetch_status, addresses.values()), strict=True))
-
-
 def leader_of(statuses: Iterable[Status | None]) -> str | None:
     """Return the node that claims to be the leader; if several do, the one with the highest term."""
     claims = []
@@ -53,27 +45,22 @@ def leader_of(statuses: Iterable[Status | None]) -> str | None:
     return str(max(claims)[1]) if claims else None
 
 
-def agreed_leader(statuses: Mapping[str, Status | None]) -> str | None:
-    """Return the leader once every node responds and knows it, at which point any node can serve requests."""
-    leader = leader_of(statuses.values())
-    knows = all(status and status["nodes"].get(leader, {}).get("is_leader") for status in statuses.values())
-    return leader if leader is not None and knows else None
+def has_started(health: Mapping[str, Any]) -> bool:
+    """Return whether a node has caught up, or reports a problem: one such node must not fail a cluster's start."""
+    return bool(health["checks"].get("caught_up", True) or health["problems"])
 
 
 def find_leader(addresses: Mapping[str, HostPort], secure: SecureFiles | None) -> str | None:
     """Poll the nodes once, and return the leader if every node can serve requests."""
-    if secure is None and any((statuses := fetch_all(addresses)).values()):
-        return agreed_leader(statuses)
-    # A node without TLS also hides its status after `etcdctl auth enable`.
-    probe = partial(_leader_of_secure_node, ssl.create_default_context(cafile=secure.ca) if secure else None)
+    probe = partial(_leader_of_started_node, ssl.create_default_context(cafile=secure.ca) if secure else None)
     with ThreadPoolExecutor(len(addresses)) as pool:
         leaders = set(pool.map(probe, addresses.values()))
     leader = leaders.pop() if len(leaders) == 1 else None
     return leader if leader in addresses else None
 
 
-def _leader_of_secure_node(context: ssl.SSLContext | None, address: HostPort) -> str | None:
-    """Return the leader that a node knows, once the node has users.
+def _leader_of_started_node(context: ssl.SSLContext | None, address: HostPort) -> str | None:
+    """Return the leader that a node knows, once the node has started, and has users if it needs any.
 
     The probe sends no password, because the administrator may have changed it since the first start.
     """
@@ -81,11 +68,13 @@ def _leader_of_secure_node(context: ssl.SSLContext | None, address: HostPort) ->
     connection = connect(address.host, address.port, timeout=PROBE_TIMEOUT_S)
     try:
         connection.request("GET", "/health")
-        leader: str | None = json.loads(connection.getresponse().read()).get("leader")
+        health = json.loads(connection.getresponse().read())
+        leader: str | None = health["leader"] if has_started(health) else None
         connection.request("GET", "/cluster/status")
-        has_users = b"authentication required" in connection.getresponse().read()
-    except (OSError, http.client.HTTPException, ValueError):
+        response = connection.getresponse()
+        accepts_clients = response.status == 200 or b"authentication required" in response.read()
+    except (OSError, http.client.HTTPException, LookupError, TypeError, ValueError):
         return None
     finally:
         connection.close()
-    return leader if has_users else None
+    return leader if accepts_clients else None

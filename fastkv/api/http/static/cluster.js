@@ -125,7 +125,8 @@ export function showBanners(view, failure) {
     }
     const problems = health.problems ?? [];
     banners.push(...problems.map((text) => [`problem ${text}`, 'bad', text]));
-    const failed = Object.entries(health.checks).filter(([name, passed]) => !passed && name !== 'leader');
+    const explained = health.leader ? [] : ['leader', 'caught_up'];
+    const failed = Object.entries(health.checks).filter(([name, passed]) => !passed && !explained.includes(name));
     if (failed.length && !problems.length) {
       const names = failed.map(([name]) => name).join(', ');
       banners.push(['checks', 'bad', `${health.node} fails health checks: ${names}. See GET /health for details.`]);
