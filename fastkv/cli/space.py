@@ -91,8 +91,7 @@ def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json:
 def defrag(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Return the space of deleted data to the disk, on one member after another. They keep serving.
 
-    Each node needs free space for a copy of its live data. A node also does this by itself when most of its store is
-    unused.
+    This also works on a full disk. A node does it by itself when most of its store is unused.
 
     \b
     Example:

@@ -512,6 +512,10 @@ class StateMachine:
         self._waiters.append((self.applied_index, done))
         self._notify_waiters(None)
 
+    def request_checkpoint(self) -> None:
+        """Make a checkpoint due even if nothing has changed. The end of a running one cancels the request."""
+        self._is_requested = True
+
     def _notify_waiters(self, full: StoreFull | None) -> None:
         """Call the waiters whose checkpoint is durable, or all waiters if the store is full."""
         while self._waiters and (full or self._waiters[0][0] <= self.durable_applied_index):

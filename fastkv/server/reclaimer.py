@@ -8,15 +8,19 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
+from fastkv._core.redis.growth import DiskState
 from fastkv.errors import FastKVError, NoSpace, StorageError
 from fastkv.kv.state_machine import StateMachine
+from fastkv.kv.store import DiskFull, StoreUnavailable
 from fastkv.node import Node
 from fastkv.service.maintenance import Defragmented
 from fastkv.storage.lmdb.compact_copy import CompactCopy
 from fastkv.storage.lmdb.disk_space import STEP_BYTES
 from fastkv.storage.lmdb.errors import is_io_error, is_no_space
-from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.lmdb.in_place import Repacker
+from fastkv.storage.lmdb.store import Done, LmdbStore
 from fastkv.storage.wal.wal import Wal
 
 log = logging.getLogger(__name__)
@@ -35,7 +39,9 @@ SPARE_BYTES = 1 * MIB
 """What a copy needs beside its records."""
 MAX_RETRY_S = 60.0
 """The pause after a failed attempt doubles up to this. It ends early if the data shrinks by half."""
-LENDING_PATIENCE_S = 5.0
+REPACK_FACTOR = 1.5
+"""Repacking is worthwhile if the pages in use are this much larger than their records."""
+MEASURING_PATIENCE_S = 5.0
 GARBAGE_PATIENCE_S = 1.0
 SCAN_PATIENCE_S = 30.0
 """How long a finished copy waits for a moment without open scans. Then it ends them."""
@@ -65,6 +71,8 @@ class Reclaimer:
         """The size of the records at the last failure."""
         self._timer: asyncio.TimerHandle | None = None
         self._running: asyncio.Task[Defragmented] | None = None
+        self._is_requested = False
+        """Whether a user waits for the running defragmentation."""
         self.count = 0
         """The number of completed defragmentations."""
 
@@ -104,17 +112,21 @@ class Reclaimer:
         is_wasteful = self._store.bytes_on_disk > 2 * self.needed_bytes + working_bytes + MIN_GAIN_BYTES
         may_retry = time.monotonic() >= self._retry_at or 2 * self._record_bytes < self._failed_bytes
         if self._automatic and is_wasteful and may_retry and not self._node.alarm:
-            self.defragment()
+            self._start()
 
     def defragment(self) -> asyncio.Task[Defragmented]:
         """Start a defragmentation, or return the running one. It raises NoSpace or StorageError, and logs both."""
+        self._is_requested = True
+        return self._start()
+
+    def _start(self) -> asyncio.Task[Defragmented]:
         if self._running is None:
             self._running = asyncio.get_running_loop().create_task(self._defragment())
             self._running.add_done_callback(self._ended)
         return self._running
 
     def _ended(self, task: asyncio.Task[Defragmented]) -> None:
-        self._running = None
+        self._running, self._is_requested = None, False
         if task.cancelled():
             return
         if (error := task.exception()) is not None:
@@ -126,34 +138,96 @@ class Reclaimer:
             log.info("defragmented the store from %(bytes_before)d to %(bytes_after)d bytes", task.result())
 
     async def _defragment(self) -> Defragmented:
-        store, before, budget = self._store, self._store.bytes_on_disk, self._node.disk_budget
+        store, before = self._store, self._store.bytes_on_disk
         await self._wait_for_garbage()
         self._wal.minimize()
         stored_bytes = await self._store_deletions()
         store.remove_snapshot(before=self._machine.applied_index + 1)
         record_bytes = self._record_bytes
-        needed, free = min(stored_bytes, store.used_bytes) + SPARE_BYTES, budget.room_for_copy_bytes
+        try:
+            await self._copy(min(stored_bytes, store.used_bytes))
+        except NoSpace:
+            # If another program has filled the disk, it might also take the pages that the next deletions need.
+            may_release = self._is_requested or self._node.disk_budget.is_mostly_store
+            if may_release and await self._shrink_in_place():
+                await self._copy_if_it_fits()
+            elif self._node.disk_full or not self._is_requested:
+                raise
+        if record_bytes >= MIN_GAIN_BYTES:
+            self._overhead = max(1.0, (store.used_bytes - store.system_bytes) / max(record_bytes, self._record_bytes))
+        await self._wait_for_measurement()      # so that the caller's next write finds the room
+        return Defragmented(bytes_before=before, bytes_after=store.bytes_on_disk)
+
+    async def _copy(self, estimated_bytes: int) -> None:
+        """Replace the store's file with a compact copy. Raises NoSpace or StorageError."""
+        budget = self._node.disk_budget
+        needed, free = estimated_bytes + SPARE_BYTES, budget.room_for_copy_bytes
         if needed > free:
             raise NoSpace(
                 f"cannot defragment: a copy of the store needs about {-(-needed // MIB)} MiB, but the disk has "
                 f"{free // MIB} MiB to spare; nothing was changed. Delete more data, or free space on the disk"
             )
         try:
-            if needed > budget.usage.free_bytes:
-                await self._borrow(needed)
-            await self._install(store.start_copy())
+            if needed > budget.usage.free_bytes:    # borrow the space that is allocated for checkpoints
+                budget.lent_bytes = needed + STEP_BYTES     # the allocation may be a step from its wanted size
+                await self._wait_until(lambda: budget.usage.free_bytes >= needed)
+            await self._install(self._store.start_copy())
         finally:
             budget.lent_bytes = 0
-            store.discard_copy()
-        if record_bytes >= MIN_GAIN_BYTES:
-            self._overhead = max(1.0, (store.used_bytes - store.system_bytes) / max(record_bytes, self._record_bytes))
-        return Defragmented(bytes_before=before, bytes_after=store.bytes_on_disk)
+            self._store.discard_copy()
 
-    async def _borrow(self, nbytes: int) -> None:
-        """Release space that is allocated for checkpoints, and wait until the disk has `nbytes` free."""
-        budget, deadline = self._node.disk_budget, time.monotonic() + LENDING_PATIENCE_S
-        budget.lent_bytes = nbytes + STEP_BYTES     # the allocation may be a step from its wanted size
-        while budget.usage.free_bytes < nbytes and time.monotonic() < deadline:  # noqa: ASYNC110
+    async def _copy_if_it_fits(self) -> None:
+        try:
+            await self._copy(self._store.used_bytes)
+        except NoSpace:
+            log.info("the store's file keeps holes for its free pages, because the disk has no room for a copy")
+
+    async def _shrink_in_place(self) -> bool:
+        """Release the unused space of the store's file. Return False if there is no more than checkpoints need."""
+        store = self._store
+        await self._repack()
+        if store.bytes_on_disk - store.used_bytes < self._node.disk_budget.reserve_bytes // 2:
+            return False
+        if (error := await _error_of(store.release_free_pages)) is not None:
+            raise NoSpace(
+                "cannot defragment: the disk has no room for a copy of the store, and its free pages cannot be "
+                f"released ({error}). Free space on the disk"
+            ) from error
+        await self._wait_for_measurement()
+        return True
+
+    async def _repack(self) -> None:
+        """Repack the pages if many are half empty, and make all that are free by then releasable."""
+        store = self._store
+        limit_bytes = store.bytes_on_disk + self._node.disk_budget.usage.available_bytes // 2
+        is_worthwhile = store.used_bytes - store.system_bytes > REPACK_FACTOR * self._record_bytes
+        store.repacker = repacker = Repacker()
+        try:
+            while is_worthwhile and not repacker.is_done:
+                await self._next_checkpoint()
+                if store.bytes_on_disk > limit_bytes:
+                    raise NoSpace(
+                        "cannot defragment: the disk has no room for a copy, and the store keeps growing; "
+                        "retry once its scans and backups have ended"
+                    )
+            await self._next_checkpoint()       # the pages that one transaction frees are kept until the next
+        finally:
+            store.repacker = None
+
+    async def _wait_for_measurement(self) -> None:
+        """Wait until the node knows what its disk has free now, unless that is plenty anyway."""
+        budget = self._node.disk_budget
+        if budget.state == DiskState.DISK_FREE and budget.room_for_copy_bytes > self._store.used_bytes:
+            return
+        await self._wait_until(lambda: not self._store.released_bytes)
+        for _ in range(2):      # the first may have begun too early
+            await self._wait_until(partial(lambda old: budget.usage is not old, budget.usage))
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait for a condition on the disk's measurements, but not for a hung disk."""
+        deadline = time.monotonic() + MEASURING_PATIENCE_S
+        while not condition() and time.monotonic() < deadline:
+            self._node.ingress.request_wake()
             await asyncio.sleep(POLL_S)
 
     async def _wait_for_garbage(self) -> None:
@@ -176,10 +250,20 @@ class Reclaimer:
                 return max(before, self.needed_bytes)
 
     async def _checkpoint(self) -> None:
-        stored: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
-        self._machine.checkpoint_soon(lambda error: None if stored.done() else stored.set_result(error))
-        if (error := await stored) is not None:
-            raise NoSpace(f"cannot defragment: {error}; nothing was changed") from error
+        deadline = time.monotonic() + SCAN_PATIENCE_S
+        while (error := await _error_of(self._machine.checkpoint_soon)) is not None:
+            _check_retry(error, deadline)
+
+    async def _next_checkpoint(self) -> None:
+        """Wait for a checkpoint that has not begun yet, even if nothing has changed."""
+        machine, deadline = self._machine, time.monotonic() + SCAN_PATIENCE_S
+        count = machine.checkpoints + machine.writing
+        while machine.checkpoints <= count:
+            if machine.checkpoint_error is not None:
+                _check_retry(machine.checkpoint_error, deadline)
+            machine.request_checkpoint()
+            self._node.ingress.request_wake()
+            await asyncio.sleep(POLL_S)
 
     async def _install(self, copy: CompactCopy) -> None:
         """Wait for the copy, and for a moment in which nothing uses the store's file."""
@@ -201,3 +285,16 @@ class Reclaimer:
                 "more data, or free space on the disk"
             ) from failure
         raise StorageError(f"cannot defragment: {failure}; nothing was changed") from failure
+
+
+async def _error_of(start: Callable[[Done], None]) -> BaseException | None:
+    """Start a job that reports to a callback, and wait for its end."""
+    ended: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
+    start(lambda error: None if ended.done() else ended.set_result(error))
+    return await ended
+
+
+def _check_retry(error: BaseException, deadline: float) -> None:
+    """Raise NoSpace for a failed checkpoint, unless it will be retried once the store's map has grown."""
+    if isinstance(error, DiskFull | StoreUnavailable) or time.monotonic() > deadline:
+        raise NoSpace(f"cannot defragment: {error}; nothing was changed") from error

@@ -105,3 +105,13 @@ def test_a_kill_during_a_defragmentation_loses_nothing(tmp_path: Path) -> None:
         assert node.stop() == 0
         assert run("check", str(node.data_path)).exit_code == 0
         assert not (node.data_path / "store.copy").exists()
+
+
+def test_a_store_that_outgrows_its_map_is_defragmented_before_and_after_a_restart(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra="storage: {lmdb_map_bytes: 16MiB}") as cluster:
+        (node,) = cluster
+        store(node, "kept", 20)
+        assert node.request("POST", "/defrag")[0] == 200
+        assert node.stop() == 0
+        cluster.start()
+        assert node.request("POST", "/defrag")[0] == 200

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from fastkv._core.redis.growth import DiskState
 from fastkv.server import reclaimer
 from fastkv.server.reclaimer import MIB, Reclaimer
 from fastkv.storage.interfaces import DiskUsage
@@ -19,6 +20,7 @@ class Budget:
     """A disk whose only space is allocated for checkpoints, a step less than is wanted."""
 
     room_for_copy_bytes, lent_bytes = 12 * MIB, 0
+    state, is_mostly_store = DiskState.DISK_FULL, False
 
     @property
     def usage(self):
@@ -38,7 +40,7 @@ def emptied(monkeypatch):
 
     table = SimpleNamespace(usage=SimpleNamespace(live_bytes=0, garbage_bytes=0), key_count=0)
     machine = Mock(table=table, unstored_bytes=0, applied_index=1, checkpoint_soon=lambda done: done(None))
-    store = Mock(bytes_on_disk=100 * MIB, used_bytes=0, system_bytes=0, start_copy=start_copy)
+    store = Mock(bytes_on_disk=100 * MIB, used_bytes=0, system_bytes=0, released_bytes=0, start_copy=start_copy)
     node = SimpleNamespace(disk_full=True, disk_budget=budget, alarm="")
     space = Reclaimer(node, machine, store, Mock(written_bytes=0), automatic=True, on_fatal=pytest.fail)
     return space, failures
@@ -65,6 +67,7 @@ def test_a_failed_attempt_is_repeated_soon(emptied):
     failures += [True, True]        # the log has taken the space
     asyncio.run(until_defragmented(space))
     assert not failures
+    space._store.release_free_pages.assert_not_called()     # the other program would take them
 
 
 @pytest.mark.parametrize("sizes_mib", [(60, 0), (60, 30, 5), (11.5, 10.5)])

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from typing import Any
 
 from fastkv._core.codes import Status
@@ -9,12 +11,16 @@ from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv._core.state.capacity.quotas import CLUSTER
 from fastkv.api.etcd import errors, unimplemented
 from fastkv.api.etcd.context import Context, PythonHandler, numeric_id
+from fastkv.api.etcd.retries import CallError, Requests, Tasks
 from fastkv.api.etcd.schema import pb
 from fastkv.node import NodeStatus
 
 VERSION = "3.5.26"
 """The etcd release whose API is served. kubeadm 1.34 requires 3.5.24, and Patroni allows no suffix."""
 CLUSTER_VERSION = "3.5.0"
+DISARM_PATIENCE_S = 3.0
+"""How long disarming waits for an alarm to end, which its member may not have reported yet. etcdctl waits for 5 s."""
+POLL_S = 0.1
 _STILL_RAISED = {
     pb.AlarmType.NOSPACE: "a disk is still full, or a quota is reached: delete keys, or add space",
     pb.AlarmType.CORRUPT: "a member's state is still corrupt: run `fastkv inspect`, and repair that member",
@@ -41,6 +47,27 @@ def list_alarms(context: Context, node: NodeStatus) -> list[Any]:
     ]
 
 
+async def _alarm(requests: Requests, request: Any) -> None:
+    context = requests.context
+
+    def find(member_id: int) -> list[Any]:
+        alarms = [each for each in list_alarms(context, context.service.status()) if member_id in (0, each.memberID)]
+        return [each for each in alarms if request.alarm in (pb.AlarmType.NONE, each.alarm)]
+
+    if request.action == pb.AlarmAction.GET:
+        found = find(0)
+    elif request.action == pb.AlarmAction.DEACTIVATE:
+        found, deadline = find(request.memberID), time.monotonic() + DISARM_PATIENCE_S
+        while raised := find(request.memberID):
+            if time.monotonic() > deadline:
+                text = f"fastkv: {_STILL_RAISED[raised[0].alarm]}; the alarm then ends by itself"
+                raise CallError(errors.Error(Code.FAILED_PRECONDITION, text))
+            await asyncio.sleep(POLL_S)
+    else:
+        raise CallError(unimplemented.RAISE_ALARM)
+    requests.call.respond(pb.AlarmResponse(header=context.header(), alarms=found).SerializeToString())
+
+
 def handlers(context: Context) -> dict[str, Handler]:
     """Return the handlers by method."""
 
@@ -63,18 +90,6 @@ def handlers(context: Context) -> dict[str, Handler]:
         )
         call.respond(response.SerializeToString())
 
-    def alarm(call: Call, request: Any) -> None:
-        alarms = list_alarms(context, context.service.status())
-        wanted = [each for each in alarms if request.alarm in (pb.AlarmType.NONE, each.alarm)]
-        if request.action == pb.AlarmAction.GET:
-            call.respond(pb.AlarmResponse(header=context.header(), alarms=wanted).SerializeToString())
-        elif request.action != pb.AlarmAction.DEACTIVATE:
-            call.finish(*unimplemented.RAISE_ALARM)
-        elif raised := [each.alarm for each in wanted if request.memberID in (0, each.memberID)]:
-            call.finish(Code.FAILED_PRECONDITION, f"fastkv: {_STILL_RAISED[raised[0]]}; the alarm then ends by itself")
-        else:
-            call.respond(pb.AlarmResponse(header=context.header()).SerializeToString())
-
     def defragment(call: Call, request: Any) -> None:
         def done(status: int, response: dict[str, Any]) -> None:
             if call.is_finished:
@@ -89,5 +104,6 @@ def handlers(context: Context) -> dict[str, Handler]:
 
         context.service.admin(call.caller, {"do": "defrag"}, done)
 
-    methods = {"Maintenance/Status": status, "Maintenance/Alarm": alarm, "Maintenance/Defragment": defragment}
-    return {name: PythonHandler(name, handle) for name, handle in methods.items()}
+    methods = {"Maintenance/Status": status, "Maintenance/Defragment": defragment}
+    alarm = Tasks(context).handlers({"Maintenance/Alarm": _alarm})
+    return alarm | {name: PythonHandler(name, handle) for name, handle in methods.items()}

@@ -10,6 +10,7 @@ import os
 import threading
 from collections.abc import Callable
 
+from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.interfaces import DiskUsage
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.store import LmdbStore
@@ -60,13 +61,13 @@ class DiskSpace:
     def _measure(self) -> DiskUsage:
         used_bytes = self._store.used_bytes
         with self._store.file.open("rb") as file:
-            end, reserved_bytes = preallocation.pages_end(file.fileno()), preallocation.allocated_bytes(file.fileno())
+            end, file_bytes = preallocation.pages_end(file.fileno()), disk_bytes(os.fstat(file.fileno()))
         released_bytes, system = self._store.released_bytes, os.statvfs(self._store.file)
         return DiskUsage(
             total_bytes=system.f_blocks * system.f_frsize,
             free_bytes=system.f_bavail * system.f_frsize,
-            reserved_bytes=reserved_bytes,
-            reusable_bytes=max(0, end - used_bytes) + released_bytes,
+            reserved_bytes=max(0, file_bytes - end),
+            reusable_bytes=max(0, min(end, file_bytes) - used_bytes) + released_bytes,
             store_bytes=used_bytes,
             released_bytes=released_bytes,
         )

@@ -8,10 +8,12 @@ import os
 from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb.verify import MetaPage, read_metas
 
-KEEP_SIZE = 1
-"""FALLOC_FL_KEEP_SIZE of fallocate(2), which `os` does not offer."""
+KEEP_SIZE, PUNCH_HOLE = 1, 2
+"""Flags of fallocate(2), which `os` does not offer."""
+MIN_HOLE_BYTES = 1 << 20
+"""LMDB itself leaves a few pages unwritten."""
 
-_libc = ctypes.CDLL(None)
+_libc = ctypes.CDLL(None, use_errno=True)
 _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
@@ -28,9 +30,21 @@ def allocated_bytes(fd: int) -> int:
     return max(0, disk_bytes(os.fstat(fd)) - pages_end(fd))
 
 
+def is_sparse(fd: int) -> bool:
+    """Return whether the file has holes. LMDB fills those first, so space beyond the last page is of no use to it."""
+    return pages_end(fd) - disk_bytes(os.fstat(fd)) >= MIN_HOLE_BYTES
+
+
+def punch_hole(fd: int, offset: int, nbytes: int) -> None:
+    """Release the blocks of a range, which then reads as zeros. Raises OSError."""
+    if _libc.fallocate(fd, KEEP_SIZE | PUNCH_HOLE, offset, nbytes):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
 def allocate(fd: int, nbytes: int) -> None:
     """Try to have `nbytes` beyond the last page. This is a precaution, so a refusal is no error."""
-    _libc.fallocate(fd, KEEP_SIZE, pages_end(fd), nbytes)
+    if not is_sparse(fd):
+        _libc.fallocate(fd, KEEP_SIZE, pages_end(fd), nbytes)
 
 
 def trim(fd: int, nbytes: int) -> None:

@@ -58,6 +58,7 @@ from fastkv.storage.lmdb.format import (
     encode_identity,
     encode_meta,
 )
+from fastkv.storage.lmdb.in_place import HolePuncher, Repacker
 from fastkv.storage.lmdb.key_trees import KeyWriter, read_keys
 from fastkv.storage.lmdb.pinned_snapshot import PinnedSnapshot
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
@@ -161,6 +162,8 @@ class LmdbStore:
         """The time for the final syncs of the last checkpoint."""
         self.released_bytes = 0
         """The size of a replaced file whose space the file system is about to free."""
+        self.repacker: Repacker | None = None
+        """While this is set, each checkpoint also repacks some pages."""
         self._copy: CompactCopy | None = None
         self._pinned: list[PinnedSnapshot] = []
         self._checkpoints_running = 0
@@ -196,6 +199,8 @@ class LmdbStore:
         try:
             if not make_durable(path):
                 create(path)
+            while self._wanted_map_bytes < self.file.stat().st_size and can_map(2 * self._wanted_map_bytes):
+                self._wanted_map_bytes *= 2     # as it did while the file grew
             self._environment = lmdb.open(
                 str(path),
                 map_size=self._wanted_map_bytes,
@@ -345,7 +350,7 @@ class LmdbStore:
                 if self._mirror is not None:
                     full_state = Changes(self._all_keys, self.system_records)
                     self._mirror.write(self._meta, full_state, changes, meta)
-                if self._mirror is None or meta != self._meta:    # otherwise the checkpoint is only for the mirror
+                if self._mirror is None or meta != self._meta or self.repacker:     # or else it is only for the mirror
                     self._write(changes, meta)
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
@@ -385,6 +390,8 @@ class LmdbStore:
         flush = partial(write_back, self._fd, self._throttle, urgent)
         transaction = self._environment.begin(write=True)
         try:
+            if (repacker := self.repacker) is not None:
+                repacker.step(self._environment, transaction, [each for each in (self.data, extended) if each])
             write_in_batches(KeyWriter(transaction, self.data, open_extended).write, changes.data(), urgent, flush)
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
@@ -439,6 +446,21 @@ class LmdbStore:
 
     # -- defragmentation ---------------------------------------------------------------------------------------------
 
+    def release_free_pages(self, done: Done) -> None:
+        """Return the blocks of the free pages to the file system, between checkpoints."""
+        self._jobs.put(partial(self._punch_holes, HolePuncher(self._environment, self._fd), done))
+
+    def _punch_holes(self, puncher: HolePuncher, done: Done) -> None:
+        error: BaseException | None = None
+        try:
+            with self.write_lock:
+                if puncher.environment is self._environment and puncher.step():     # a snapshot may replace the file
+                    self._jobs.put(partial(self._punch_holes, puncher, done))
+                    return
+        except Exception as failure:        # every error must reach the event loop
+            error = failure
+        self._post_to_loop(done, error)
+
     def start_copy(self) -> CompactCopy:
         """Start a compact copy, which follows the checkpoints until `replace_with_copy` or `discard_copy`."""
         assert self._copy is None, "a copy is in progress"
@@ -459,7 +481,7 @@ class LmdbStore:
     def _copy_chunk(self, copy: CompactCopy) -> None:
         meta, is_extended = self._written_meta, self._extended is not None
         if not copy.has_begun:
-            copy.begin(encode_identity(self._cluster, self._node_id), self._wanted_map_bytes)
+            copy.begin(encode_identity(self._cluster, self._node_id), max(self._wanted_map_bytes, 2 * self.used_bytes))
             copy.follow(Changes(tuple, self.system_records), meta, is_extended=is_extended)
         with closing(self._all_keys(copy.position or b"")) as items:
             copy.extend(items, meta, is_extended=is_extended)

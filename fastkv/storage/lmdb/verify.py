@@ -222,8 +222,7 @@ def measure_keys(path: Path, transaction: int, usage: Usage) -> None:
 def _walk_key_trees(path: Path, transaction: int, leased: dict[bytes, WriteBuffer], usage: Usage | None) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        metas = read_metas(fd, os.fstat(fd).st_size, unconfirmed=True)
-        (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
+        meta = _meta_of(fd, transaction)
         walk = PageWalk(fd, meta.page_bytes, meta.last_page + 1)
         for name, descriptor in _items(walk, meta.main).items():
             tree = Tree._make(_TREE.unpack(descriptor))
@@ -236,11 +235,36 @@ def _walk_key_trees(path: Path, transaction: int, leased: dict[bytes, WriteBuffe
         os.close(fd)
 
 
+def read_free_pages(fd: int, transaction: int, *, freed_before: int) -> bytearray:
+    """Return a byte for each page as of `transaction`: 1 if a transaction before `freed_before` has freed it.
+
+    Raises DamagedStore if the list of free pages is corrupt.
+    """
+    meta = _meta_of(fd, transaction)
+    walk, is_free = PageWalk(fd, meta.page_bytes, meta.last_page + 1), bytearray(meta.last_page + 1)
+    lists: list[tuple[bytes, int, bytes]] = []
+    if meta.free.root != NO_PAGE:
+        walk.walk(meta.free.root, meta.free.depth, numbers=True, items=lists)
+    if walk.corruption_count:
+        raise DamagedStore("the store's list of free pages is corrupt; stop the node, and run `fastkv check`")
+    for key, _, value in lists:
+        if int.from_bytes(key, "little") < freed_before:
+            numbers = memoryview(value).cast("Q")       # a count, and then the pages
+            for page in numbers[1 : 1 + numbers[0]]:
+                is_free[page] = 1
+    return is_free
+
+
+def _meta_of(fd: int, transaction: int) -> MetaPage:
+    metas = read_metas(fd, os.fstat(fd).st_size, unconfirmed=True)
+    (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
+    return meta
+
+
 def attach_search(search: LmdbSearch, fd: int, transaction: int) -> dict[bytes, int]:
     """Point `search` at the key trees of an open read transaction. Return the size of each tree. Raises OSError."""
     nbytes = os.fstat(fd).st_size
-    metas = read_metas(fd, nbytes, unconfirmed=True)
-    (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
+    meta = _meta_of(fd, transaction)
     address, pages = _map_address(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
     search.set_tree(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
     trees = {name: Tree._make(_TREE.unpack(descriptor)) for name in NAMES if (descriptor := search(name)) is not None}

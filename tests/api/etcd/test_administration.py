@@ -126,7 +126,7 @@ def test_the_runbook_for_a_full_quota_and_its_alert(cluster):
         assert used_fraction() > 0.95
         assert "delete keys" in etcdctl.error("alarm disarm")
         etcdctl("del large")
-        eventually(lambda: not etcdctl.run("alarm disarm").returncode, within_s=TIMEOUT_S, what="their end")
+        etcdctl("alarm disarm")
         kv.admin({"do": "quota", "db": 0, "bytes": 0})
 
 

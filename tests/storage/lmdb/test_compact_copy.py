@@ -52,3 +52,13 @@ def test_a_copy_that_does_not_match_the_state_hash_is_not_used(tmp_path: Path) -
         assert isinstance(eventually(lambda: copy.failure, within_s=60, what="the verification"), DamagedStore)
         assert not opened.store.replace_with_copy()
     assert not compact_copy.directory_for(tmp_path / "store").exists()
+
+
+def test_a_store_that_has_outgrown_its_configured_map_is_copied(tmp_path: Path) -> None:
+    items: dict[bytes, bytes | None] = {b"%d" % number: bytes(100_000) for number in range(100)}
+    with OpenStore(tmp_path / "store") as opened:
+        opened.write(items, 1)
+    with OpenStore(tmp_path / "store", map_bytes=1 << 20) as opened:
+        copy = opened.store.start_copy()
+        assert eventually(lambda: copy.failure or opened.store.replace_with_copy(), within_s=60, what="a copy") is True
+        assert opened.contents() == items
