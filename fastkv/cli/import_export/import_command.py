@@ -33,13 +33,13 @@ from fastkv.cli.import_export.libraries import load_library
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
+from fastkv.cli.import_export.redis_url import names_server
 from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options, db_option
 from fastkv.cli.output import Exit, argument_bytes, exit_on_error, print_json, progress_bar
 from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
-REDIS = ("redis://", "rediss://", "unix://")
 GARBAGE_THRESHOLD = 100_000
 COPY_OPTIONS = {"kind", "encoding", "header", "leased", "lease_ttl_s", "partial", "delete", "delete_prefix", "dry_run"}
 """The parameters that apply only to a one-time import."""
@@ -50,7 +50,7 @@ class Source(NonEmptyPath):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Convert an argument to a path, unless it is a Redis URL."""
-        if isinstance(value, str) and value.startswith(REDIS):
+        if isinstance(value, str) and names_server(value):
             return value
         if value and append_only.is_append_only_directory(Path(value)):
             return Path(value)      # refused later, with a remedy

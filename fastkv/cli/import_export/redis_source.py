@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from functools import partial
+from dataclasses import replace
+from functools import cached_property
 from itertools import count
 from typing import Any
-from urllib.parse import urlsplit
 
 from fastkv.cli.import_export.collection_reader import PAGE_SIZES, Argument, CollectionReader, ReplyError
 from fastkv.cli.import_export.elements import TYPES, Elements
@@ -21,6 +20,7 @@ from fastkv.cli.import_export.records import (
     incomplete,
     refused_key,
 )
+from fastkv.cli.import_export.redis_url import RedisUrl, parse_url
 from fastkv.cli.import_export.resp_client import Command, encode_command
 
 SCAN_COUNT = 1000
@@ -41,22 +41,48 @@ class RedisSource:
     """A Redis server at a URL such as `redis://localhost:6379`. If the URL names a database, only it can be read."""
 
     def __init__(self, url: str, timeout_s: float) -> None:
+        self._url = parse_url(url)
+        self.timeout_s = timeout_s
+        self.name = str(self._url.address)
+        self.url_db = self._url.db
+        """The database that the address names, if any."""
         try:
-            from redis import Redis
+            self.make_connection(self._url)
         except ImportError as error:
             missing = f"importing from a Redis server requires redis-py: pip install 'fastkv-raft[redis]' ({error})"
             raise BadImportError(missing) from None
-        _check_address(url)
-        with _redis_errors(url):
-            password = os.environ.get("REDISCLI_AUTH")
-            self._open: Callable[..., Any] = partial(Redis.from_url, url, password=password, socket_timeout=timeout_s)
-            self._redis: Any = self._open()
-        self._url = url
-        self.name = _redacted(url)
+        except (TypeError, ValueError) as error:        # redis-py checks the options that are passed on to it
+            raise BadImportError(f"invalid Redis address: unsupported option: {error}") from None
 
-    def make_connection(self) -> Any:
+    @cached_property
+    def url(self) -> RedisUrl:
+        """The address. NAME in `redis://NAME@HOST` is a password for some clients and a user for others, so try it."""
+        from redis import AuthenticationError, ResponseError
+
+        if self._url.username and not self._url.password:
+            url = replace(self._url, username=None, password=self._url.username)
+            connection = self.make_connection(replace(url, db=None))
+            with _redis_errors(url), suppress(AuthenticationError, ResponseError):
+                connection.connect()
+                connection.disconnect()
+                return url
+        return self._url
+
+    def make_connection(self, url: RedisUrl | None = None) -> Any:
         """Return a RESP2 connection of redis-py, which connects on first use."""
-        return self._open(protocol=2).connection_pool.make_connection()
+        return self._open(url, protocol=2).connection_pool.make_connection()
+
+    def _open(self, url: RedisUrl | None = None, **overrides: int) -> Any:
+        from redis import Redis
+
+        url = url or self.url
+        given = {"db": url.db, "username": url.username, "password": url.password, "protocol": url.protocol}
+        options: dict[str, Any] = {name: value for name, value in given.items() if value} | overrides
+        return Redis.from_url(url.for_redis_py(), socket_timeout=self.timeout_s, **options)
+
+    @cached_property
+    def _redis(self) -> Any:
+        return self._open()
 
     def check_complete(self) -> None:
         """Raise BadImportError if SCAN on this server would return only some of the data."""
@@ -64,22 +90,16 @@ class RedisSource:
             info = self._info()
         if self.is_shard():
             raise incomplete(
-                f"{_redacted(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
+                f"{self.name} is a node of a Redis Cluster and has the keys of one shard only; "
                 "import from every primary that `redis-cli cluster nodes` lists"
             )
         if info.get("master_link_status") == "down":
-            raise incomplete(f"{_redacted(self._url)} is a replica that is not in sync; import from its primary")
+            raise incomplete(f"{self.name} is a replica that is not in sync; import from its primary")
 
     def is_shard(self) -> bool:
         """Return whether the server may be one of several shards of a Redis Cluster."""
         with _redis_errors(self._url):
             return bool(self._info().get("cluster_enabled")) and not self._is_only_shard()
-
-    @property
-    def url_db(self) -> int | None:
-        """The database that the address names, if any."""
-        db = self._redis.get_connection_kwargs().get("db")
-        return None if db is None else int(db)
 
     def databases(self) -> list[int] | None:
         """Return the databases that have keys, or None if the user may not find out."""
@@ -113,11 +133,16 @@ class RedisSource:
         from redis import ResponseError
 
         try:
-            return dict(self._redis.info())
+            info = dict(self._redis.info())
         except ResponseError:       # an ACL can deny INFO, but not HELLO
             hello = self._redis.execute_command("HELLO")
             fields = hello if isinstance(hello, dict) else dict(zip(hello[::2], hello[1::2], strict=True))
             return {"cluster_enabled": fields.get(b"mode") == b"cluster"}
+        if "sentinel_masters" in info:
+            primaries = (info[f"master{number}"] for number in range(info["sentinel_masters"]))
+            listed = ", ".join(f"{each['address']} for {each['name']}" for each in primaries) or "it monitors none"
+            raise BadImportError(f"{self.name} is a Sentinel, which has no keys: pass the URL of a primary ({listed})")
+        return info
 
     def _is_only_shard(self) -> bool:
         from redis import ResponseError
@@ -144,7 +169,7 @@ class RedisSource:
                 yield from self._entries(redis, reader, db, numbers)
         # The client reconnects silently, and another process skips keys when it continues a SCAN.
         if self._run_id() != run_id:
-            raise BadImportError(f"{_redacted(self._url)} restarted or failed over, so keys may be missing")
+            raise BadImportError(f"{self.name} restarted or failed over, so keys may be missing")
 
     def _run_id(self) -> object:
         from redis import ResponseError
@@ -281,30 +306,22 @@ def _is_collection(reply_to_get: object) -> bool:
     return isinstance(reply_to_get, Exception) and str(reply_to_get).startswith("WRONGTYPE")
 
 
-def _check_address(url: str) -> None:
-    """Refuse an address in which a part of the password would be read as the host or port, and appear in errors."""
-    try:
-        parts = urlsplit(url)
-        valid = "@" not in parts.query + parts.fragment + ("" if parts.scheme == "unix" else parts.path)
-        valid = valid and parts.port != 0
-    except ValueError:
-        valid = False
-    if not valid:
-        expected = "expected redis://HOST:PORT/DATABASE, with any password in REDISCLI_AUTH"
-        raise BadImportError(f"invalid Redis address: {expected}")
-
-
-def _redacted(url: str) -> str:
-    """Return the address without the user and the query, either of which may contain a password."""
-    return url.rpartition("@")[2].partition("?")[0]
-
-
 @contextmanager
-def _redis_errors(url: str) -> Iterator[None]:
-    """Convert Redis and connection errors to BadImportError, omitting any password in the URL."""
-    from redis import RedisError
+def _redis_errors(url: RedisUrl) -> Iterator[None]:
+    """Convert Redis and connection errors to BadImportError, with the likely remedy."""
+    from redis import AuthenticationError, RedisError
 
     try:
         yield
     except (RedisError, ValueError, OSError) as error:
-        raise BadImportError(f"{_redacted(url)}: {error}") from None
+        cause = str(error).rstrip(".")
+        if isinstance(error, AuthenticationError):
+            cause = f"authentication failed: check the user, and the password in the URL or REDISCLI_AUTH ({cause})"
+        elif "CERTIFICATE_VERIFY_FAILED" in cause:
+            cause += ". Use a host name that the certificate has, and name its CA with ?ssl_ca_certs=FILE"
+        elif url.tls and re.search("WRONG_VERSION|Timeout connecting|handshake", cause):
+            cause += ". If the port does not use TLS, write redis://"
+        elif re.search("reset by peer|closed by server|CERTIFICATE_REQUIRED|EOF occurred", cause):
+            needs = "a client certificate, add ssl_certfile and ssl_keyfile" if url.tls else "TLS, write rediss://"
+            cause += f". If the port requires {needs}"
+        raise BadImportError(f"{url.address}: {cause}") from None

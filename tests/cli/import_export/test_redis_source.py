@@ -9,8 +9,10 @@ import pytest
 
 from fastkv.chaos.ports import free_ports
 from fastkv.client import connect
+from fastkv.net.ca import CertificateAuthority
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.cli.import_export.command import fastkv
+from tests.cli.import_export.following import running_redis
 from tests.cli.in_process import run
 from tests.e2e.cluster import eventually, running_cluster
 
@@ -119,3 +121,32 @@ def test_a_replica_without_its_primary_is_refused(tmp_path, one_node: str) -> No
 def test_an_error_does_not_show_the_password(tmp_path, one_node: str, address: str) -> None:
     result = run("import", address.format(tmp_path if "unix" in address else free_ports(1)[0]), "--endpoints", one_node)
     assert (result.exit_code, result.stderr[:6], "hunter2" in result.stderr) == (1, "error:", False)
+
+
+def test_the_spellings_of_other_clients_reach_the_server(tmp_path, one_node: str) -> None:
+    certificate = CertificateAuthority.create(tmp_path / "certs", "tests", days=1).node("redis", "redis", [], days=1)
+    ca, (tls_port,) = tmp_path / "certs" / "ca.crt", free_ports(1)
+    tls = ["--tls-cert-file", str(certificate), "--tls-key-file", str(certificate.with_suffix(".key"))]
+    with running_redis(*tls, "--tls-port", str(tls_port), "--tls-auth-clients", "no", password="hunter2") as source:
+        source.call("ACL", "SETUSER", "reader", "on", "nopass", "~*", "+@all")
+        source.call("MSET", "spelled/a", 1, "spelled/b", 2, "spelled/c", 3)
+        source.call("MOVE", "spelled/c", 1)
+        plain, secure = f"127.0.0.1:{source.port}", f"127.0.0.1:{tls_port}"
+        for url, expected in {
+            f"redis://:hunter2@{secure}?ssl=true&ssl_ca_certs={ca}": "3 new",
+            f"valkeys://default:hunter2@{secure}/1?ssl_cert_reqs=CERT_NONE": "1 new",
+            f"{secure},password=hunter2,ssl=True,abortConnect=False,cacert={ca}": "3 new",
+            f"redis://hunter2@{plain}/0?protocol=3&decode_responses=True": "2 new",
+            f"redis://reader@{plain}": "3 new",
+            f"redis+{source.socket_url}?pass=hunter2&db=1": "1 new",
+            f"redis://:hunter2@{plain}/db1": "the database must be a number",
+            f"redis://:hunter2@{plain}/99": "DB index is out of range",
+            f"redis://hunter2x@{plain}": "authentication failed",
+            source.socket_url.removeprefix("unix://"): "authentication failed",
+            f"redis://:hunter2@{secure}": "write rediss://",
+            f"rediss://:hunter2@{plain}?socket_timeout=0.2": "write redis://",
+            f"rediss://:hunter2@{secure}": "ssl_ca_certs=FILE",
+            f"rediss://:hunter2@{secure}?ssl_unknown=1": "ssl_unknown",
+        }.items():
+            output = run("import", url, "--dry-run", "--endpoints", one_node).output
+            assert (expected in output, "hunter2" in output) == (True, False), (url, output)
