@@ -84,9 +84,11 @@ class _Selection(NamedTuple):
 @click.option("--delete", is_flag=True, help="Also delete the stored keys that are not in the source, as rsync does.")
 @click.option("--delete-prefix", metavar="PREFIX", help="Like --delete, but delete only keys with this prefix.")
 @click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
-@click.option("--follow", is_flag=True, help="Follow a running Redis as its replica, until interrupted.")
+@click.option("--follow", is_flag=True, help="Follow a running Redis as its replica, until the cutover.")
 @click.option("--cutover", is_flag=True,
               help="Like --follow, but once caught up, pause Redis' writers, apply the rest and exit.")  # fmt: skip
+@click.option("--primary-only", is_flag=True,
+              help="With --cutover, leave replicas and Sentinels alone. Prevent failovers yourself.")  # fmt: skip
 @click.option("--detach", is_flag=True,
               help="End --follow without Redis: keep what has been applied, and let the keys expire.")  # fmt: skip
 @click.option("--source-db", type=click.IntRange(min=0), metavar="N", help="Read only this database of the source.")
@@ -105,6 +107,7 @@ def import_(
     dry_run: bool,
     follow: bool,
     cutover: bool,
+    primary_only: bool,
     detach: bool,
     source_db: int | None,
     endpoints: str,
@@ -139,6 +142,8 @@ def import_(
     --follow moves a Redis in without downtime: it loads a snapshot into empty databases, and then applies each change
     exactly once. It resumes after a broken connection, and when it is run again. Finish with --cutover, which leaves
     Redis' writers paused, and then point the clients at fastkv. Until then, keys expire only when Redis deletes them.
+    The cutover also pauses the replicas, and keeps Sentinels from failing over. Their password is read from
+    FASTKV_SENTINEL_PASSWORD.
 
     Exit status: 0 nothing was refused, 1 the source, some entries or some deletions were refused.
 
@@ -152,11 +157,16 @@ def import_(
       fastkv import redis://localhost:6379 --follow
     """
     click.get_current_context().with_resource(_rare_garbage_collection())
+    if primary_only and not cutover:
+        raise click.UsageError("--primary-only requires --cutover")
     if follow or cutover or detach:
         _check_follow_options("--detach" if detach else "--cutover" if cutover else "--follow", file)
         with exit_on_error(as_json=as_json):
             choice = DatabaseChoice(source_db, selected_db())
-            follow_redis(str(file), choice, endpoints, timeout_s, cutover=cutover, detach=detach, as_json=as_json)
+            follow_redis(
+                str(file), choice, endpoints, timeout_s,
+                cutover=cutover, detach=detach, primary_only=primary_only, as_json=as_json,
+            )  # fmt: skip
         return
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -13,7 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+from click.testing import CliRunner, Result
+
 from fastkv.chaos.ports import free_ports
+from fastkv.cli import cli
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from tests.api.redis.real_redis import RealRedis
 from tests.e2e.cluster import Node, eventually
@@ -25,7 +29,7 @@ DATABASES = range(4)
 
 @dataclass
 class Source:
-    """A Redis. `call` uses its Unix socket."""
+    """A Redis. `call` uses its Unix socket, if it has one."""
 
     port: int
     socket_url: str
@@ -53,6 +57,49 @@ def running_redis(*options: str, password: str | None = None, program: str = "re
             raw_redis(socket_url, password=password) as call,
         ):
             yield Source(port, socket_url, call)
+
+
+@contextmanager
+def running_replica(primary: Source, *options: str, **more: Any) -> Iterator[Source]:
+    """Start a replica, and wait until it is in sync."""
+    with running_redis("--replicaof", "127.0.0.1", str(primary.port), *options, **more) as replica:
+        eventually(lambda: replica.info("master_link_status") == "up", within_s=PATIENCE_S, what="the replica")
+        yield replica
+
+
+@contextmanager
+def running_sentinel(primary: Source, password: str | None = None, program: str = "redis-server") -> Iterator[Source]:
+    """Start a Sentinel that monitors a primary as `main`, and wait until it has subscribed there."""
+
+    def subscribers() -> Any:
+        return primary.call("PUBSUB", "NUMSUB", "__sentinel__:hello")[1]
+
+    (port,), before = free_ports(1), subscribers()
+    with tempfile.TemporaryDirectory() as directory:
+        config, url = Path(directory, "sentinel.conf"), f"redis://127.0.0.1:{port}"
+        lines = ["bind 127.0.0.1", f"port {port}", f"sentinel monitor main 127.0.0.1 {primary.port} 2"]
+        config.write_text("\n".join([*lines, f'requirepass "{password or ""}"']))
+        with subprocess.Popen([program, config, "--sentinel"], stdout=subprocess.DEVNULL, cwd=directory) as process:
+            try:
+                eventually(lambda: subscribers() > before, within_s=PATIENCE_S, what="the Sentinel")
+                with raw_redis(url, password=password) as call:
+                    yield Source(port, url, call)
+            finally:
+                process.kill()
+
+
+def is_paused(server: Source) -> bool:
+    """Return whether a command that counts as a write waits. Unlike SET, PFCOUNT is valid on a replica too."""
+    with socket.create_connection(("127.0.0.1", server.port), PATIENCE_S) as writer:
+        writer.sendall(b"CLIENT ID\r\nPFCOUNT none\r\n")
+        client_id = int(writer.recv(100).split()[0][1:])
+        return b" flags=b " in server.call("CLIENT", "LIST", "ID", client_id)
+
+
+def run(node: Node, *arguments: str, **environment: str) -> Result:
+    """Run an import in this process."""
+    words = ["import", *arguments, "--endpoints", node.endpoint, "--timeout", "60"]
+    return CliRunner().invoke(cli, words, env=environment, catch_exceptions=False)
 
 
 class Import:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import signal
 from contextlib import closing
+from typing import NamedTuple
 
 import click
 
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow import cutover as ending
 from fastkv.cli.import_export.follow.errors import Disconnected, FollowError
+from fastkv.cli.import_export.follow.fence import Fence
 from fastkv.cli.import_export.follow.follower import Follower
+from fastkv.cli.import_export.follow.handover import follow_until_finished, returning_on_failure
 from fastkv.cli.import_export.follow.primary import Primary
 from fastkv.cli.import_export.follow.progress import Progress
 from fastkv.cli.import_export.follow.target import Target
@@ -19,8 +22,21 @@ from fastkv.cli.import_export.resp_client import RespClient
 from fastkv.cli.output import print_json
 
 
+class _Result(NamedTuple):
+    message: str
+    paused_s: float | None = None
+
+
 def follow_redis(
-    url: str, choice: DatabaseChoice, endpoints: str, timeout_s: float, *, cutover: bool, detach: bool, as_json: bool
+    url: str,
+    choice: DatabaseChoice,
+    endpoints: str,
+    timeout_s: float,
+    *,
+    cutover: bool,
+    detach: bool,
+    primary_only: bool,
+    as_json: bool,
 ) -> None:
     """Follow a Redis until a signal arrives, or until the cutover is complete."""
     source = RedisSource(url, timeout_s)
@@ -29,21 +45,15 @@ def follow_redis(
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)    # a cutover must end its pause
     try:
         with RespClient(endpoints, timeout_s) as client:
-            target = Target(client, choice, progress.warn)
-            _take_over(target, None if detach else source)
-            if detach:
-                _detach(target, as_json=as_json)
-            elif cutover:
-                _cut_over(primary, target, choice, progress, timeout_s, as_json=as_json)
-            elif target.state.phase == "finished":
-                raise FollowError(
-                    "following has ended, and fastkv may have newer data than Redis. To follow again, delete all keys "
-                    f"in fastkv, including {target.state_key_name}"
-                )
-            else:
-                target.waits_for_cluster = True
-                with progress, closing(Follower(primary, target, choice, progress)) as follower:
-                    follower.run_until(lambda: False)
+            target = Target(client, choice, "ending" if cutover or detach else "following", progress.warn)
+            with closing(Follower(primary, target, choice, progress)) as follower:
+                if detach:
+                    result = _detach(target, progress)
+                elif cutover:
+                    fence = Fence(primary, progress.warn, primary_only=primary_only)
+                    result = _cut_over(primary, fence, target, follower, progress)
+                else:
+                    result = _follow(primary, target, follower, progress)
     except Disconnected as error:
         raise FollowError(str(error)) from None
     except KeyboardInterrupt:
@@ -51,6 +61,10 @@ def follow_redis(
         raise
     finally:
         signal.signal(signal.SIGTERM, previous_handler)
+    if as_json:
+        print_json({"phase": "finished", "paused_s": result.paused_s and round(result.paused_s, 3)})
+    else:
+        click.echo(result.message)
 
 
 def _select_databases(url_db: int | None, choice: DatabaseChoice) -> DatabaseChoice:
@@ -61,52 +75,58 @@ def _select_databases(url_db: int | None, choice: DatabaseChoice) -> DatabaseCho
     return choice
 
 
-def _take_over(target: Target, source: RedisSource | None) -> None:
-    """Check both ends, and only then replace a running follower. Without a source, a state must exist."""
+def _check_both_ends(primary: Primary, target: Target, fence: Fence | None = None) -> None:
+    """Raise FollowError for what can be known in advance, so that a running follower is not replaced in vain."""
     has_state = target.load_state()
     if target.state.phase == "finished":
         return
-    if source is None:
+    primary.require_only_shard()
+    with primary.replication_socket():
         if not has_state:
-            raise FollowError(f"nothing to detach: the key {target.state_key_name} was not found")
-    elif source.is_shard():
+            target.require_empty()
+    target.warn_of_eviction()
+    if fence is not None:
+        fence.survey(target.state.sentinels)
+
+
+def _take_over(target: Target) -> bool:
+    """Replace any running process. Return False if following has finished."""
+    while target.load_state() and target.state.phase != "finished" and not target.take_over():
+        continue
+    return target.state.phase != "finished"
+
+
+def _follow(primary: Primary, target: Target, follower: Follower, progress: Progress) -> _Result:
+    _check_both_ends(primary, target)
+    if not _take_over(target):
         raise FollowError(
-            f"{source.name} is one shard of a Redis Cluster, which cannot be followed: stop the writers, and import "
-            "from every primary with --allow-partial"
+            "following has ended, and fastkv may have newer data than Redis. To follow again, delete all keys "
+            f"in fastkv, including {target.state_key_name}"
         )
-    else:
-        with Primary(source).replication_socket():
-            if not has_state:
-                target.require_empty()
-    if has_state:
-        target.take_over()
+    target.waits_for_cluster = True
+    with progress:
+        follow_until_finished(follower, target, progress)
+    return _Result("following has ended: --cutover or --detach is complete")
 
 
-def _cut_over(
-    primary: Primary, target: Target, choice: DatabaseChoice, progress: Progress, timeout_s: float, *, as_json: bool
-) -> None:
-    with closing(Follower(primary, target, choice, progress)) as follower:
-        cutover = ending.Cutover(primary, target, follower, progress)
-        if target.state.phase == "finished":
-            cutover.confirm(timeout_s)
-            _print_result("the cutover was already complete, and Redis has not changed since", None, as_json=as_json)
-            return
-        target.waits_for_cluster = True
-        with progress:
-            paused_s = cutover.run(timeout_s)
+def _cut_over(primary: Primary, fence: Fence, target: Target, follower: Follower, progress: Progress) -> _Result:
+    _check_both_ends(primary, target, fence)
+    cutover = ending.Cutover(primary, fence, target, follower, progress)
+    if not _take_over(target):
+        cutover.confirm(primary.source.timeout_s)
+        return _Result("the cutover was already complete, and Redis has not changed since")
+    target.waits_for_cluster = True
+    with progress, returning_on_failure(target, progress):
+        paused_s = cutover.run(primary.source.timeout_s)
     message = f"cutover complete, {paused_s:.2f} s after pausing Redis' writers: point the clients at fastkv"
-    _print_result(message, paused_s, as_json=as_json)
+    return _Result(message, paused_s)
 
 
-def _detach(target: Target, *, as_json: bool) -> None:
-    if target.state.phase != "finished":
-        ending.detach(target)
-    message = f"detached at offset {target.state.offset}: later changes in Redis are not in fastkv"
-    _print_result(message, None, as_json=as_json)
-
-
-def _print_result(message: str, paused_s: float | None, *, as_json: bool) -> None:
-    if as_json:
-        print_json({"phase": "finished", "paused_s": paused_s and round(paused_s, 3)})
-    else:
-        click.echo(message)
+def _detach(target: Target, progress: Progress) -> _Result:
+    if not target.load_state():
+        raise FollowError(f"nothing to detach: the key {target.state_key_name} was not found")
+    ending.require_complete(target)     # before it interrupts a follower that is loading
+    if _take_over(target):
+        with returning_on_failure(target, progress):
+            ending.detach(target, progress.warn)
+    return _Result(f"detached at offset {target.state.offset}: later changes in Redis are not in fastkv")

@@ -12,19 +12,17 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
-from fastkv.cli.import_export.collection_reader import ReplyError
 from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.import_export.follow.deadlines import release
-from fastkv.cli.import_export.follow.errors import Disconnected, FollowError, NeedsSnapshot
+from fastkv.cli.import_export.follow.errors import Disconnected, FollowError, KeysLost, NeedsSnapshot, Replaced
+from fastkv.cli.import_export.follow.fence import Fence
 from fastkv.cli.import_export.follow.follower import Follower
 from fastkv.cli.import_export.follow.primary import Position, Primary
 from fastkv.cli.import_export.follow.progress import Progress
 from fastkv.cli.import_export.follow.target import Target, Write
 from fastkv.cli.import_export.follow.translator import key_with_deadline
-from fastkv.errors import FastKVError, OutcomeUnknown
+from fastkv.errors import OutcomeUnknown
 
-PAUSE_MS = 365 * 86_400_000
-"""Redis must not accept writes again, because they would be lost."""
 MARGIN_S = 30
 SLOWEST_KEYS_PER_S = 2000
 """A round releases only deadlines that are later than MARGIN_S after its end, if it runs at this rate."""
@@ -38,8 +36,9 @@ Page = tuple[int, list[bytes]]
 class Cutover:
     """Pauses the writers of Redis for good, and completes the copy."""
 
-    def __init__(self, primary: Primary, target: Target, follower: Follower, progress: Progress) -> None:
+    def __init__(self, primary: Primary, fence: Fence, target: Target, follower: Follower, progress: Progress) -> None:
         self._primary = primary
+        self._fence = fence
         self._target = target
         self._follower = follower
         self._progress = progress
@@ -48,10 +47,11 @@ class Cutover:
 
     def run(self, timeout_s: float) -> float:
         """Return the seconds since the pause began. `timeout_s` limits the wait for the last changes."""
-        self._pause(0)      # fails before any work if Redis does not allow it
         self._follower.run_until(self._has_caught_up_once())
         self._progress.phase, self._follower.on_applied = "cutover", self._track
         try:
+            self._fence.survey()        # again, because catching up may have taken hours
+            self._target.apply([], self._target.state._replace(sentinels=self._fence.sentinels))
             self._release_distant_deadlines()
             return self._finish(timeout_s)
         except (NeedsSnapshot, Disconnected) as cause:
@@ -62,9 +62,11 @@ class Cutover:
         changed = "Redis has changed since following ended. To copy it again, first delete all keys in fastkv"
         if self._follower.has_missed_changes(timeout_s):
             raise FollowError(changed)
-        self._pause(PAUSE_MS)
+        self._fence.survey(self._target.state.sentinels)
+        self._show_way_back()
+        self._fence.close()
         if self._follower.has_missed_changes(timeout_s):
-            self._unpause()
+            self._fence.open()
             raise FollowError(changed)
 
     def _has_caught_up_once(self) -> Callable[[], bool]:
@@ -97,21 +99,22 @@ class Cutover:
 
     def _finish(self, timeout_s: float) -> float:
         self._target.waits_for_cluster = False
+        self._show_way_back()
         paused_s = time.monotonic()
         try:
-            self._pause(PAUSE_MS)
+            self._fence.close()
             self._catch_up(timeout_s)
             for db, keys in self._held.pages():
                 release(self._target, db, keys, 0)
-        except BaseException:
-            self._unpause()
+        except BaseException as error:
+            self._abandon_pause(error)
             raise
         try:
             self._target.apply([], self._target.state._replace(phase="finished"))
         except OutcomeUnknown as error:     # if it has finished, further writes to Redis would be lost
             raise OutcomeUnknown(f"{error}. Redis' writers are still paused: run --cutover again") from None
-        except FollowError:
-            self._unpause()
+        except FollowError as error:
+            self._abandon_pause(error)
             raise
         return time.monotonic() - paused_s
 
@@ -126,29 +129,34 @@ class Cutover:
         for db, key in filter(None, map(key_with_deadline, writes)):
             self._held.add(db, [key])
 
-    def _pause(self, duration_ms: int) -> None:
-        try:
-            self._primary.call("CLIENT", "PAUSE", duration_ms, "WRITE")
-        except ReplyError as error:
-            raise FollowError(
-                f"{self._primary.name} refused CLIENT PAUSE WRITE ({error}), which needs Redis 6.2 and +client|pause. "
-                "Without it, stop the writers, wait until --follow shows a lag of 0 bytes, and run --detach"
-            ) from None
+    def _show_way_back(self) -> None:
+        steps = self._fence.describe_opening()
+        self._progress.note(f"pausing Redis' writers. To return to Redis before any client has moved, run:\n{steps}")
 
-    def _unpause(self) -> None:
-        try:
-            self._primary.call("CLIENT", "UNPAUSE")
-        except (ReplyError, Disconnected, FastKVError) as error:
-            self._progress.warn(f"Redis' writers may still be paused ({error}): send CLIENT UNPAUSE to Redis")
+    def _abandon_pause(self, error: BaseException) -> None:
+        """Let Redis accept writes again, unless a second cutover has taken over, which relies on the same pause."""
+        if isinstance(error, Replaced) and self._target.load_state() and self._target.owner == "ending":
+            return
+        self._fence.open()
 
 
-def detach(target: Target) -> None:
-    """End following without Redis."""
-    if target.state.phase != "following":
+def require_complete(target: Target) -> None:
+    """Raise FollowError if the copy cannot be detached."""
+    if target.state.phase == "incomplete":
         raise FollowError("cannot detach, because fastkv has no complete copy: run --follow, which loads a snapshot")
-    for db, keys in target.scan_expiring():
-        release(target, db, keys, 0)
-    target.apply([], target.state._replace(phase="finished"))
+
+
+def detach(target: Target, warn: Callable[[str], None]) -> None:
+    """End following without Redis."""
+    require_complete(target)
+    try:
+        target.apply([])
+    except KeysLost as error:
+        warn(error.cause)
+    with target.ignoring_lost_keys():
+        for db, keys in target.scan_expiring():
+            release(target, db, keys, 0)
+        target.apply([], target.state._replace(phase="finished"))
 
 
 class _Keys:

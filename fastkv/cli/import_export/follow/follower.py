@@ -9,11 +9,19 @@ from typing import NoReturn
 
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow.deadlines import hold_again
-from fastkv.cli.import_export.follow.errors import LOAD_AGAIN, FollowError, NeedsSnapshot, Rejected, Unsupported
+from fastkv.cli.import_export.follow.errors import (
+    LOAD_AGAIN,
+    FollowError,
+    KeysLost,
+    NeedsSnapshot,
+    Rejected,
+    Unsupported,
+)
+from fastkv.cli.import_export.follow.functions import apply_function, delete_libraries
 from fastkv.cli.import_export.follow.link import Link
 from fastkv.cli.import_export.follow.primary import Position, Primary
 from fastkv.cli.import_export.follow.progress import Progress
-from fastkv.cli.import_export.follow.snapshot import snapshot_batches
+from fastkv.cli.import_export.follow.snapshot import load_snapshot
 from fastkv.cli.import_export.follow.stream_parser import StreamParser
 from fastkv.cli.import_export.follow.target import State, Target, Write, describe
 from fastkv.cli.import_export.follow.translator import Change, Translator
@@ -100,8 +108,7 @@ class Follower:
                 self._target.clear(change.flushed_db)
             elif change.function:
                 self._commit(stream, len(pending))
-                self._target.apply([])      # fails if another follower has taken over
-                self._target.change_functions(change.function)
+                apply_function(self._target, change.function)
             pending.append(change)
         count = len(pending)
         if pending and pending[-1].offset - self._target.state.offset <= MAX_TRANSACTION_BYTES:
@@ -110,7 +117,7 @@ class Follower:
         self._commit(stream, count)
 
     def _stop_at(self, write: Write, cause: Unsupported) -> NoReturn:
-        self._target.apply([], State(self._choice.source))
+        self._target.apply([], self._target.state.invalidated())
         raise FollowError(f"cannot apply {describe(write)}: {cause}. {LOAD_AGAIN}") from None
 
     def _commit(self, stream: _Stream, count: int) -> None:
@@ -139,6 +146,10 @@ class Follower:
             self.on_applied(writes)
 
     def _resume(self) -> None:
+        try:
+            self._target.apply([])
+        except KeysLost as error:
+            raise NeedsSnapshot(error.cause) from None
         state = self._target.state
         link = Link(self._primary, Position(state.replication_id, state.offset), self._progress)
         self._stream = _Stream(link, state, self._choice)
@@ -148,14 +159,17 @@ class Follower:
     def _load(self) -> None:
         target, progress = self._target, self._progress
         progress.phase, progress.offset, progress.snapshot_bytes, progress.loaded_bytes = "receiving", None, 0, 0
+        self._primary.require_only_shard()
         link = Link(self._primary, None, progress)
         try:
             with link.snapshot() as (file, position):       # the previous copy stays until the new one has arrived
                 progress.phase, progress.offset, began_s = "loading", position.offset, time.monotonic()
-                target.apply([], State(self._choice.source))
-                target.clear()
-                target.apply_all(snapshot_batches(file, self._choice, target, progress), link.check)
-            target.apply([], State(self._choice.source, "following", *position))
+                with target.ignoring_lost_keys():
+                    target.apply([], target.state.invalidated())
+                    target.clear()
+                    delete_libraries(target, target.state.libraries)
+                load_snapshot(file, self._choice, target, progress, link.check)
+            target.apply([], target.state._replace(phase="following", **position._asdict()))
         except BaseException:
             link.close()
             raise

@@ -12,8 +12,10 @@ from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
 from fastkv.cli.import_export.follow.errors import Disconnected, FollowError, NeedsSnapshot
-from fastkv.cli.import_export.follow.primary import BUSY, Position, Primary
+from fastkv.cli.import_export.follow.observer import Observer
+from fastkv.cli.import_export.follow.primary import Position, Primary
 from fastkv.cli.import_export.follow.progress import Progress
+from fastkv.cli.import_export.follow.server import BUSY
 from fastkv.cli.import_export.follow.spool import Spool
 from fastkv.cli.import_export.resp_client import encode_command
 
@@ -36,7 +38,7 @@ class Link:
         self._progress = progress
         self._received = position
         self.applied_offset = position.offset if position else 0
-        """What the link acknowledges. WAIT counts this replica, so it must not include what is only spooled."""
+        self._observer = Observer(primary, progress.warn)
         self._snapshot = tempfile.TemporaryFile()       # noqa: SIM115 - closed by `close`
         self._snapshot_position: Future[Position] = Future()
         self._snapshot_attempts = 0
@@ -81,6 +83,7 @@ class Link:
         try:
             while not self._closed.is_set():
                 try:
+                    self._observer.check()
                     with self._primary.replication_socket() as stream:
                         self._replicate(_Socket(stream, self._closed))
                 except Disconnected as error:
@@ -127,12 +130,15 @@ class Link:
             self._progress.snapshot_bytes = self._snapshot.tell()
 
     def _receive_stream(self, stream: _Socket) -> None:
-        acknowledged, acknowledged_s = -1, 0.0
+        acknowledged, checked_s = -1, time.monotonic()
         while True:
+            if is_due := time.monotonic() > checked_s + ACK_INTERVAL_S:
+                self._observer.check()
+                checked_s = time.monotonic()
             # After a diskless snapshot, Redis sends nothing until it has an acknowledgement.
-            if acknowledged != self.applied_offset or time.monotonic() > acknowledged_s + ACK_INTERVAL_S:
-                acknowledged, acknowledged_s = self.applied_offset, time.monotonic()
-                stream.send("REPLCONF", "ACK", acknowledged)
+            if is_due or acknowledged != self.applied_offset:
+                acknowledged = self.applied_offset
+                stream.send("REPLCONF", "ACK", self._observer.acknowledgement(acknowledged))
             if self._spool.is_full:
                 if self._closed.wait(POLL_S):
                     return

@@ -1,4 +1,4 @@
-"""The Redis that is followed: its position in the stream, its write pause, and sockets for replication."""
+"""The Redis that is followed: its position in the stream, and sockets for replication."""
 
 from __future__ import annotations
 
@@ -7,12 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
-from fastkv.cli.import_export.collection_reader import Argument, ReplyError
-from fastkv.cli.import_export.follow.errors import Disconnected, FollowError
-from fastkv.cli.import_export.redis_source import RedisSource
-
-BUSY = ("LOADING", "BUSY", "NOMASTERLINK", "MASTERDOWN")
-"""The errors with which Redis asks to retry later."""
+from fastkv.cli.import_export.collection_reader import ReplyError
+from fastkv.cli.import_export.follow.errors import FollowError
+from fastkv.cli.import_export.follow.server import Server
 
 
 class Position(NamedTuple):
@@ -22,26 +19,23 @@ class Position(NamedTuple):
     offset: int
 
 
-class Primary:
-    """Sends each request on a new connection, so that any thread may. Methods raise Disconnected or FollowError."""
+class Primary(Server):
+    """The server at the source's URL."""
 
-    def __init__(self, source: RedisSource) -> None:
-        self._source = source
-        self.name = source.name
-
-    def call(self, *command: Argument) -> Any:
-        """Execute a command. Raises ReplyError if Redis refuses it."""
-        with self._connect() as connection:
-            connection.send_command(*command)
-            return connection.read_response()
+    def require_only_shard(self) -> None:
+        """Raise FollowError if other servers have some of the keys."""
+        if self.source.is_shard():
+            raise FollowError(
+                f"{self.name} is one shard of a Redis Cluster, which cannot be followed: stop the writers, and import "
+                "from every primary with --allow-partial. If it is the only shard, its user needs +cluster|info"
+            )
 
     def position(self) -> Position:
         """Return the end of the stream."""
         try:
-            lines = self.call("INFO", "replication").decode().splitlines()
+            info = self.info("replication")
         except ReplyError as error:
             raise self.refusal("INFO", error) from None
-        info = dict(line.split(":", 1) for line in lines if ":" in line)
         if info.get("role") == "slave":
             address = f"{info.get('master_host')}:{info.get('master_port')}"
             raise FollowError(f"{self.name} is a replica: run the command with the URL of its primary, {address}")
@@ -54,7 +48,7 @@ class Primary:
         """Yield an authenticated socket, on which Redis may send a snapshot without saving it first."""
         self.position()     # a replica's stream does not start with SELECT, and its writers cannot be paused
         try:
-            with self._connect() as connection:
+            with self.connect() as connection:
                 connection.send_command("REPLCONF", "capa", "eof", "capa", "psync2")
                 connection.read_response()
                 _announce_version(connection)
@@ -69,24 +63,6 @@ class Primary:
             "If a hosted service forbids them, import without --follow, stop the writers, and import again with "
             "--delete"
         )
-
-    @contextmanager
-    def _connect(self) -> Iterator[Any]:
-        from redis import AuthenticationError, RedisError, ResponseError
-
-        connection = self._source.make_connection()
-        try:
-            yield connection
-        except AuthenticationError as error:
-            raise FollowError(f"{self.name}: authentication failed: {error} Check REDISCLI_AUTH") from None
-        except ResponseError as error:
-            if str(error).startswith(BUSY):
-                raise Disconnected(f"{self.name}: {error}") from None
-            raise ReplyError(str(error)) from None
-        except (RedisError, OSError) as error:
-            raise Disconnected(f"{self.name}: {error}") from None
-        finally:
-            connection.disconnect()
 
 
 def _announce_version(connection: Any) -> None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import BinaryIO
 
 from fastkv.cli.import_export.collection_commands import add_commands, stream_commands
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow.deadlines import FIELD_HOLD_MS, held
 from fastkv.cli.import_export.follow.errors import LOAD_AGAIN, FollowError
+from fastkv.cli.import_export.follow.functions import load_library
 from fastkv.cli.import_export.follow.progress import Progress
 from fastkv.cli.import_export.follow.target import MAX_WORDS, Target, Write, describe
 from fastkv.cli.import_export.rdb import read_rdb
@@ -18,13 +19,25 @@ BATCH_WRITES = 1000
 BATCH_BYTES = 1 << 20
 
 
-def snapshot_batches(
-    file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress
-) -> Iterator[list[Write]]:
+def load_snapshot(
+    file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress, check: Callable[[], None]
+) -> None:
+    """Create the selected keys and the libraries. `check` is called between batches."""
+    libraries: list[bytes] = []
+
+    def between_batches() -> None:
+        check()
+        while libraries:
+            load_library(target, libraries.pop())
+
+    target.apply_all(_batches(file, _entries(file, choice, libraries, progress), target, progress), between_batches)
+
+
+def _batches(file: BinaryIO, entries: Iterator[Entry], target: Target, progress: Progress) -> Iterator[list[Write]]:
     """Yield the writes that create the selected keys. Raises FollowError if fastkv cannot store one."""
     batch: list[Write] = []
     nbytes = progress.keys = 0
-    for entry in _entries(file, choice, target, progress):
+    for entry in entries:
         if target.is_state_key(entry.db, entry.key):
             raise FollowError(f"Redis has the key {target.state_key_name}, which following needs: delete it there")
         for command in _commands(entry):
@@ -39,15 +52,11 @@ def snapshot_batches(
     yield batch
 
 
-def _entries(file: BinaryIO, choice: DatabaseChoice, target: Target, progress: Progress) -> Iterator[Entry]:
+def _entries(file: BinaryIO, choice: DatabaseChoice, libraries: list[bytes], progress: Progress) -> Iterator[Entry]:
     notes: list[str] = []
     warned: set[str] = set()
-
-    def load(source: bytes) -> None:
-        target.change_functions([b"LOAD", b"REPLACE", source])
-
     # The caller has ruled out other shards. An expired key may be renewed later in the stream.
-    entries = read_rdb(file, verify=True, partial=True, notes=notes, expired=True, on_library=load)
+    entries = read_rdb(file, verify=True, partial=True, notes=notes, expired=True, on_library=libraries.append)
     try:
         for entry in choice.apply(entries):
             if isinstance(entry, Refused):

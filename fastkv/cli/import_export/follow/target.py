@@ -2,6 +2,8 @@
 
 Each batch is one script, which also writes the state. The script runs only if the state names the previous batch, so a
 batch can be resent until a reply arrives, and a follower that another one has replaced can write nothing.
+
+The script also counts the keys, and applies nothing once one is missing: INCR would silently recreate an evicted key.
 """
 
 from __future__ import annotations
@@ -11,11 +13,21 @@ import json
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from typing import Any, Literal, NamedTuple
 
 from fastkv.cli.import_export.collection_reader import Argument, ReplyError
 from fastkv.cli.import_export.database_choice import DatabaseChoice
-from fastkv.cli.import_export.follow.errors import LOAD_AGAIN, FollowError, NeedsSnapshot, Rejected
+from fastkv.cli.import_export.follow.errors import (
+    LOAD_AGAIN,
+    FollowError,
+    KeysLost,
+    NeedsSnapshot,
+    Rejected,
+    Replaced,
+    advise_against_eviction,
+)
+from fastkv.cli.import_export.follow.sentinels import Announcement
 from fastkv.cli.import_export.records import name_key
 from fastkv.cli.import_export.resp_client import Encoded, RespClient, encode_arguments
 from fastkv.cli.output import escape_bytes
@@ -33,14 +45,53 @@ Write = tuple[int, Sequence[bytes]]
 DELIVER = b"deliver"
 """Not a Redis command: `deliver key group consumer ID` counts an entry as read, unless the group has reached the ID."""
 
+EXPIRE_FIELDS_IF = b"expire_fields_if"
+"""Not a Redis command: `expire_fields_if key deadline hold_ms conditions FIELDS n field…` is HPEXPIREAT with a held
+deadline. It compares correctly with the deadlines that a cutover has released."""
+
+Role = Literal["following", "ending", "resigned"]
+"""What the process that wrote a batch is doing. A batch's name is `PROCESS.NUMBER.ROLE`."""
+
 APPLY = """
-local previous, batch, state, home, before_ms = unpack(ARGV, 1, 5)
-local stored = redis.call('HMGET', KEYS[1], 'batch', 'failed', 'error')
+local previous, batch, state, home, complete_until_ms, needs_all_keys = unpack(ARGV, 1, 6)
+local stored = redis.call('HMGET', KEYS[1], 'batch', 'failed', 'error', 'counts')
 if stored[1] == batch then return stored[2] and {'failed', stored[2], stored[3]} or {'applied'} end
 if (stored[1] or '') ~= previous then return {'replaced'} end
-if before_ms ~= '' then
+local counts = cjson.decode(stored[4] or '{}')
+if complete_until_ms ~= '' then
     local now = redis.call('TIME')
-    if now[1] * 1000 + now[2] / 1000 >= tonumber(before_ms) then return {'late'} end
+    if now[1] * 1000 + now[2] / 1000 >= tonumber(complete_until_ms) then
+        if needs_all_keys == '1' then return {'late'} end
+        counts = {}
+    end
+end
+
+local function count_keys(db)
+    redis.call('SELECT', db)
+    return redis.call('DBSIZE') - (db == home and stored[1] and 1 or 0)
+end
+
+for db, count in pairs(counts) do
+    if count_keys(db) < count then return {'lost', db} end
+end
+
+local before = {}
+local function enter(db)
+    local reply = redis.pcall('SELECT', db)
+    if not (reply.err or before[db]) then before[db] = count_keys(db) end
+    return reply
+end
+
+local function expire_fields_if(key, deadline, hold_ms, conditions, ...)
+    local fields, new, deadlines = {...}, tonumber(deadline), redis.pcall('HPEXPIRETIME', key, ...)
+    local chosen = {}
+    for i, old in ipairs(deadlines) do
+        if old < 0 then old = math.huge elseif old < tonumber(hold_ms) then old = old + hold_ms end
+        local holds, passes = {NX = old == math.huge, XX = old < math.huge, GT = new > old, LT = new < old}, true
+        for condition in conditions:gmatch('%u+') do passes = passes and holds[condition] end
+        if passes then chosen[#chosen + 1] = fields[i + 2] end
+    end
+    return #chosen == 0 and deadlines or redis.pcall('HPEXPIREAT', key, deadline, 'FIELDS', #chosen, unpack(chosen))
 end
 
 local function deliver(key, group, consumer, id)
@@ -53,24 +104,26 @@ local function deliver(key, group, consumer, id)
 end
 
 local words, call, type, unpack = ARGV, redis.pcall, type, unpack
-local at, last = 6, #ARGV
+local own = {SELECT = enter, deliver = deliver, expire_fields_if = expire_fields_if}
+local at, last = 7, #ARGV
 while at <= last do
-    local stop, reply = at + words[at]
-    if words[at + 1] == 'deliver' then
-        reply = deliver(unpack(words, at + 2, stop))
+    local stop, handler, reply = at + words[at], own[words[at + 1]]
+    if handler then
+        reply = handler(unpack(words, at + 2, stop))
     else
         reply = call(unpack(words, at + 1, stop))
     end
     if type(reply) == 'table' and reply.err then
         redis.call('SELECT', home)
-        redis.call('HSET', KEYS[1], 'batch', batch, 'failed', at - 6, 'error', reply.err)
-        return {'failed', at - 6, reply.err}
+        redis.call('HSET', KEYS[1], 'batch', batch, 'failed', at - 7, 'error', reply.err)
+        return {'failed', at - 7, reply.err}
     end
     at = stop + 1
 end
+for db, count in pairs(before) do counts[db] = math.max(0, (counts[db] or count) + count_keys(db) - count) end
 redis.call('SELECT', home)
 redis.call('HDEL', KEYS[1], 'failed', 'error')
-redis.call('HSET', KEYS[1], 'batch', batch, 'state', state)
+redis.call('HSET', KEYS[1], 'batch', batch, 'state', state, 'counts', cjson.encode(counts))
 return {'applied'}
 """
 """A command that fails cannot roll back the earlier ones, so the script records it in case its reply is lost."""
@@ -104,19 +157,30 @@ class State(NamedTuple):
     """The database that the stream has selected at the offset."""
     first_deadline_ms: int | None = None
     """The earliest deadline that a cutover has released. From then on, keys that Redis still has may be missing."""
+    libraries: Sequence[str] = ()
+    """The function libraries that came from Redis."""
+    sentinels: Sequence[Announcement] = ()
+    """The Sentinels that a cutover may have suspended."""
+
+    def invalidated(self) -> State:
+        """Return the state of a copy that a new snapshot must replace."""
+        return State(self.source_db, libraries=self.libraries, sentinels=self.sentinels)
 
 
 class Target:
     """Applies writes exactly once. Methods raise FollowError if they cannot."""
 
-    def __init__(self, client: RespClient, choice: DatabaseChoice, warn: Callable[[str], None]) -> None:
+    def __init__(self, client: RespClient, choice: DatabaseChoice, role: Role, warn: Callable[[str], None]) -> None:
+        self._role = role
         self._client = client
         self._choice = choice
         self._warn = warn
         self._home = choice.only or 0
         self._process = secrets.token_hex(8).encode()
         self._numbers = itertools.count()
-        self._batch = b""
+        self._ignores_lost_keys = False
+        self.batch = b""
+        """The name of the last batch."""
         self.state = State(choice.source)
         self.state_key_name = name_key(STATE_KEY, self._home)
         self.waits_for_cluster = False
@@ -128,24 +192,60 @@ class Target:
         if batch is None:
             return False
         try:
-            state = State(**json.loads(text))
+            state = State(**(fields := json.loads(text)))
         except (TypeError, ValueError):
             raise FollowError(f"invalid state in the key {self.state_key_name}: {self._start_over}") from None
         if state.source_db != self._choice.source:
             followed = "all databases" if state.source_db is None else f"database {state.source_db}"
             raise FollowError(f"fastkv has a copy of {followed} of Redis: select the same, or {self._start_over}")
-        self._batch, self.state = batch, state if failed is None else State(state.source_db)
+        if "libraries" not in fields and self._choice.only is None:     # release 0.4 treated all as those of Redis
+            state = state._replace(libraries=[each[1].decode() for each in self.read(0, "FUNCTION", "LIST")])
+        self.batch, self.state = batch, state if failed is None else state.invalidated()
         return True
 
-    def take_over(self) -> None:
-        """Make this process the only one that can apply batches. `load_state` must have found a state."""
-        process, batch = self._batch.partition(b".")[0], self._name_batch()
+    @property
+    def owner(self) -> str:
+        """The role of the process that wrote the last batch."""
+        return self.batch.rpartition(b".")[2].decode(errors="replace")
+
+    def take_over(self) -> bool:
+        """Make this process the only one that can apply batches, unless another has taken over since `load_state`."""
+        batch = self._replace_owner(self.batch.partition(b".")[0], self._role)
+        return self.load_state() and self.batch == batch
+
+    def resign(self) -> None:
+        """Invite the follower that this process has replaced to take over again."""
+        self._replace_owner(self._process, "resigned")
+
+    def _replace_owner(self, process: bytes, role: Role) -> bytes:
+        batch = self._name_batch(role)
         try:
             self._call(self._home, ("EVAL", TAKE_OVER, 1, STATE_KEY, process, batch), writes=True)
         except ReplyError as error:
             raise FollowError(f"fastkv refused to write the key {self.state_key_name}: {error}") from None
-        if not self.load_state() or self._batch != batch:
-            raise self._replaced()
+        return batch
+
+    def is_replaced(self) -> bool:
+        """Return whether another process has taken over, or the state is gone."""
+        return bool(self.read(self._home, "HGET", STATE_KEY, "batch") != self.batch)
+
+    def warn_of_eviction(self) -> None:
+        """Name the databases that evict keys once they reach a quota."""
+        for db in self._databases():
+            cells = self.read(db, "CONFIG", "GET", "maxmemory*")
+            settings = dict(zip(cells[::2], cells[1::2], strict=True))
+            if (policy := settings[b"maxmemory-policy"].decode()) != "noeviction" and int(settings[b"maxmemory"]):
+                risk = f"database {db} has the eviction policy {policy}, and following stops if it evicts a key"
+                self._warn(f"{risk}. {advise_against_eviction(db)}")
+
+    @contextmanager
+    def ignoring_lost_keys(self) -> Iterator[None]:
+        """Apply the block's batches without raising KeysLost, and count the keys from scratch afterwards."""
+        self._ignores_lost_keys = True
+        try:
+            yield
+        finally:
+            self._ignores_lost_keys = False
 
     def require_empty(self) -> None:
         """Raise FollowError if there are keys, which loading a snapshot would delete."""
@@ -160,11 +260,13 @@ class Target:
 
         With `needs_all_keys`, raise NeedsSnapshot instead if a key may have expired.
         """
-        self._apply(writes, _encode(writes), state, self.state.first_deadline_ms if needs_all_keys else None)
+        self._apply(writes, _encode(writes), state, needs_all_keys=needs_all_keys)
 
-    def _apply(self, writes: Sequence[Write], words: Encoded, state: State | None, before_ms: int | None) -> None:
-        state, batch = state or self.state, self._name_batch()
-        header = (self._batch, batch, json.dumps(state._asdict()), self._home, "" if before_ms is None else before_ms)
+    def _apply(self, writes: Sequence[Write], words: Encoded, state: State | None, *, needs_all_keys: bool) -> None:
+        state, batch = state or self.state, self._name_batch(self._role)
+        until_ms = 0 if self._ignores_lost_keys else self.state.first_deadline_ms
+        checks = "" if until_ms is None else until_ms, int(needs_all_keys)
+        header = (self.batch, batch, json.dumps(state._asdict()), self._home, *checks)
         try:
             reply = self._call(self._home, ("EVAL", APPLY, 1, STATE_KEY, *header, words), writes=True)
         except ReplyError as error:
@@ -173,14 +275,16 @@ class Target:
             raise Rejected(f"fastkv refused {what}: {error}. {remedy}") from None
         match reply:
             case [b"applied"]:
-                self._batch, self.state = batch, state
+                self.batch, self.state = batch, state
             case [b"late"]:
                 raise NeedsSnapshot("keys have expired in fastkv since a cutover began")
+            case [b"lost", db]:
+                raise KeysLost(int(db))
             case [b"failed", at, cause]:
                 what = describe(_write_at(_flatten(writes), int(at)))
                 raise FollowError(f"cannot apply {what}: {escape_bytes(cause)}. {LOAD_AGAIN}")
             case _:
-                raise self._replaced()
+                raise self.replaced_error()
 
     def apply_in_parts(self, writes: Sequence[Write], state: State | None = None) -> None:
         """Apply writes in as many batches as the cluster's limits require. Each batch stores the state."""
@@ -200,7 +304,7 @@ class Target:
 
     def _apply_in_parts(self, writes: Sequence[Write], words: Encoded, state: State | None) -> None:
         try:
-            self._apply(writes, words, state, None)
+            self._apply(writes, words, state, needs_all_keys=False)
         except Rejected:
             if len(writes) <= 1:
                 raise
@@ -258,11 +362,12 @@ class Target:
         except ReplyError as error:
             raise FollowError(f"fastkv refused to read database {db}: {error}") from None
 
-    def _name_batch(self) -> bytes:
-        return b"%b.%d" % (self._process, next(self._numbers))
+    def replaced_error(self) -> Replaced:
+        """Return the error for a process that can apply no more batches."""
+        return Replaced(f"another import has taken over, or the key {self.state_key_name} was deleted or evicted")
 
-    def _replaced(self) -> FollowError:
-        return FollowError(f"another import has taken over, or the key {self.state_key_name} was deleted")
+    def _name_batch(self, role: Role) -> bytes:
+        return b"%b.%d.%b" % (self._process, next(self._numbers), role.encode())
 
     @property
     def _start_over(self) -> str:
@@ -305,6 +410,8 @@ def _flatten(writes: Sequence[Write]) -> list[bytes]:
         if db != selected:
             selected = db
             words += (b"2", b"SELECT", b"%d" % db)
+        if command[0] in (b"MOVE", b"COPY"):        # the script counts the keys of the databases that are selected
+            words += (b"2", b"SELECT", command[2 if command[0] == b"MOVE" else 4], b"2", b"SELECT", b"%d" % db)
         words.append(b"%d" % len(command))
         words += command
     return words

@@ -16,7 +16,7 @@ from fastkv.cli.import_export.collection_commands import add_commands
 from fastkv.cli.import_export.database_choice import DatabaseChoice
 from fastkv.cli.import_export.follow.deadlines import FIELD_HOLD_MS, held, held_field
 from fastkv.cli.import_export.follow.errors import Unsupported
-from fastkv.cli.import_export.follow.target import DELIVER, MAX_WORDS, Write
+from fastkv.cli.import_export.follow.target import DELIVER, EXPIRE_FIELDS_IF, MAX_WORDS, Write
 from fastkv.rdb.cursor import Cursor
 from fastkv.rdb.values import DECODERS
 
@@ -84,7 +84,7 @@ class Translator:
         elif name in (b"MOVE", b"COPY"):
             writes = self._move_or_copy(command, db)
         elif name == b"FUNCTION":
-            return Change([], offset, self.selected_db, self._in_transaction, function=self._function(command))
+            return Change([], offset, self.selected_db, self._in_transaction, function=command[1:])
         elif name in (b"EVAL", b"EVALSHA") and db is not None:
             raise Unsupported("Redis replicates scripts verbatim; set lua-replicate-commands to yes")
         elif db is not None and name not in IGNORED:
@@ -97,16 +97,6 @@ class Translator:
         if self._choice.source is None:
             return db
         return self._choice.only if db == self._choice.source else None
-
-    def _function(self, command: list[bytes]) -> Sequence[bytes]:
-        """Return the arguments of FUNCTION in a form that can be repeated."""
-        action = command[1].upper()
-        flushes = action == b"FLUSH" or (action == b"RESTORE" and command[-1].upper() == b"FLUSH")
-        if flushes and self._choice.only is not None:
-            raise Unsupported("it would also delete the functions of the applications in other databases")
-        if action == b"LOAD":
-            return action, b"REPLACE", command[-1]
-        return (action, command[2], b"REPLACE") if action == b"RESTORE" and not flushes else command[1:]
 
     def _move_or_copy(self, command: list[bytes], db: int | None) -> list[Write]:
         is_move, destination = command[0] == b"MOVE", self.selected_db
@@ -125,7 +115,7 @@ def key_with_deadline(write: Write) -> tuple[int, bytes] | None:
     """Return the database and the key to which a translated write may give a held deadline."""
     db, command = write
     name = command[0]
-    if name in (b"PEXPIREAT", b"HPEXPIREAT", b"RESTORE") or (name == b"SET" and len(command) == 5):
+    if name in (b"PEXPIREAT", b"HPEXPIREAT", EXPIRE_FIELDS_IF, b"RESTORE") or (name == b"SET" and len(command) == 5):
         return db, command[1]
     if name in (b"RENAME", b"RENAMENX"):
         return db, command[2]
@@ -193,9 +183,12 @@ def _on_fields(command: list[bytes]) -> Commands:
         options.insert(0, EXPIRE_COMMANDS[name[1:]])
     then: list[Sequence[bytes]] = [(b"HPERSIST", key)] if name == b"HPERSIST" or b"PERSIST" in options else []
     for option, number in pairwise(options):
-        if option in TIME_OPTIONS:      # Valkey keeps the condition, which may have failed for some of the fields
-            conditions = {b"NX", b"XX", b"GT", b"LT"}.intersection(options if width == 1 else ())
-            then = [(b"HPEXPIREAT", key, _deadline(option, number, held_field), *conditions)]
+        if option in TIME_OPTIONS:
+            deadline = _deadline(option, number, held_field)
+            then = [(b"HPEXPIREAT", key, deadline)]
+            # These conditions are replicated, and may have failed for some of the fields.
+            if conditions := [word for word in options if width == 1 and word in (b"NX", b"XX", b"GT", b"LT")]:
+                then = [(EXPIRE_FIELDS_IF, key, deadline, b"%d" % FIELD_HOLD_MS, b",".join(conditions))]
     commands: list[Sequence[bytes]] = []
     for at in range(start, stop, PART_WORDS):
         cells = rest[at : min(at + PART_WORDS, stop)]

@@ -6,41 +6,15 @@ import socket
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
 
-from fastkv.cli import cli
 from fastkv.cli.import_export.follow import cutover
 from fastkv.cli.import_export.follow.deadlines import HOLD_MS
-from fastkv.cli.import_export.follow.errors import Disconnected
-from fastkv.cli.import_export.follow.primary import Primary
-from tests.api.redis.real_redis import installed
-from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything
+from tests.api.redis.real_redis import NEWER_SERVERS, VALKEY_9, installed
+from tests.cli.import_export.follow.faults import before_the_pause, fail_in_the_pause
+from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, run, running_redis
 from tests.e2e.cluster import Node, eventually
 
 pytestmark = [pytest.mark.e2e, installed, pytest.mark.xdist_group("cli-follow")]
-
-
-def run(node: Node, *arguments: str) -> Result:
-    words = ["import", *arguments, "--endpoints", node.endpoint, "--timeout", "60"]
-    return CliRunner().invoke(cli, words, catch_exceptions=False)
-
-
-def before_the_pause(monkeypatch: pytest.MonkeyPatch, action: Any) -> None:
-    original = Primary.call
-
-    def call(self: Primary, *command: Any) -> Any:
-        if command[:3] == ("CLIENT", "PAUSE", cutover.PAUSE_MS):
-            action()
-        return original(self, *command)
-
-    monkeypatch.setattr(Primary, "call", call)
-
-
-def fail_in_the_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(*_: object) -> None:
-        raise Disconnected("the link broke")
-
-    before_the_pause(monkeypatch, lambda: monkeypatch.setattr(cutover.Cutover, "_catch_up", fail))
 
 
 def test_writers_stay_paused_and_following_cannot_start_again(node: Node, source: Source, call: Any) -> None:
@@ -84,6 +58,63 @@ def test_distant_deadlines_are_released_before_the_pause_and_all_others_in_it(
     assert call("EVAL_RO", total, 0) == source.call("EVAL_RO", total, 0)
 
 
+@pytest.mark.parametrize("program", NEWER_SERVERS)
+def test_conditions_compare_true_deadlines(
+    node: Node, call: Any, program: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cutover, "MARGIN_S", 2000)
+    conditions = ["NX", "XX", "GT", "LT", *["XX GT", "XX LT"] * (program == VALKEY_9)]
+    cases = {f"{condition} {ttl_s}": (ttl_s, *condition.split()) for condition in conditions for ttl_s in (1500, 7000)}
+    ttls_s = {"held": 1000, "also held": 1800, "released": 5000, "also released": 9000}
+    fields = ("FIELDS", 6, *ttls_s, "permanent", "missing")
+    with running_redis(program=program) as source:
+        for key in cases:
+            source.call("HSET", key, "permanent", 1)
+            source.call("EXPIRE", key, 5000)
+            for field, ttl_s in ttls_s.items():
+                source.call("HSETEX", key, "EX", ttl_s, "FIELDS", 1, field, 1)
+
+        def change_deadlines() -> None:
+            for key, arguments in cases.items():
+                source.call("HEXPIRE", key, *arguments, *fields)
+                source.call("EXPIRE", key, *arguments)
+
+        before_the_pause(monkeypatch, change_deadlines)
+        result = run(node, source.url, "--cutover")
+        assert result.exit_code == 0, result.output
+        for key in cases:
+            assert call("HPEXPIRETIME", key, *fields) == source.call("HPEXPIRETIME", key, *fields), key
+        assert everything(node) == everything(source.url)
+
+
+def test_a_follower_resumes_after_a_failed_cutover_and_ends_with_a_successful_one(
+    node: Node, source: Source, call: Any
+) -> None:
+    source.call("SET", "session", "v", "EX", 9000)
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            fail_in_the_pause(monkeypatch)
+            before_the_pause(monkeypatch, lambda: follower.wait_for_output("waiting for its result"))
+            assert run(node, source.url, "--cutover").exit_code == 1
+        follower.catch_up(source, node)
+        assert call("PEXPIRETIME", "session") > HOLD_MS
+        assert run(node, source.url, "--cutover").exit_code == 0
+        source.call("CONFIG", "SET", "port", 0)
+        source.call("CLIENT", "KILL", "TYPE", "replica")
+        assert follower.wait()[0] == 0, follower.output
+
+
+@pytest.mark.long
+def test_a_second_follower_replaces_the_first(node: Node, source: Source) -> None:
+    with Import(node.endpoint, source.url, "--follow") as first:
+        first.catch_up(source, node)
+        with Import(node.endpoint, source.url, "--follow") as second:
+            assert (first.wait()[0], "another import has taken over" in first.output) == (1, True)
+            assert run(node, source.url, "--detach").exit_code == 0
+            assert second.wait()[0] == 0
+
+
 @pytest.mark.long
 def test_a_failed_cutover_ends_the_pause_and_can_be_repeated(node: Node, source: Source, call: Any) -> None:
     source.call("SET", "session", "v", "EX", 9000)
@@ -99,7 +130,7 @@ def test_a_failed_cutover_ends_the_pause_and_can_be_repeated(node: Node, source:
         source.call("CLIENT", "UNPAUSE")
         expected = everything(source.url)
         source.call("INCR", "counter")
-        assert "another import has taken over" in follower.wait()[1]
+        assert follower.wait()[0] == 0
     assert (everything(node), source.info("sync_full")) == (expected, "1")
 
 
@@ -142,6 +173,7 @@ def test_a_denied_pause_names_the_alternative(node: Node, source: Source, call: 
         (("-", "--follow"), "--follow requires the URL of a running Redis"),
         (("URL", "--cutover", "--dry-run"), "--cutover cannot be combined with --dry-run"),
         (("URL", "--detach", "--follow"), "--detach cannot be combined with --follow"),
+        (("URL", "--follow", "--primary-only"), "--primary-only requires --cutover"),
         (("URL", "--follow", "--db", "1"), "requires --source-db"),
     ],
 )

@@ -15,7 +15,7 @@ import pytest
 from fastkv.cli.import_export.follow.target import STATE_KEY
 from fastkv.net.ca import CertificateAuthority
 from tests.api.redis.real_redis import installed
-from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, finish, running_redis
+from tests.cli.import_export.following import PATIENCE_S, Import, Source, everything, finish, run, running_redis
 from tests.e2e.cluster import Node, eventually
 from tests.e2e.redis_collections import DEADLINE_MS, fill, raw_redis
 from tests.redis.queues.cluster import queue_cluster
@@ -49,9 +49,7 @@ def test_the_snapshot_and_every_kind_of_change_arrive(node: Node, source: Source
         fill(source.call)
         source.call("RPUSH", "long", *range(9000))
         source.call("ZADD", "long scores", "NX", "CH", *range(9000))
-        assert source.call("WAIT", 1, PATIENCE_S * 1000) == 1
-        with raw_redis(node) as call:
-            assert call("ZCARD", "long scores") == 4500, "only what is applied is acknowledged"
+        follower.catch_up(source, node)
         follower.wait_for_output('"lag_bytes":0,"lag_s":0.0')
         assert finish(node.endpoint, source.url, "--cutover")[0] == 0
     assert everything(node) == everything(source.url)
@@ -114,6 +112,100 @@ def test_a_broken_link_resumes_and_a_lost_backlog_reloads(node: Node, source: So
         follower.wait_for_output("repl-backlog-size); loading a new snapshot")
         follower.catch_up(source, node)
     assert everything(node) == everything(source.url)
+
+
+def library(name: str, function: str) -> str:
+    return f"#!lua name={name}\nredis.register_function('{function}', function() return '{name}' end)"
+
+
+@pytest.mark.parametrize("options", [(), pytest.param(("--source-db", "0"), marks=long)])
+def test_a_second_snapshot_replaces_the_libraries_of_redis_only(
+    node: Node, source: Source, call: Any, options: tuple[str, ...]
+) -> None:
+    def names() -> list[bytes]:
+        return sorted(each[1] for each in call("FUNCTION", "LIST"))
+
+    call("FUNCTION", "LOAD", library("own", "own"))
+    source.call("FUNCTION", "LOAD", library("restored", "a"))
+    payload = source.call("FUNCTION", "DUMP")
+    source.call("FUNCTION", "FLUSH")
+    source.call("FUNCTION", "LOAD", library("first", "b"))
+    with Import(node.endpoint, source.url, *options, "--follow") as follower:
+        follower.catch_up(source, node)
+        source.call("FUNCTION", "LOAD", library("streamed", "c"))
+        source.call("FUNCTION", "RESTORE", payload)
+        follower.catch_up(source, node)
+    assert names() == [b"first", b"own", b"restored", b"streamed"]
+    with running_redis() as restarted:
+        restarted.call("FUNCTION", "LOAD", library("renamed", "b"))
+        with Import(node.endpoint, restarted.url, *options, "--follow") as follower:
+            follower.wait_for_output("loaded 0 keys")
+            assert names() == [b"own", b"renamed"]
+            restarted.call("FUNCTION", "RESTORE", payload, "FLUSH")
+            follower.catch_up(restarted, node)
+    assert names() == [b"own", b"restored"]
+
+
+@contextmanager
+def evicting(node: Node) -> Iterator[Any]:
+    """Make database 1 a cache that is too small for COUNTERS."""
+    with raw_redis(node, db=1) as call:
+        call("CONFIG", "SET", "maxmemory", 30_000, "maxmemory-policy", "allkeys-lru")
+        try:
+            yield call
+        finally:
+            call("CONFIG", "SET", "maxmemory", 0, "maxmemory-policy", "noeviction")
+
+
+COUNTERS = "redis.call('SELECT', 1) for n = 1, 1500 do redis.call('INCRBY', n, ARGV[1]) end"
+
+
+def test_eviction_stops_it_before_a_value_is_wrong(node: Node, source: Source) -> None:
+    source.call("EVAL", COUNTERS, 0, 1000)
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+        with evicting(node) as call:
+            eventually(lambda: call("DBSIZE") < 1500, within_s=PATIENCE_S, what="an eviction")
+            source.call("EVAL", COUNTERS, 0, 1)
+            status, output = follower.wait()
+            assert (status, "--db 1 --policy noeviction" in output) == (1, True), output
+            assert set(call("MGET", *range(1, 1501))) == {None, b"1000"}
+    assert run(node, source.url, "--cutover").exit_code == 0
+    with raw_redis(node, db=1) as call:
+        assert set(call("MGET", *range(1, 1501))) == {b"1001"}
+
+
+def test_a_snapshot_that_does_not_fit_into_a_cache_fails(node: Node, source: Source) -> None:
+    source.call("EVAL", COUNTERS, 0, 1000)
+    with evicting(node):
+        result = run(node, source.url, "--cutover")
+    assert "warning: database 1 has the eviction policy allkeys-lru" in result.stderr
+    assert (result.exit_code, "keys have disappeared from database 1" in result.stderr) == (1, True), result.stderr
+
+
+@long
+def test_a_copy_that_has_lost_keys_can_be_detached(node: Node, source: Source, call: Any) -> None:
+    source.call("MSET", "lost", 1, "kept", 1)
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+    call("DEL", "lost")
+    result = run(node, source.url, "--detach")
+    assert (result.exit_code, "warning: keys have disappeared" in result.stderr) == (0, True), result.stderr
+
+
+@long
+def test_the_state_of_release_0_4_is_resumed(node: Node, source: Source, call: Any) -> None:
+    source.call("FUNCTION", "LOAD", library("flushed", "f"))
+    with Import(node.endpoint, source.url, "--follow") as follower:
+        follower.catch_up(source, node)
+    state = json.loads(call("HGET", STATE_KEY, "state"))
+    del state["libraries"], state["sentinels"]
+    call("DEL", STATE_KEY)
+    call("HSET", STATE_KEY, "batch", "0123456789abcdef.7", "state", json.dumps(state))
+    source.call("FUNCTION", "FLUSH")
+    source.call("SET", "k", "v")
+    assert run(node, source.url, "--cutover").exit_code == 0
+    assert (call("GET", "k"), call("FUNCTION", "LIST"), source.info("sync_full")) == (b"v", [], "1")
 
 
 @contextmanager
