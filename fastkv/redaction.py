@@ -18,7 +18,7 @@ _SECRETS = [
         r"()-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----(?s:.*?)(?:-----END [A-Z ]{0,20}PRIVATE KEY-----|\Z)",
         r"()LS0tLS1CRUdJTi[\w+/=]*",
         # A URL's query or a connection string. Before the next pattern, because the value may contain `@`.
-        r"((?:password|passwd|secret|token|api[_-]?key)=)(?:\\?'[^\n]*'|\"[^\n]*\"|\S+)",
+        r"((?:password|passwd|secret|token|api[_-]?key|[?&,](?:pass|auth))=)(?:\\?'[^\n]*'|\"[^\n]*\"|\S+)",
         # A URL's user and password, which may contain unescaped `/`, `@` or spaces. `Path` turns `://` into `:/`.
         r"(:/{1,2})(?:[^\s/:@]{0,256}:[^\n]{0,2048}|[^\s/]{1,2048})(?=@)",
         # A token of `fastkv token create`. The part before the dot is its public name.

@@ -42,6 +42,8 @@ def assert_no_secret(text: str) -> None:
         ("redis://QZQ@host", "redis://***@host"),
         ("postgresql:/bob:QZQ@host/db: not found", "postgresql:/***@host/db: not found"),
         ("redis://host:1?password=QZQ@XJX", "redis://host:1?password=***"),
+        ("unix:///redis.sock?db=1&pass=QZQ", "unix:///redis.sock?db=1&pass=***"),
+        ("tcp://host:1?auth=QZQ", "tcp://host:1?auth=***"),
         ("host=db password='QZQ XJX' port=1", "host=db password=*** port=1"),
         (f"no token {TOKEN}", "no token 3f9a01c2b7de.***"),
         (f"cannot read {PEM}: not found", "cannot read ***: not found"),
