@@ -277,7 +277,10 @@ class Authenticator:
 
     def _on_verified(self, name: str, stored: str, digest: bytes, done: asyncio.Future[bool]) -> None:
         user = self.access.users.get(name)      # the password may have changed meanwhile
-        if not done.cancelled() and done.result() and user is not None and user.password == stored:
+        if not done.cancelled() and isinstance(done.exception(), MemoryError):
+            log.warning("cannot check a password: %s; raise the node's memory limit", done.exception())
+            self._notify(digest, None, BUSY)
+        elif not done.cancelled() and done.result() and user is not None and user.password == stored:
             self._verified[digest] = stored
             self._notify(digest, self.caller_for(name), "")
         else:
@@ -301,6 +304,8 @@ class Authenticator:
         def hashed(done: asyncio.Future[str]) -> None:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "the node is shutting down; nothing was done"})
+            elif error := done.exception():
+                deliver(Status.OVERLOADED, {"error": f"cannot hash the password: {error}; nothing was done"})
             elif not caller.has_permission("users"):       # permissions changed during the hashing
                 deliver(Status.PERMISSION_DENIED, {"error": admin_denied(caller, "users").decode()})
             else:
@@ -435,5 +440,7 @@ def verify_password(stored: str, password: str) -> bool:
     hasher = PasswordHasher()
     try:
         return hasher.verify(stored or hasher.hash(password), password) and bool(stored)
-    except (Argon2Error, InvalidHashError):
+    except (Argon2Error, InvalidHashError) as error:
+        if str(error) in ("Memory allocation error", "Threading failure"):      # the password may well be right
+            raise MemoryError(f"Argon2 is out of memory ({error})") from error
         return False
