@@ -18,6 +18,7 @@ from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
+from fastkv.api.receive_budget import ReceiveBudget
 
 LIMIT_BYTES = 1 << 24
 SOCKET_BUFFER_BYTES = 1 << 21
@@ -62,6 +63,7 @@ class Frontend:
         )
         self.connections: list[BinaryConnection] = []
         self.wakes = 0
+        self.receive_budget = ReceiveBudget(1 << 40)
         self.peer_frames = 0
         self._sockets: list[socket.socket] = []
         self._clients: list[tuple[socket.socket, FrameReader]] = []

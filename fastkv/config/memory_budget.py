@@ -112,6 +112,11 @@ class MemoryBudget:
         return self.share(8)
 
     @property
+    def receive_bytes(self) -> int:
+        """The large requests that are received or executed at the same time. Each is copied several times."""
+        return self.share(64, 128 * MIB)
+
+    @property
     def pressure_bytes(self) -> int:
         """The memory use at which clients are held to their share."""
         return self.share(4) * 3

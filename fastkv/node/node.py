@@ -421,6 +421,10 @@ class Node:
 
     # -- the pump ------------------------------------------------------------------------------------------------------
 
+    def pace_large_reads(self, admit_reply: Callable[[int], bool]) -> None:
+        """Postpone the read of a large value while `admit_reply(nbytes)` is false."""
+        self._reads.admit_reply = admit_reply
+
     def pump(self) -> None:
         """Process the requests and Raft work accumulated since the last pump. A large backlog takes several pumps."""
         self.ingress.reset_wake()

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
-from fastkv.config.memory_budget import MemoryBudget
+from fastkv.config.memory_budget import MemoryBudget, has_rlimit
 from fastkv.server import malloc_tuning
 
 log = logging.getLogger(__name__)
@@ -25,6 +25,10 @@ SWEEP_SHARE = 20
 """Sweeps take at most this fraction of the time, unless the memory grows."""
 GROWTH_SHARE = 4
 """A sweep is due once the memory has grown by this fraction of the clients' share."""
+REPLY_COPIES = 8
+"""A large value may take this multiple of its size until it is sent, as JSON does."""
+MIN_REPLY_SHARE = 1024
+"""This fraction of the budget may be read every CHECK_S in any case, so clients that do not read stop no others."""
 
 
 class Buffering(Protocol):
@@ -49,6 +53,8 @@ class ClientMemory:
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         self._next_check = self._next_sweep = 0.0
         self._sweep_at_bytes = 0
+        self._next_refill, self._reply_bytes_left = 0.0, 0
+        self._has_rlimit = has_rlimit()
         self.evicted = 0
         """The number of connections that were closed."""
 
@@ -68,8 +74,22 @@ class ClientMemory:
             self._next_sweep = began + (0 if self.evicted > evicted else SWEEP_SHARE * (time.monotonic() - began))
             self._sweep_at_bytes = self._used_bytes() + self._budget.client_bytes // GROWTH_SHARE
 
+    def admit_reply(self, nbytes: int) -> bool:
+        """Count a large reply, or return False if it must wait. Replies slow down as the memory fills up."""
+        if (now := time.monotonic()) >= self._next_refill:
+            room_bytes = (self._budget.pressure_bytes - self._used_bytes()) // REPLY_COPIES
+            debt_bytes = max(0, -self._reply_bytes_left)
+            self._reply_bytes_left = max(room_bytes, self._budget.share(1) // MIN_REPLY_SHARE) - debt_bytes
+            self._next_refill = now + CHECK_S
+        if self._reply_bytes_left <= 0:
+            return False
+        self._reply_bytes_left -= nbytes
+        return True
+
     def _used_bytes(self) -> int:
-        _, resident, shared, *_ = map(int, os.pread(self._statm, 256, 0).split())
+        _, resident, shared, _, _, reserved, _ = map(int, os.pread(self._statm, 256, 0).split())
+        if self._has_rlimit:
+            return reserved * mmap.PAGESIZE
         return (resident - shared) * mmap.PAGESIZE      # the kernel can drop shared pages
 
     def _sweep(self) -> None:

@@ -21,19 +21,20 @@ from typing import TYPE_CHECKING, Any
 import uvloop
 
 from fastkv._core.frontend.binary_connection import Role
+from fastkv._core.state.memory import arena
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.http import HttpServer
 from fastkv.api.redis import discovery
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
-from fastkv.config.memory_budget import MemoryBudget
+from fastkv.config.memory_budget import MemoryBudget, has_rlimit
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
 from fastkv.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.node import Addresses, Transport
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import LEADER
-from fastkv.server import fd_limit, malloc_tuning, signals, systemd
+from fastkv.server import fd_limit, malloc_tuning, reserved_memory, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
 from fastkv.server.client_memory import Buffering, ClientMemory
@@ -76,6 +77,9 @@ def run(config: NodeConfig) -> int:
     signals.ignore_sighup_without_terminal()
     memory = MemoryBudget.of(config.limits.memory_bytes)
     malloc_tuning.retain_freed_memory(memory.share(32))
+    arena.limit_chunks(memory.share(64))
+    if has_rlimit():
+        reserved_memory.minimize()
     setup_logging(config.logging, config.node_id)
     if memory.warning:
         log.warning("%s", memory.warning)
@@ -180,6 +184,7 @@ class Runtime:
             on_removed=self._removed,
             report=self._report,
         )
+        self.node.pace_large_reads(self._client_memory.admit_reply)
         self.links.set_peers(self.node.addresses)
         self._disk.on_measured = partial(self._post, self.node.disk_measured)
         self._reclaimer = Reclaimer(
@@ -221,7 +226,10 @@ class Runtime:
             from fastkv.api.etcd import server as etcd  # only then, because importing protobuf slows the start
             from fastkv.server.etcd_metrics import EtcdMetrics
 
-            self.etcd = etcd.EtcdServer(self.service, self.node.ingress, self.node.outbox, backups, encryption)
+            self.etcd = etcd.EtcdServer(
+                self.service, self.node.ingress, self.node.outbox, backups, encryption,
+                grpc_budget=self.redis.receive_budget, http_budget=self.http.receive_budget,
+            )  # fmt: skip
             self.etcd.gateway.render_metrics = EtcdMetrics(self._stats, self.etcd).render
         self._clients = Clients(self.service, self.binary, self.redis, self.http, self.etcd)
         self._clients.connect()

@@ -19,6 +19,7 @@ from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
+from fastkv.api.receive_budget import ReceiveBudget
 
 HELLO_LIMIT = 4096
 FRAME_LIMIT = 300_000
@@ -61,6 +62,7 @@ class Server:
 
     def __init__(self) -> None:
         self.table = Table({}.get)
+        self.receive_budget = ReceiveBudget(1 << 20)
         self.outbox = Outbox()
         self.ingress = Ingress(self.table, self._woken, value_limit_bytes=200_000, open_limit_bytes=1 << 24)
         self.connections: list[ObservedConnection] = []

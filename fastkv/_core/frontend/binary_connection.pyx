@@ -19,6 +19,7 @@ from fastkv._core.cursor cimport load_u16, store_u16, store_u32, store_u64
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.frontend.recv_buffer cimport READ_BYTES
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport SlowKey, keep_key, read_clock, record_reply
@@ -69,10 +70,13 @@ cdef class BinaryConnection(BaseConnection):
     * `request(connection, opcode, request_id, body, db)`: a client request that the ingress does not handle;
     * `resp_detected(connection, received)`: text arrived instead of a frame; the owner calls `release_transport`;
     * `peer_frame(node_id, opcode, code, request_id, body)`: every frame from a peer, except PING;
-    * `protocol_error(connection, status, text)`: an ERROR frame was sent, and the connection is closing.
+    * `protocol_error(connection, status, text)`: an ERROR frame was sent, and the connection is closing;
+    * `receive_budget`: the memory for a client's large frames.
     """
 
     cdef FrameReader reader
+    cdef object reservation         # for the frame that is being received, if it is large; or None
+    cdef dict reserved              # by request ID: the reservations of large requests in flight
     cdef Ingress ingress
     cdef object owner
     cdef readonly int role
@@ -87,6 +91,7 @@ cdef class BinaryConnection(BaseConnection):
     ):
         BaseConnection.__init__(self, outbox, output_limit_bytes)
         self.reader = FrameReader(hello_limit_bytes)
+        self.reserved = {}
         self.ingress = ingress
         self.owner = owner
         self.role = UNKNOWN
@@ -105,6 +110,11 @@ cdef class BinaryConnection(BaseConnection):
     def connection_lost(self, exc):
         self.role = CLOSING
         self.forget_transport()
+        if self.reservation is not None:
+            self.reservation.release()
+        for reservation in self.reserved.values():
+            reservation.release()
+        self.reservation, self.reserved = None, {}
         self.owner.connection_lost(self)
 
     def get_buffer(self, Py_ssize_t sizehint):
@@ -122,6 +132,8 @@ cdef class BinaryConnection(BaseConnection):
                 return
         try:
             while self.role < CLOSING and self.reader.next(&frame):
+                if self.reservation is not None:
+                    self.keep_reservation(frame.request_id)
                 self.handle_frame(&frame)
         except FrameTooLarge as error:
             text = str(error)
@@ -131,6 +143,27 @@ cdef class BinaryConnection(BaseConnection):
         self.reader.compact()
         if self.role == CLOSING:
             self.close()
+        elif self.role == CLIENT and self.reader.end >= READ_BYTES:
+            self.reservation = self.reservation or self.owner.receive_budget.reserve(self._update_reading)
+            self.reservation.update(self.reader.end)
+            self._update_reading()
+
+    cdef int keep_reservation(self, uint64_t request_id) except -1:
+        """Keep the memory of the frame that is now complete until its reply."""
+        self.release_memory(request_id)     # a client may reuse an ID
+        self.reservation.is_complete = True
+        self.reserved[request_id], self.reservation = self.reservation, None
+        self._update_reading()
+        return 0
+
+    cdef inline int release_memory(self, uint64_t request_id) except -1:
+        if len(self.reserved) and request_id in self.reserved:
+            self.reserved.pop(request_id).release()
+        return 0
+
+    def _update_reading(self):
+        if self.role < CLOSING and not self.transport.is_closing():
+            self.set_reading(not (self.output_full or self.reservation is not None and self.reservation.is_waiting))
 
     def eof_received(self):
         return False                # close; pending replies are dropped
@@ -138,13 +171,11 @@ cdef class BinaryConnection(BaseConnection):
     def pause_writing(self):
         """Stop reading requests, because the other side is not reading its replies."""
         self.output_full = True
-        if self.role < CLOSING:
-            self.set_reading(False)
+        self._update_reading()
 
     def resume_writing(self):
         self.output_full = False
-        if self.role < CLOSING:
-            self.set_reading(True)  # `queued` stays set: the buffer is below the low-water mark, but may not be empty
+        self._update_reading()      # `queued` stays set: the buffer is below the low-water mark, but may not be empty
 
     # -- frames ------------------------------------------------------------------------------------------------------
 
@@ -249,6 +280,7 @@ cdef class BinaryConnection(BaseConnection):
                 self.log_slow(request_id, opcode, took_us)
             if request_id == self.kept_id:
                 self.kept_key.nbytes = 0
+        self.release_memory(request_id)
         if self.in_flight and opcode != Opcode.WATCH:       # `admit` has already released a watch
             self.end_request()
         if self.transport is None:

@@ -17,6 +17,7 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     LEASE_OFFSET = 24                   # of the lease field in a record
+    LARGE_RECORD_BYTES = 64 << 10
 
 
 cdef class ReadBatch:
@@ -43,18 +44,21 @@ cdef class ReadBatch:
         self.tasks += other.tasks
         return 0
 
-    def serve(self, Table table not None, uint64_t now_ms=0):
+    def serve(self, Table table not None, uint64_t now_ms=0, postpone=None):
         """Answer every read from the current state.
 
         Returns False if it must be called again later, for one of two reasons. A record is on disk, and
         `table.fetch_queue` has the keys to fetch. Or a key has expired by `now_ms`, and the log has not deleted it yet:
         such a key must neither be returned nor be reported missing before all nodes agree.
+
+        For a large record, `postpone(nbytes)` returns the batch that the read moves to, or None to answer it now.
         """
         cdef const uint8_t* at = self.keys.data + self.served_bytes
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t record_bytes = 0
         cdef Py_ssize_t i, count = self.waiters.count
         cdef uint16_t key_bytes
+        cdef ReadBatch later
         cdef Waiter* waiter
         self.waiters.update_clock()
         table.blocking = self.stopped       # the record that stopped the last call has been fetched
@@ -67,6 +71,10 @@ cdef class ReadBatch:
                 if table.lookup(at + 2, key_bytes, &record, &record_bytes):
                     if now_ms and is_expired(record, now_ms):
                         at = self.requeue(waiter, at - self.keys.data)
+                    elif record_bytes > LARGE_RECORD_BYTES and postpone and (
+                            later := postpone(record_bytes)) is not None:
+                        later.keys.put(at, 2 + key_bytes)
+                        later.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.received_us)
                     else:
                         (<Sink>waiter.sink).write_reply(
                             waiter.request_id, waiter.opcode, Status.OK, 0, waiter.received_us, NULL, 0,

@@ -8,7 +8,6 @@ from fastkv._core.grpc.call import Call, Endpoint
 
 MAX_STREAMS: int
 MAX_METADATA_BYTES: int
-MAX_BUFFERED_BYTES: int
 MAX_UNTRUSTED_BYTES: int
 
 class GrpcCall(Call):

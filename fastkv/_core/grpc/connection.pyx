@@ -7,6 +7,9 @@ A stream without gRPC's content type is a plain HTTP request, whose whole body i
 
 A client may pause a streaming call for as long as it likes. That delays no other call on its connection.
 
+A stream's window lets the client send only as much as the node has memory for: 64 KiB, or the call's reservation in the
+receive budget (`api/receive_budget.py`). So a large request that has to wait delays no other call either.
+
 A connection is *trusted* once a user has authenticated on it, or if none has to. Until then it can hold little memory.
 """
 
@@ -22,15 +25,17 @@ from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
+from fastkv._core.cursor cimport load_u32
 from fastkv._core.frontend.base_connection cimport BaseConnection
+from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.request_metrics cimport read_clock
 from fastkv._core.grpc.call cimport Call, Code, Endpoint, Handler
 from fastkv._core.limits cimport Limit, refusal
 from fastkv._core.grpc.nghttp2 cimport (
     DATA_EOF, DATA_NO_END_STREAM, ERROR_CALLBACK, ERROR_DEFERRED, FLAG_END_STREAM, FRAME_DATA, FRAME_HEADERS,
-    HEADER_NO_COPY, SETTING_MAX_HEADER_BYTES, SETTING_MAX_STREAMS, SETTING_WINDOW_BYTES, DataProvider, FrameHeader,
-    Header, Library, Setting, library,
+    HEADER_NO_COPY, SETTING_MAX_HEADER_BYTES, SETTING_MAX_STREAMS, DataProvider, FrameHeader, Header, Library, Setting,
+    library,
 )
 
 log = logging.getLogger(__name__)
@@ -38,18 +43,19 @@ log = logging.getLogger(__name__)
 cpdef enum:
     MAX_STREAMS = 2048
     MAX_METADATA_BYTES = 16 << 10       # of one call's request headers
-    MAX_BUFFERED_BYTES = 256 << 20      # of requests that are not dispatched yet, on all connections
     MAX_UNTRUSTED_BYTES = 64 << 10      # of the open calls of a connection that is not trusted
 
 cdef enum:
     STALL_TIMEOUT_MS = 30_000           # to send the rest of a request, or to read any of a large backlog
-    SMALL_REQUEST_BYTES = 1024          # accepted regardless of MAX_BUFFERED_BYTES, so large ones cannot crowd them out
+    SMALL_REQUEST_BYTES = 1024          # always accepted, so that large ones cannot crowd them out
     CALL_BYTES = 512                    # about what an open call costs without its metadata and messages
     MAX_PATH_BYTES = 1024
     MAX_HTTP_HEADERS = 8
     MAX_TEXT_CHARS = 1024               # of an error, because clients limit the size of headers
     PREFIX_BYTES = 5                    # before each message: `u8 compressed | big-endian u32 length`
-    STREAM_WINDOW_BYTES = 1 << 20
+    STREAM_WINDOW_BYTES = 65_535        # HTTP/2's default
+    WINDOW_GROWTH = 32                  # a reservation is at most this multiple of what has arrived
+    GZIP_SIZE_BYTES = 4                 # a gzip stream ends with its uncompressed size
     CONNECTION_WINDOW_BYTES = 8 << 20
     RESETS_PER_S = 100_000              # clients cancel calls by resetting their streams
     MESSAGES_PER_TURN = 512             # dispatched without returning to the event loop
@@ -103,6 +109,7 @@ cdef class GrpcCall(Call):
     cdef bint has_request
     cdef bint is_over_budget
     cdef bint is_throttled              # its next message exceeds a rate limit, and waits for `check_timeouts`
+    cdef object reservation             # for a large message, or None
     cdef WriteBuffer input
     cdef Py_ssize_t input_at            # the start of the first message that is not dispatched yet
     cdef list output                    # the queued messages, from `output_index`; a part of one is in a tuple
@@ -151,8 +158,11 @@ cdef class GrpcCall(Call):
         """Call `callback` from the event loop once everything so far has been sent."""
         self.on_drained = callback
         if not self.output_bytes:
-            self.connection.add_ready(self)
-            self.connection.schedule()
+            self._wake()
+
+    def _wake(self):
+        self.connection.add_ready(self)
+        self.connection.schedule()
 
     cdef int queue_output(self, item, Py_ssize_t nbytes) except -1:
         cdef DataProvider provider = DataProvider(<void*>self, read_output)
@@ -170,8 +180,10 @@ cdef class GrpcCall(Call):
     cpdef int write_status(self, int code, str text) except -1:
         self.code, self.text = code, text
         self.drop_input()
+        self.release_memory()
         if self.is_stream_closed:
             return 0
+        self.open_window()
         if self.output is None and not self.is_grpc:
             self.connection.owner.write_http_error(self, code, text)
         elif code != Code.GRPC_OK and not self.is_grpc:
@@ -295,8 +307,9 @@ cdef class GrpcCall(Call):
 
     cdef int add_input(self, const uint8_t* data, Py_ssize_t nbytes) except -1:
         cdef Py_ssize_t total = nbytes + self.input_bytes()
-        cdef Py_ssize_t budget = max(<Py_ssize_t>MAX_BUFFERED_BYTES, 2 * self.endpoint.message_limit_bytes)
-        budget //= 1 if self.connection.is_trusted else 2
+        cdef Py_ssize_t budget = self.connection.input_limit_bytes // (1 if self.connection.is_trusted else 2)
+        if total > STREAM_WINDOW_BYTES:     # the calls that wait must leave room for those that they wait for
+            budget += self.endpoint.message_limit_bytes
         if self.is_finished or self.is_over_budget or self.has_request and not self.handler.streams_requests:
             return 0
         if total > SMALL_REQUEST_BYTES and (
@@ -312,10 +325,45 @@ cdef class GrpcCall(Call):
     cdef inline Py_ssize_t input_bytes(self) noexcept:
         return 0 if self.input is None else self.input.length - self.input_at
 
+    cdef inline Py_ssize_t held_bytes(self) noexcept:
+        return CALL_BYTES + self.metadata_bytes + self.input_bytes() + self.output_bytes
+
     cdef void drop_input(self) noexcept:
         if self.input is not None:
             self.endpoint.buffered_bytes -= self.input.length
             self.input, self.input_at = None, 0
+
+    cdef bint reserve(self, Py_ssize_t nbytes) except -1:
+        """Return whether the call may hold this much. If not, it advances again once it may."""
+        if self.reservation is None:
+            self.reservation = self.connection.owner.receive_budget.reserve(self._wake)
+        return self.reservation.update(self.input_bytes(), nbytes)
+
+    cdef int reserve_rest(self, Py_ssize_t total_bytes) except -1:
+        """Reserve memory for more of an incomplete message, which has at most `total_bytes`."""
+        if total_bytes > STREAM_WINDOW_BYTES and self.connection.is_trusted:
+            self.reserve(min(total_bytes, WINDOW_GROWTH * self.input_bytes()))
+        return 0
+
+    cdef inline int release_memory(self) except -1:
+        if self.reservation is not None:
+            self.reservation.release()
+            self.reservation = None
+        return 0
+
+    cdef int open_window(self) except -1:
+        """Let the client send what there is memory for. A finished call discards it, but curl insists on sending it."""
+        cdef Py_ssize_t room_bytes = STREAM_WINDOW_BYTES, window_bytes
+        if self.is_half_closed or self.is_stream_closed:
+            return 0
+        if self.reservation is not None:
+            room_bytes = max(room_bytes, <Py_ssize_t>self.reservation.granted_bytes)
+        room_bytes = min(room_bytes - self.input_bytes(), <Py_ssize_t>CONNECTION_WINDOW_BYTES)
+        window_bytes = h2.session_get_stream_local_window_size(self.connection.session, self.stream_id)
+        if 0 <= 2 * window_bytes < room_bytes:
+            check(h2.submit_window_update(
+                self.connection.session, 0, self.stream_id, <int32_t>(room_bytes - window_bytes)))
+        return 0
 
     cdef int advance(self) except -1:
         """Act on everything that has happened to the stream. Stop early if the connection's turn is over."""
@@ -323,7 +371,7 @@ cdef class GrpcCall(Call):
             self.drop_input()
             return 0 if self.is_finished else self.release(Code.CANCELLED)
         if self.is_finished or self.is_authenticating:
-            return 0
+            return self.open_window()
         if self.is_over_budget:
             is_too_large = not self.is_grpc and self.input_bytes() > self.endpoint.message_limit_bytes
             self.fail(Status.FRAME_TOO_LARGE if is_too_large else Status.OVERLOADED)
@@ -332,12 +380,12 @@ cdef class GrpcCall(Call):
         if self.on_drained is not None and not self.output_bytes:
             callback, self.on_drained = self.on_drained, None
             callback()
-        return 0
+        return self.open_window()
 
     cdef int dispatch_input(self) except -1:
         cdef WriteBuffer buffer = self.input        # a handler that finishes the call drops `input`
         cdef const uint8_t* at
-        cdef Py_ssize_t nbytes
+        cdef Py_ssize_t nbytes, plain_bytes
         while self.input is not None and buffer.length - self.input_at >= PREFIX_BYTES:
             at = buffer.data + self.input_at
             nbytes = <Py_ssize_t>at[1] << 24 | at[2] << 16 | at[3] << 8 | at[4]
@@ -347,23 +395,27 @@ cdef class GrpcCall(Call):
                 self.fail(Status.FRAME_TOO_LARGE, refusal(Limit.FRAME_SIZE, nbytes, self.endpoint.message_limit_bytes))
                 return 0
             if buffer.length - self.input_at < PREFIX_BYTES + nbytes:
+                self.reserve_rest(PREFIX_BYTES + nbytes)
                 break
             self.incomplete_since_ms = 0
             if self.is_congested():
                 self.connection.blocked[self.stream_id] = self
                 return self.compact_input()
-            if not self.connection.take_turn(nbytes):
+            plain_bytes = self.declared_size(at + PREFIX_BYTES, nbytes) if at[0] else nbytes
+            if at[0] and plain_bytes > MAX_UNTRUSTED_BYTES and not self.reserve(plain_bytes):
+                return self.compact_input()
+            if not self.connection.take_turn(max(nbytes, plain_bytes)):
                 self.connection.add_ready(self)
                 return self.compact_input() if 2 * self.input_at > buffer.length else 0
             if self.has_request and (self.is_throttled or not self.is_within_rate_limits()):
                 self.is_throttled = True        # failing the stream would end all of its watches or leases
                 return self.compact_input()
             self.input_at += PREFIX_BYTES + nbytes
-            self.has_request = True
+            self.complete_request()
             if not self.handler.streams_requests:
                 self.drop_input()
             if at[0]:
-                self.dispatch_gzip((<const char*>at)[PREFIX_BYTES:PREFIX_BYTES + nbytes])
+                self.dispatch_gzip((<const char*>at)[PREFIX_BYTES:PREFIX_BYTES + nbytes], plain_bytes)
             else:
                 self.dispatch(at + PREFIX_BYTES, nbytes)
         self.compact_input()
@@ -378,17 +430,33 @@ cdef class GrpcCall(Call):
             self.finish()
         return 0
 
-    cdef int dispatch_gzip(self, bytes compressed) except -1:
+    cdef inline int complete_request(self) except -1:
+        """Keep a message's reservation until the response, unless the call is a stream, which may never end."""
+        self.has_request = True
+        if self.handler.streams_responses:
+            self.release_memory()
+        elif self.reservation is not None:
+            self.reservation.is_complete = True
+        return 0
+
+    cdef Py_ssize_t gzip_limit_bytes(self) noexcept:
         cdef Py_ssize_t limit_bytes = self.endpoint.message_limit_bytes
+        return limit_bytes if self.connection.is_trusted else min(limit_bytes, <Py_ssize_t>MAX_UNTRUSTED_BYTES)
+
+    cdef Py_ssize_t declared_size(self, const uint8_t* compressed, Py_ssize_t nbytes) noexcept:
+        """Return how much of a message to decompress. One that has more is invalid or too large."""
+        if nbytes < GZIP_SIZE_BYTES:
+            return 0
+        return min(<Py_ssize_t>load_u32(compressed + nbytes - GZIP_SIZE_BYTES), self.gzip_limit_bytes())
+
+    cdef int dispatch_gzip(self, bytes compressed, Py_ssize_t plain_bytes) except -1:
+        cdef Py_ssize_t limit_bytes = self.gzip_limit_bytes()
         cdef bytes message
-        if not self.connection.is_trusted:
-            limit_bytes = min(limit_bytes, <Py_ssize_t>MAX_UNTRUSTED_BYTES)
         decompressor = zlib.decompressobj(16 + zlib.MAX_WBITS)
         try:
-            message = decompressor.decompress(compressed, limit_bytes + 1)
+            message = decompressor.decompress(compressed, plain_bytes + 1)
         except zlib.error as error:
             return self.refuse(Code.INTERNAL, f"fastkv: cannot decompress the request: {error}")
-        self.connection.bytes_left -= len(message)
         if len(message) > limit_bytes:
             self.fail(Status.FRAME_TOO_LARGE, refusal(Limit.FRAME_SIZE, len(message), limit_bytes))
             return 0
@@ -399,14 +467,16 @@ cdef class GrpcCall(Call):
     cdef int dispatch_body(self) except -1:
         """Pass a plain HTTP request to its handler once it is complete."""
         cdef WriteBuffer body = WriteBuffer() if self.input is None else self.input
-        if self.has_request or not self.is_half_closed:
+        if self.has_request:
             return 0
+        if not self.is_half_closed:
+            return self.reserve_rest(2 * body.length)
         if self.is_congested():
             self.connection.blocked[self.stream_id] = self
             return 0
         if not self.connection.take_turn(body.length):
             return self.connection.add_ready(self)
-        self.has_request = True
+        self.complete_request()
         self.drop_input()
         return self.handler.receive(self, body.data, body.length)
 
@@ -438,8 +508,9 @@ cdef class GrpcCall(Call):
             self.finish(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
         elif self.is_throttled:
             self.is_throttled = False
-            self.connection.add_ready(self)
-            self.connection.schedule()
+            self._wake()
+        elif self.reservation is not None and self.reservation.is_waiting:
+            self.incomplete_since_ms = 0
         elif self.stream_id in self.connection.blocked or self.input is None and (
                 self.has_request or self.handler.streams_requests and self.caller is not None):
             self.incomplete_since_ms = 0
@@ -461,7 +532,8 @@ cdef class GrpcConnection(BaseConnection):
     * `authenticate(connection, call)`: the owner calls `authenticated`, or finishes the call;
     * `unknown_method(call)`: the owner finishes the call;
     * `http_handler`, for plain HTTP requests, and `open_http(connection, call)`: the owner calls `authenticated`;
-    * `write_http_error(call, code, text)`: the owner sends the response of a plain request that has failed here.
+    * `write_http_error(call, code, text)`: the owner sends the response of a plain request that has failed here;
+    * `receive_budget`, and `input_limit_bytes` for the requests of all connections that are not dispatched yet.
 
     Raises OSError if libnghttp2 is not installed.
     """
@@ -479,6 +551,7 @@ cdef class GrpcConnection(BaseConnection):
     cdef list ready                     # the calls that must `advance`
     cdef dict blocked                   # by stream ID: the calls that wait until the client has read more
     cdef Py_ssize_t output_bytes        # of the messages that are queued in calls
+    cdef Py_ssize_t input_limit_bytes
     cdef Py_ssize_t pausable_bytes      # the part of them that belongs to pausable calls
     cdef uint64_t stalled_since_ms      # when the client was first seen to read none of a large backlog; or 0
     cdef Py_ssize_t messages_left       # in this turn
@@ -491,7 +564,7 @@ cdef class GrpcConnection(BaseConnection):
 
     def __init__(self, Endpoint endpoint not None, owner, *, Py_ssize_t output_limit_bytes):
         BaseConnection.__init__(self, endpoint.outbox, output_limit_bytes)
-        self.endpoint, self.owner = endpoint, owner
+        self.endpoint, self.owner, self.input_limit_bytes = endpoint, owner, owner.input_limit_bytes
         self.callers, self.calls, self.blocked, self.ready = {}, {}, {}, []
         set_up_library()
 
@@ -502,13 +575,12 @@ cdef class GrpcConnection(BaseConnection):
     # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport):
-        cdef Setting[3] settings
+        cdef Setting[2] settings
         settings[0] = Setting(SETTING_MAX_STREAMS, MAX_STREAMS)
-        settings[1] = Setting(SETTING_WINDOW_BYTES, STREAM_WINDOW_BYTES)
-        settings[2] = Setting(SETTING_MAX_HEADER_BYTES, MAX_METADATA_BYTES)
+        settings[1] = Setting(SETTING_MAX_HEADER_BYTES, MAX_METADATA_BYTES)
         self.open(transport)
         check(h2.session_server_new2(&self.session, callbacks, <void*>self, options))
-        check(h2.submit_settings(self.session, 0, settings, 3))
+        check(h2.submit_settings(self.session, 0, settings, 2))
         check(h2.session_set_local_window_size(self.session, 0, 0, CONNECTION_WINDOW_BYTES))
         self.owner.connection_made(self)
 
@@ -538,6 +610,9 @@ cdef class GrpcConnection(BaseConnection):
         self.run_ready()
         if not self.marked or not self.is_trusted:      # acknowledge PING and SETTINGS without waking the node
             self.flush()
+
+    def _input_bytes(self):
+        return sum([(<GrpcCall>call).held_bytes() for call in self.calls.values()])
 
     def eof_received(self):
         return False
@@ -575,6 +650,7 @@ cdef class GrpcConnection(BaseConnection):
         call.is_stream_closed = True
         call.count_output(-call.output_bytes)
         call.output = None
+        call.release_memory()
         return 0 if call.is_finished else self.add_ready(call)
 
     cdef int add_ready(self, GrpcCall call) except -1:
@@ -585,8 +661,12 @@ cdef class GrpcConnection(BaseConnection):
 
     cdef bint take_turn(self, Py_ssize_t nbytes) noexcept:
         """Count a message against this turn. Return False if it must wait for the next one."""
+        cdef Ingress ingress = self.endpoint.ingress
         if self.messages_left <= 0 or self.bytes_left <= 0:
             return False
+        if nbytes > STREAM_WINDOW_BYTES and ingress.writes_bytes > max(
+                ingress.open_limit_bytes // 2 - nbytes, <Py_ssize_t>STREAM_WINDOW_BYTES):
+            return False            # the open batch would refuse it, or the small writes after it
         self.messages_left -= 1
         self.bytes_left -= nbytes
         return True
@@ -618,7 +698,7 @@ cdef class GrpcConnection(BaseConnection):
         cdef bint awaits_node = False
         cdef GrpcCall call
         for call in self.calls.values():
-            nbytes += CALL_BYTES + call.metadata_bytes + call.input_bytes() + call.output_bytes
+            nbytes += call.held_bytes()
             if not call.is_finished:
                 awaits_node |= call.is_authenticating or call.has_request and not call.handler.streams_responses
         self.is_held_back = nbytes > MAX_UNTRUSTED_BYTES
@@ -841,6 +921,7 @@ cdef int on_data(
     cdef GrpcCall call
     try:
         call = (<GrpcConnection>user).call_of(stream_id)
+        check(h2.session_consume_connection(session, nbytes))
         return 0 if call is None else call.add_input(data, <Py_ssize_t>nbytes)
     except Exception:
         return callback_failed()
@@ -878,6 +959,7 @@ cdef int set_up_library() except -1:
     loaded.set_on_data_chunk_recv(callbacks, on_data)
     loaded.set_on_stream_close(callbacks, on_stream_close)
     loaded.option_set_no_closed_streams(options, 1)
+    loaded.option_set_no_auto_window_update(options, 1)
     # Some etcd clients send a whole URL as `:authority`, which etcd accepts. `open_call` checks the headers we use.
     loaded.option_set_no_http_messaging(options, 1)
     if loaded.option_set_stream_reset_rate_limit != NULL:

@@ -11,7 +11,6 @@ cdef enum:
     DATA_NO_END_STREAM = 0x02
     HEADER_NO_COPY = 0x06           # the name and the value outlive the frame
     SETTING_MAX_STREAMS = 3
-    SETTING_WINDOW_BYTES = 4
     SETTING_MAX_HEADER_BYTES = 6
     ERROR_DEFERRED = -508
     ERROR_CALLBACK = -902
@@ -69,6 +68,7 @@ cdef struct Library:
     int (*option_new)(void** options) noexcept
     void (*option_set_no_closed_streams)(void* options, int enabled) noexcept
     void (*option_set_no_http_messaging)(void* options, int enabled) noexcept
+    void (*option_set_no_auto_window_update)(void* options, int enabled) noexcept
     # NULL in releases that do not limit resets.
     void (*option_set_stream_reset_rate_limit)(void* options, uint64_t burst, uint64_t per_s) noexcept
     int (*session_server_new2)(void** session, const void* callbacks, void* user, const void* options) noexcept
@@ -79,6 +79,9 @@ cdef struct Library:
     int (*session_want_write)(void* session) noexcept
     int (*session_resume_data)(void* session, int32_t stream_id) noexcept
     int (*session_set_local_window_size)(void* session, uint8_t flags, int32_t stream_id, int32_t nbytes) noexcept
+    int (*session_consume_connection)(void* session, size_t nbytes) noexcept
+    int32_t (*session_get_stream_local_window_size)(void* session, int32_t stream_id) noexcept
+    int (*submit_window_update)(void* session, uint8_t flags, int32_t stream_id, int32_t nbytes) noexcept
     int (*session_terminate_session)(void* session, uint32_t error_code) noexcept
     int32_t (*session_get_last_proc_stream_id)(void* session) noexcept
     int (*session_get_stream_remote_close)(void* session, int32_t stream_id) noexcept

@@ -36,6 +36,7 @@ cdef const Library* library() except NULL:
     bind_setter(handle, &functions.set_on_data_chunk_recv, b"on_data_chunk_recv")
     bind_setter(handle, &functions.set_on_stream_close, b"on_stream_close")
     bind(handle, &functions.option_new, b"option_new")
+    bind(handle, &functions.option_set_no_auto_window_update, b"option_set_no_auto_window_update")
     bind(handle, &functions.option_set_no_closed_streams, b"option_set_no_closed_streams")
     bind(handle, &functions.option_set_no_http_messaging, b"option_set_no_http_messaging")
     if dlsym(handle, b"nghttp2_option_set_stream_reset_rate_limit") != NULL:
@@ -48,6 +49,9 @@ cdef const Library* library() except NULL:
     bind(handle, &functions.session_want_write, b"session_want_write")
     bind(handle, &functions.session_resume_data, b"session_resume_data")
     bind(handle, &functions.session_set_local_window_size, b"session_set_local_window_size")
+    bind(handle, &functions.session_consume_connection, b"session_consume_connection")
+    bind(handle, &functions.session_get_stream_local_window_size, b"session_get_stream_local_window_size")
+    bind(handle, &functions.submit_window_update, b"submit_window_update")
     bind(handle, &functions.session_terminate_session, b"session_terminate_session")
     bind(handle, &functions.session_get_last_proc_stream_id, b"session_get_last_proc_stream_id")
     bind(handle, &functions.session_get_stream_remote_close, b"session_get_stream_remote_close")

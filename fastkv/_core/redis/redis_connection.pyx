@@ -118,6 +118,7 @@ cdef class RedisConnection(Dispatcher):
     """A Redis client's connection. `redis_connection.pyi` describes the calls to its `owner`."""
 
     cdef RequestReader reader
+    cdef object reservation             # in the owner's receive budget, for much input; or None
     cdef Phase phase
     cdef Wait waits_for
     cdef Rejection rejection            # None while SERVING and CLOSING
@@ -185,6 +186,7 @@ cdef class RedisConnection(Dispatcher):
     def connection_lost(self, exc):
         self.move(CLOSING)
         self.forget_transport()
+        self.release_memory()
         self.owner.connection_lost(self)
 
     def get_buffer(self, Py_ssize_t sizehint):
@@ -246,6 +248,8 @@ cdef class RedisConnection(Dispatcher):
     cdef int process_commands(self) except -1:
         """Dispatch the commands that can run now."""
         read_clock(&self.stats.counts)
+        if self.reservation is not None and self.reservation.is_complete and self.is_idle():
+            self.release_memory()
         if self.pipeline.stage == STOPPED and self.waits_for == NOTHING and not self.output_full:
             self.continue_stopped()
         try:
@@ -258,12 +262,38 @@ cdef class RedisConnection(Dispatcher):
         if self.reader.end - self.reader.start <= READ_BYTES:
             self.reader.compact()
         if not self.eof:
-            self.set_reading(self.phase != CLOSING and not self.is_backlog_full())
+            self.set_reading(self.reserve_memory() and self.phase != CLOSING and not self.is_backlog_full())
         if self.is_idle():
             self.send_and_maybe_close()
         elif self.on_input is not None:
             self.on_input()
         return 0
+
+    cdef bint reserve_memory(self) except -1:
+        """Return whether there is memory for more input. A reservation lasts until the commands have their replies."""
+        cdef Py_ssize_t nbytes = self.reader.end - self.reader.start
+        if self.reservation is None and nbytes < READ_BYTES:
+            return True
+        # A client that does not read yet must be able to send its whole pipeline.
+        if self.output_full or self.phase != SERVING or self.reader.unauthenticated or (
+                nbytes < READ_BYTES and self.is_idle()):
+            self.release_memory()
+            return True
+        self.reservation = self.reservation or self.owner.receive_budget.reserve(self._on_granted)
+        self.reservation.is_complete = not self.is_idle()
+        if self.reservation.has_turn and self.has_requests_in_flight:
+            return False            # the turn is not for the commands after them
+        return self.reservation.update(nbytes)
+
+    cdef int release_memory(self) except -1:
+        if self.reservation is not None:
+            self.reservation.release()
+            self.reservation = None
+        return 0
+
+    def _on_granted(self):
+        if self.reservation is not None and not self.transport.is_closing():
+            self.process_commands()
 
     cdef int continue_stopped(self) except -1:
         cdef Request* request = self.pipeline.request(self.pipeline.head)

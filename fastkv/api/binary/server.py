@@ -95,6 +95,7 @@ class BinaryServer:
         encryption: NodeTls | None = None,
     ) -> None:
         self._config = config
+        self.receive_budget = redis.receive_budget
         self._node = node
         self._service = service
         self._backups = backups

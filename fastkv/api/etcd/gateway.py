@@ -20,6 +20,7 @@ from fastkv.api.http.request import SERIAL_OP, Request
 from fastkv.api.http.responses import METRICS, HttpError
 from fastkv.api.http.routes import reject_cross_origin
 from fastkv.api.http.server import HttpServer
+from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS, Caller
 
@@ -47,8 +48,8 @@ class Gateway(HttpServer):
         prefix + service for prefix in PREFIXES for service in (b"auth/", b"cluster/", b"maintenance/")
     )
 
-    def __init__(self, context: Context) -> None:
-        super().__init__(context.service, context.service.config.limits)
+    def __init__(self, context: Context, receive_budget: ReceiveBudget) -> None:
+        super().__init__(context.service, context.service.config.limits, receive_budget=receive_budget)
         self._etcd = context
         self._is_stopping = False
         self.render_metrics: Callable[[], bytes] = bytes

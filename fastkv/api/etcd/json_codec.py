@@ -21,6 +21,8 @@ MAX_ITEMS = 200_000
 """The maximum number of objects, arrays and commas in a body. Parsed, each takes many times its size."""
 MAX_DEPTH = 90
 """Below the depth to which the `protobuf` package decodes."""
+PIECE_BYTES = 3 << 16
+"""Of a long value. As a multiple of three, it needs no padding in Base64."""
 
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _SHORT_NUMBER = re.compile(r"[-.0-9]{1,40}([eE][-+]?[0-9]{1,2})?")
@@ -146,6 +148,11 @@ def encode_message(message: Any) -> Iterator[bytes]:
             yield text
             text = b""
             yield from encode_message(value)
+        elif isinstance(value, bytes) and len(value) > PIECE_BYTES:
+            yield text + b'"'
+            for start in range(0, len(value), PIECE_BYTES):
+                yield binascii.b2a_base64(value[start : start + PIECE_BYTES], newline=False)
+            text = b'"'
         else:
             text += _encode_scalar(field, value)
     yield text + b"}"

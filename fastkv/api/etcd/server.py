@@ -39,7 +39,9 @@ from fastkv.api.etcd.json_call import HTTP_STATUSES, error_body
 from fastkv.api.etcd.metrics import EtcdRequestMetrics
 from fastkv.api.etcd.schema import METHODS
 from fastkv.api.http.responses import JSON
+from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.config import bind_addresses
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.errors import ConfigError
 from fastkv.net.listener import Listener, listen, pending_limit
 from fastkv.net.peer_address import network_of
@@ -117,8 +119,9 @@ class EtcdServer:
     """etcd's API on one node. The constructor raises ConfigError if libnghttp2 is not installed."""
 
     def __init__(
-        self, service: Service, ingress: Ingress, outbox: Outbox, backups: BackupServer, encryption: NodeTls | None
-    ) -> None:
+        self, service: Service, ingress: Ingress, outbox: Outbox, backups: BackupServer, encryption: NodeTls | None,
+        *, grpc_budget: ReceiveBudget, http_budget: ReceiveBudget,
+    ) -> None:  # fmt: skip
         try:
             nghttp2.load()
         except OSError as error:
@@ -128,6 +131,8 @@ class EtcdServer:
         config = service.config
         self._service = service
         self._encryption = encryption
+        self.receive_budget = grpc_budget
+        self.input_limit_bytes = MemoryBudget.of(config.limits.memory_bytes).client_bytes
         self._listener: Listener | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._empty = asyncio.Event()
@@ -141,7 +146,7 @@ class EtcdServer:
         self.endpoint.member_id = numeric_id(config.cluster.name, config.node_id)
         self._first_revision = FirstRevision(service.kv, self.endpoint)
         self.context = Context(service, backups, self.endpoint)
-        self.gateway = Gateway(self.context)
+        self.gateway = Gateway(self.context, http_budget)
         self.http_handler = Http2Handler(self.gateway)
         for module in SERVICES:
             for name, handler in module.handlers(self.context).items():

@@ -129,6 +129,11 @@ class RequestParser:
         """Whether a request is partially received."""
         return self._request is not None
 
+    @property
+    def body_bytes(self) -> int:
+        """How much of an incomplete body has been received."""
+        return self._body_bytes
+
     def feed(self, data: bytes) -> list[Event]:
         """Parse bytes from the socket and return the events that they complete."""
         before = self._request

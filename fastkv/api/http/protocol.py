@@ -5,7 +5,7 @@ capacity. A response is written after all earlier ones, and responses that becom
 are sent in one write.
 
 Backpressure works in both directions: while the client is not reading, no request is dispatched, no stream produces
-another page, and the socket is not read.
+another page, and the socket is not read. Nor is it read while a large body waits for memory.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Any, Final, Protocol, cast
 from fastkv.api.http.parser import BodyBudget, Event, ParserSignal, RequestParsed, RequestParser
 from fastkv.api.http.request import Request, ServerContext
 from fastkv.api.http.responses import CONTINUE
+from fastkv.api.receive_budget import LARGE_BYTES, ReceiveBudget, Reservation
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import is_local_client, network_of
@@ -52,6 +53,7 @@ class Server(ServerContext, Protocol):
 
     limits: Limits
     body_budget: BodyBudget
+    receive_budget: ReceiveBudget
     disconnects: QueuedCalls
     """Ends the streams of clients that have disconnected, which thousands may do together."""
     now: float
@@ -88,6 +90,9 @@ class HttpProtocol(asyncio.Protocol):
             value_limit_bytes=server.limits.value_bytes,
             budget=server.body_budget,
         )
+        self._reservation: Reservation | None = None
+        """For the body that is being received, if it is large."""
+        self._reserved: dict[Request, Reservation] = {}
         self._queue: deque[Request] = deque()
         self._dispatched = 0
         self._output: list[bytes] = []
@@ -123,6 +128,9 @@ class HttpProtocol(asyncio.Protocol):
             return
         for event in self._parser.feed(data):
             self._on_event(event)
+        if self._parser.body_bytes >= LARGE_BYTES:
+            self._reservation = self._reservation or self.server.receive_budget.reserve(self._on_granted)
+            self._reservation.update(self._parser.body_bytes)
         self._pump()
 
     def eof_received(self) -> bool:
@@ -151,7 +159,7 @@ class HttpProtocol(asyncio.Protocol):
             return State.LINGERING
         if self._write_paused:
             return State.STALLED
-        if self._queue:
+        if self._queue or self._waits_for_memory():
             return State.WORKING
         return State.RECEIVING if self._parser.receiving else State.IDLE
 
@@ -209,6 +217,7 @@ class HttpProtocol(asyncio.Protocol):
         """Drop all requests, because this connection can send no more responses."""
         for request in self._queue:
             request.abandon()
+            self._release_memory(request)
         self._queue.clear()
         self._dispatched = 0
 
@@ -218,6 +227,10 @@ class HttpProtocol(asyncio.Protocol):
         if isinstance(event, RequestParsed):
             self._continue_pending = False
             self._queue.append(Request(self, event))
+            if self._reservation is not None:
+                self._reservation.is_complete = True
+                self._reserved[self._queue[-1]] = self._reservation
+                self._reservation = None
         elif event is ParserSignal.EXPECT_CONTINUE:
             self._continue_pending = True
         else:
@@ -226,6 +239,22 @@ class HttpProtocol(asyncio.Protocol):
     def _stop_reading(self) -> None:
         self._parser.stop()
         self._continue_pending = False
+        if self._reservation is not None:
+            self._reservation.release()
+            self._reservation = None
+
+    # -- memory for large bodies ---------------------------------------------------------------------------------------
+
+    def _waits_for_memory(self) -> bool:
+        return self._reservation is not None and self._reservation.is_waiting
+
+    def _on_granted(self) -> None:
+        self.since = self.server.now
+        self._pump()
+
+    def _release_memory(self, request: Request) -> None:
+        if request in self._reserved:
+            self._reserved.pop(request).release()
 
     # -- called by requests --------------------------------------------------------------------------------------------
 
@@ -317,6 +346,8 @@ class HttpProtocol(asyncio.Protocol):
             if not request.finished:
                 return
             queue.popleft()
+            if self._reserved:
+                self._release_memory(request)
             self._dispatched -= 1
             if not request.keep_alive:
                 # Nothing may follow this response, not even the responses to later requests.
@@ -344,7 +375,8 @@ class HttpProtocol(asyncio.Protocol):
 
     def _update_reading(self, transport: asyncio.Transport) -> None:
         """Pause or resume reading from the socket to apply backpressure."""
-        pause = (self._write_paused or len(self._queue) > MAX_QUEUED) and not self._parser.stopped
+        is_full = self._write_paused or len(self._queue) > MAX_QUEUED or self._waits_for_memory()
+        pause = is_full and not self._parser.stopped
         if pause is not self._read_paused and not transport.is_closing():
             self._read_paused = pause
             if pause:

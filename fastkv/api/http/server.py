@@ -13,6 +13,7 @@ from fastkv.api.http.protocol import HttpProtocol, State
 from fastkv.api.http.request import Context, Request, RequestTracer
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 from fastkv.api.http.routes import PROBES, handle
+from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.config import Limits, bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.listener import Listener, listen, pending_limit
@@ -54,6 +55,7 @@ class HttpServer:
         tracing: RequestTracer | None = None,
         time_limits_s: dict[State, float] | None = None,
         encryption: NodeTls | None = None,
+        receive_budget: ReceiveBudget | None = None,
     ) -> None:
         self.limits = limits
         self.requests = requests or RequestMetrics()
@@ -62,6 +64,7 @@ class HttpServer:
         self.limit = ConnectionLimit(limits.connections, self.API)
         share_bytes = min(MemoryBudget.of(limits.memory_bytes).client_bytes, BODIES_LIMIT_BYTES)
         self.body_budget = BodyBudget(max(share_bytes, limits.http_body_bytes))
+        self.receive_budget = receive_budget or ReceiveBudget.of(limits)
         self.disconnects = QueuedCalls()
         self.now = 0.0
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""

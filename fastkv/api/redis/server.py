@@ -16,6 +16,7 @@ from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
+from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately, observe
@@ -78,6 +79,8 @@ class RedisServer:
     ) -> None:
         set_dump_target(parse_target(config.server.redis_rdb_target))
         self._config = config
+        self.receive_budget = ReceiveBudget.of(config.limits)
+        """Shared with the other protocols that authenticate a client before it may send a large request."""
         self._node = node
         self._delayed_s = 0.0
         self._service = service

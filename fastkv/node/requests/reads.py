@@ -13,6 +13,8 @@ While this node is the leader and its lease is valid, reads that allow lease rea
 An expired key may still be in the state, because the log deletes it slightly later. A read of such a key waits for the
 deletion. TTLs are thus exact to the millisecond for readers, and a key that one client has seen expire never reappears
 for another.
+
+A read of a large value is postponed while there is no memory for its reply. The rest of its batch is served.
 """
 
 from __future__ import annotations
@@ -71,11 +73,16 @@ class ReadPath:
         self._confirmed: list[tuple[int, ReadBatch, int, int]] = []
         """(read index, batch, deadline, ticket of the awaited disk read or 0) for each confirmed batch."""
         self._polled_index = self._polls = 0
+        self._postponed: dict[int, ReadBatch] = {}
+        """The confirmed reads that wait for memory, by their deadline."""
+        self._serving_deadline = 0
+        self.admit_reply: Callable[[int], bool] = lambda nbytes: True
+        """Counts a large reply, or returns False if it has to wait."""
 
     @property
     def waiting(self) -> bool:
         """Whether any read is pending."""
-        return self._request is not None or bool(self._confirmed)
+        return self._request is not None or bool(self._confirmed) or bool(self._postponed)
 
     def start(self, now: int) -> None:
         """Request a read index for the reads that the lease does not serve. One request is in flight at a time."""
@@ -150,11 +157,23 @@ class ReadPath:
         """Serve as much of a batch as possible. Return a `_confirmed` item for the rest, or None if it is done."""
         machine = self._machine
         can_expire = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
-        if batch.serve(machine.table, self._time.now_ms if can_expire else 0):
+        self._serving_deadline = deadline
+        if batch.serve(machine.table, self._time.now_ms if can_expire else 0, self._postpone):
             return None
         if machine.table.fetch_queue:
             return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
         return self._raft.applied_index + 1, batch, deadline, 0
+
+    def _postpone(self, nbytes: int) -> ReadBatch | None:
+        if self.admit_reply(nbytes):
+            return None
+        return self._postponed.setdefault(self._serving_deadline, ReadBatch())
+
+    def _resume_postponed(self) -> None:
+        if self._postponed:
+            self._confirmed[:0] = [(0, batch, deadline, 0) for deadline, batch in self._postponed.items()]
+            self._postponed = {}
+            self._ingress.request_wake()
 
     def read_time(self) -> tuple[int, bool]:
         """Return the cluster time for a read, and whether the log can delete the keys that have expired by then."""
@@ -186,6 +205,7 @@ class ReadPath:
                 self._fail(request, Status.NO_LEADER)
             elif (request.refused and has_leader) or now - request.sent_tick >= self._parameters.read_retry_ticks:
                 self._send_request(now)
+        self._resume_postponed()
         for position in range(len(self._confirmed) - 1, -1, -1):
             _, batch, deadline, _ = self._confirmed[position]
             if now >= deadline:
@@ -196,6 +216,7 @@ class ReadPath:
         """Fail all pending reads with `status`."""
         if self._request is not None:
             self._fail(self._request, status)
+        self._resume_postponed()
         for _, batch, _, _ in self._confirmed:
             batch.fail(status)
         self._confirmed = []

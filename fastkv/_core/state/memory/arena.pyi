@@ -1,2 +1,4 @@
 class Arena:
     nbytes: int
+
+def limit_chunks(nbytes: int) -> None: ...

@@ -11,9 +11,16 @@ from libc.stdint cimport uint8_t
 from fastkv._core.state.memory.huge_pages cimport advise_huge_pages
 
 cdef Py_ssize_t CHUNK_BYTES = 1 << 18
-cdef Py_ssize_t LARGE_CHUNK_BYTES = 32 << 20
+cdef Py_ssize_t large_chunk_bytes = 32 << 20
 
 cdef list spare = []        # large chunks of the most recently freed arena
+
+
+def limit_chunks(Py_ssize_t nbytes):
+    """Lower the size of the large chunks of this process."""
+    global large_chunk_bytes
+    large_chunk_bytes = min(large_chunk_bytes, nbytes)
+    spare.clear()
 
 
 @cython.no_gc
@@ -24,18 +31,18 @@ cdef class Arena:
         self.chunks = []
 
     def __dealloc__(self):
-        spare[:] = [chunk for chunk in self.chunks if len(chunk) == LARGE_CHUNK_BYTES + 8]
+        spare[:] = [chunk for chunk in self.chunks if len(chunk) == large_chunk_bytes + 8]
 
     cdef void* allocate(self, Py_ssize_t nbytes) except NULL:
         cdef bytes chunk
         cdef void* at
-        cdef Py_ssize_t chunk_bytes = LARGE_CHUNK_BYTES if self.is_large else CHUNK_BYTES
+        cdef Py_ssize_t chunk_bytes = large_chunk_bytes if self.is_large else CHUNK_BYTES
         nbytes = (nbytes + 7) & ~7
         self.nbytes += nbytes
         if nbytes > self.free_bytes:
             if nbytes > chunk_bytes // 4:      # allocate a dedicated chunk and keep the current one open
                 chunk_bytes = nbytes
-            if spare and chunk_bytes == LARGE_CHUNK_BYTES:
+            if spare and chunk_bytes == large_chunk_bytes:
                 chunk = spare.pop()
             else:
                 chunk = PyBytes_FromStringAndSize(NULL, chunk_bytes + 8)

@@ -1,0 +1,123 @@
+"""Many large requests at the same time succeed on every API, and stay within the smallest memory budget."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import grpc
+import pytest
+
+import fastkv
+from fastkv.chaos.ports import free_ports
+from tests.api.etcd.client import EtcdClient
+from tests.e2e.capacity import MIB, client, metric
+from tests.e2e.cluster import Cluster
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
+
+BUDGET_BYTES = 256 * MIB
+SETTINGS = f"limits: {{memory_bytes: {BUDGET_BYTES}, request_timeout_ms: 60000, leader_wait_ms: 30000}}"
+CLIENTS = 80
+TIMEOUT_S = 300
+VALUE = b"v" * (7 * MIB)
+BASE64_VALUE = base64.b64encode(VALUE).decode()
+JSON_PUT = json.dumps({"key": "aw==", "value": BASE64_VALUE}).encode()
+
+
+def put_grpc(node, etcd_url, compression=None):
+    with EtcdClient(etcd_url) as etcd:      # grpcio shares one connection among them
+        etcd.stub("KV/Put")(etcd.request("KV/Put", key=b"k", value=VALUE), TIMEOUT_S, compression=compression)
+
+
+def put_gzip(node, etcd_url):
+    put_grpc(node, etcd_url, grpc.Compression.Gzip)
+
+
+def put_gateway(node, etcd_url):
+    urllib.request.urlopen(f"{etcd_url}/v3/kv/put", JSON_PUT, TIMEOUT_S).close()
+
+
+def put_http(node, etcd_url):
+    url, headers = f"http://127.0.0.1:{node.http_port}/kv/k", {"Content-Type": "application/octet-stream"}
+    urllib.request.urlopen(urllib.request.Request(url, VALUE, headers, method="PUT"), timeout=TIMEOUT_S).close()
+
+
+def put_redis(node, etcd_url):
+    with client(node, timeout_s=TIMEOUT_S) as connection:
+        connection.set("k", VALUE)
+
+
+def put_binary(node, etcd_url):
+    with fastkv.connect(node.endpoint, timeout=TIMEOUT_S) as kv:
+        kv.put("k", VALUE)
+
+
+def get_grpc(node, etcd_url):
+    options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
+    with grpc.insecure_channel(etcd_url.removeprefix("http://"), [*options, ("grpc.enable_http_proxy", 0)]) as channel:
+        request = EtcdClient.request("KV/Range", key=b"k").SerializeToString()
+        assert VALUE in channel.unary_unary("/etcdserverpb.KV/Range")(request, TIMEOUT_S)
+
+
+def get_gateway(node, etcd_url):
+    with urllib.request.urlopen(f"{etcd_url}/v3/kv/range", b'{"key": "aw=="}', TIMEOUT_S) as response:
+        assert json.load(response)["kvs"][0]["value"] == BASE64_VALUE
+
+
+def get_http(node, etcd_url):
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.http_port}/kv/k", timeout=TIMEOUT_S) as response:
+        assert len(response.read()) > len(VALUE)
+
+
+def get_redis(node, etcd_url):
+    with client(node, timeout_s=TIMEOUT_S) as connection:
+        assert connection.get("k") == VALUE
+
+
+def get_binary(node, etcd_url):
+    with fastkv.connect(node.endpoint, timeout=TIMEOUT_S) as kv:
+        assert kv.get("k")
+
+
+def peak_bytes(node):
+    """Return the highest resident memory so far, without mapped files, which the kernel can drop."""
+    status = Path(f"/proc/{node.process.pid}/status").read_text()
+    peak_kib, files_kib = (int(re.search(rf"{name}:\s*(\d+)", status)[1]) for name in ("VmHWM", "RssFile"))
+    return (peak_kib - files_kib) << 10
+
+
+def check_within_budget(directory, node_count, requests):
+    with closing(Cluster(directory, node_count, extra=SETTINGS)) as cluster, ThreadPoolExecutor(CLIENTS) as pool:
+        targets = []
+        for node, port in zip(cluster, free_ports(node_count), strict=True):
+            node.start(environment={"KV_ETCD_PORT": str(port)})
+            targets.append((node, f"http://127.0.0.1:{port}"))
+        put_redis(cluster.leader(), None)
+        calls = [pool.submit(requests[i % len(requests)], *targets[i % node_count]) for i in range(CLIENTS)]
+        failures = [repr(error) for call in calls if (error := call.exception())]
+        assert max(map(peak_bytes, cluster)) < BUDGET_BYTES
+        assert not failures
+        assert not any(metric(node, "clients_evicted_total") for node in cluster)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("put", [put_grpc, put_gzip, put_gateway, put_http, put_redis, put_binary])
+def test_writes_on_one_api(tmp_path, put):
+    check_within_budget(tmp_path, 1, [put])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("get", [get_grpc, get_gateway, get_http, get_redis, get_binary])
+def test_reads_on_one_api(tmp_path, get):
+    check_within_budget(tmp_path, 1, [get])
+
+
+@pytest.mark.parametrize("node_count", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_writes_on_all_apis_and_nodes(tmp_path, node_count):
+    check_within_budget(tmp_path, node_count, [put_grpc, put_gzip, put_http, put_redis, put_binary])
