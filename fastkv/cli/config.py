@@ -15,6 +15,7 @@ from fastkv.cli.options import cluster_options, json_option, node_options
 from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table, warn_of_missing
 from fastkv.config import NodeConfig, Origins, load_with_origins
 from fastkv.config.fields import rules
+from fastkv.config.names import find_setting
 from fastkv.config.settings import SECTIONS
 from fastkv.errors import ConfigError
 
@@ -56,6 +57,7 @@ def set_setting(name: str, value: str, endpoints: str, timeout_s: float, as_json
       fastkv config set logging.slow_log_us 2ms
       fastkv config set limits.address_requests_per_s 5000
     """
+    name = find_setting(name) or name
     if _show_live({"do": "configure", "settings": {name: value}}, endpoints, timeout_s, as_json)["missing"]:
         sys.exit(Exit.FAILED)
 

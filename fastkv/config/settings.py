@@ -548,7 +548,7 @@ class LoggingSettings:
             str,
             "The lowest level that is logged.",
             choices=("debug", "info", "warning", "error"),
-            aliases={"warn": "warning"},
+            aliases={"warn": "warning", "notice": "info", "verbose": "debug"},
         ),
     )
     format: str = setting(

@@ -15,6 +15,7 @@ from typing import Any
 
 import yaml
 
+from fastkv.config.names import name_hint
 from fastkv.errors import ConfigError
 from fastkv.lookalikes import describe, explain, find_lookalike, is_invisible
 from fastkv.redaction import HIDDEN, redact
@@ -116,7 +117,8 @@ class Element:
             if key not in names:
                 _reject_lookalike(self.file, key, child.line)
                 foreign = explain(_without_value(key), ascii_only=True)
-                raise child.error(f"unknown key {_without_value(key)!r}{foreign}{suggestion(key, names)}")
+                hint = name_hint(key)
+                raise child.error(f"unknown key {_without_value(key)!r}{foreign}{hint}{suggestion(key, names)}")
             yield key, child
 
 

@@ -80,7 +80,7 @@ def test_the_slow_log_and_the_list_of_clients_cover_every_api(cluster):
         listed = other.request("GET", "/cluster/clients")[1]["clients"]
         assert {client["api"] for client in listed} == {"binary", "etcd", "http", "redis"}
         assert re.search(rf"{node.node_id} +redis .* get", text(other, "inspect", "clients"))
-    text(other, "config", "set", "logging.slow_log_us", "10ms")
+    assert "10000" in text(other, "config", "set", "slowlog-log-slower-than", "10ms")
 
 
 def test_monitor_shows_the_clients_of_other_nodes(cluster):

@@ -83,6 +83,8 @@ def test_an_invalid_quota_is_explained(shared_cluster: Cluster, request_body: di
 def test_a_cache_evicts_what_no_node_reads_and_spares_leases_and_other_databases(cluster: Cluster) -> None:
     reader, writer = cluster.followers()
     with client(reader, 1) as reads, client(writer, 1) as cache, client(writer) as queue, cache.pubsub() as events:
+        assert cache.config_set("maxmemory", "2Gi")
+        assert cache.config_get("maxmemory") == {"maxmemory": str(2 << 30)}
         assert cache.config_set("maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
         assert cache.config_get("maxmemory*") == {"maxmemory": str(MIB), "maxmemory-policy": "allkeys-lru"}
         assert queue.config_get("maxmemory*") == {"maxmemory": "0", "maxmemory-policy": "noeviction"}

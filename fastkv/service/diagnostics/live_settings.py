@@ -9,6 +9,7 @@ from typing import Any
 
 from fastkv.config import NodeConfig
 from fastkv.config.fields import rules
+from fastkv.config.names import name_hint
 from fastkv.config.settings import SECTIONS
 from fastkv.service.diagnostics.fields import Json
 
@@ -25,6 +26,8 @@ NAMES = (
 def parse_setting(name: str, value: object) -> Any:
     """Return a setting's value, which may be given as text. Raise ValueError if either is invalid."""
     if name not in NAMES:
+        if hint := name_hint(name[:80]):
+            raise ValueError(f"unknown setting {name!r:.80}{hint}")
         raise ValueError(f"{name!r:.80} cannot change while a node runs; these can: {', '.join(NAMES)}")
     section, _, key = name.partition(".")
     rule = rules(SECTIONS[section])[key]

@@ -17,20 +17,22 @@ from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
+from fastkv.config.names import REDIS_NAMES
+from fastkv.config.parsers import SIZES
 from fastkv.config.settings import MAX_REDIS_TIMEOUT_S
 from fastkv.service.diagnostics import live_settings
 
 NOTIFICATIONS = "notify-keyspace-events"
 EVENT_CLASSES = b"Ag$lshzxeKEtmdn"
 LIVE_SETTINGS = {
-    "loglevel": "logging.level", "slowlog-log-slower-than": "logging.slow_log_us",
-    "slowlog-max-len": "logging.slow_log_entries", "latency-monitor-threshold": "logging.latency_spike_ms",
-    "timeout": live_settings.REDIS_TIMEOUT,
-    **{name: name for name in live_settings.NAMES if name.startswith("limits.")},
+    **{name: own for name, own in REDIS_NAMES.items() if own in live_settings.NAMES},
+    **{own: own for own in live_settings.NAMES},
+}
+MEMORY_UNITS = {
+    b"": 1, b"b": 1, b"k": 10**3, b"kb": 1 << 10, b"m": 10**6, b"mb": 1 << 20, b"g": 10**9, b"gb": 1 << 30,
+    **{unit.encode(): size for unit, size in SIZES.items() if "i" in unit},
 }  # fmt: skip
-LOG_LEVELS = {"verbose": "debug", "notice": "info"}
-"""Redis' own names for log levels."""
-MEMORY_UNITS = {b"": 1, b"b": 1, b"k": 10**3, b"kb": 1 << 10, b"m": 10**6, b"mb": 1 << 20, b"g": 10**9, b"gb": 1 << 30}
+"""Redis' units, in which `gb` is a power of 1024, and the unambiguous `Gi` and `GiB`."""
 
 
 def _values(session: Session) -> Mapping[str, object]:
@@ -103,7 +105,7 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def _parse_live(name: str, text: str) -> object:
     try:
-        return live_settings.parse_setting(LIVE_SETTINGS[name], LOG_LEVELS.get(text, text))
+        return live_settings.parse_setting(LIVE_SETTINGS[name], text)
     except ValueError as error:
         raise _invalid(name, str(error)) from None
 

@@ -63,6 +63,12 @@ def test_settings_need_a_right_and_a_valid_value(conn):
     assert conn("config get slowlog-max-len") == {b"slowlog-max-len": b"128"}
 
 
+@pytest.mark.parametrize("name", ["commandlog-execution-slower-than", "logging.slow_log_us"])
+def test_a_setting_also_has_valkey_s_name_and_its_own(conn, name):
+    conn(f"config set {name} 2ms")
+    assert conn(f"config get slowlog-log-* {name}") == {b"slowlog-log-slower-than": b"2000", name.encode(): b"2000"}
+
+
 def test_latency_keeps_the_spikes_above_the_threshold(conn):
     conn("config set latency-monitor-threshold 100")
     for event, seconds in (("command", 0.099), ("event-loop-stall", 0.25)):
