@@ -3,6 +3,8 @@
 #   docker build -t fastkv:0.4.1.dev0 .
 #   docker build -t fastkv:0.4.1.dev0-postgres --build-arg WITH=postgres .      # for storage.engine: postgres
 #
+# WITH may also be `otel`, for tracing.enabled, or "postgres otel".
+#
 # The first stage compiles; the second contains only what a node needs. The build is reproducible: Python packages are
 # pinned by hash, file times are fixed, and .pyc files contain no timestamps.
 
@@ -12,7 +14,7 @@ ARG SOURCE_DATE_EPOCH=1767225600
 ENV PYTHONDONTWRITEBYTECODE=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 FASTKV_CLIENT_ONLY=0
 
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends gcc libc6-dev python3-dev python3-venv \
+    && apt-get install -y --no-install-recommends ca-certificates gcc libc6-dev python3-dev python3-venv \
     && rm -rf /var/lib/apt/lists/*
 
 WORKDIR /src
@@ -30,7 +32,7 @@ ARG WITH
 COPY deploy/docker/*requirements.txt deploy/docker/
 RUN python3 -m venv --without-pip /usr/local/lib/fastkv \
     && /build/bin/pip --python /usr/local/lib/fastkv/bin/python install --no-compile --require-hashes \
-       -r deploy/docker/requirements.txt ${WITH:+-r deploy/docker/$WITH-requirements.txt}
+       -r deploy/docker/requirements.txt $(for extra in $WITH; do echo "-r deploy/docker/$extra-requirements.txt"; done)
 
 COPY README.md ./
 COPY fastkv fastkv
@@ -53,12 +55,14 @@ RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /
     && mv /usr/local/lib/fastkv /delivered/usr/local/lib \
     && find /delivered -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 
-# Set permissions and modification times explicitly, so that they do not depend on the checkout.
+# Set permissions and modification times explicitly, so that they do not depend on the checkout. OpenSSL finds the
+# public CAs, for `rediss://` and `--ca system`, at cert.pem; their package would also install the openssl command.
 COPY deploy/docker deploy/docker
 RUN install -D -m 0644 -t /image/etc/fastkv deploy/docker/*.yaml \
     && install -D -m 0755 deploy/docker/healthcheck /image/usr/local/bin/fastkv-healthcheck \
     && install -m 0755 deploy/docker/fastkv /image/usr/local/bin/fastkv \
     && install -D -m 0644 -t /image/usr/local/lib/fastkv deploy/docker/check_imports.py \
+    && install -D -m 0644 /etc/ssl/certs/ca-certificates.crt /image/usr/lib/ssl/cert.pem \
     && find /image -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
 
 FROM debian:bookworm-slim
@@ -68,14 +72,15 @@ ARG SOURCE_DATE_EPOCH=1767225600
 # Install Python, and create an unprivileged user and its data directory. Installation leftovers and unused parts of the
 # standard library are removed in the same step, because a later layer cannot shrink the image. Libraries ship only as
 # .pyc, which loads as fast in half the space; fastkv keeps its sources for tracebacks. The purged packages are needed
-# only by Python's NIS module, which is removed too.
+# only by Python's NIS module, which is removed too. Group 0 may write the data directory, because OpenShift and
+# `docker run --user UID` run an arbitrary user in that group.
 RUN touch /started \
     && apt-get update \
     && apt-get install -y --no-install-recommends libnghttp2-14 python3 \
     && groupadd --gid 10001 fastkv \
     && useradd --uid 10001 --gid fastkv --home-dir /var/lib/fastkv --no-create-home --no-log-init \
        --shell /usr/sbin/nologin fastkv \
-    && install -d -o fastkv -g fastkv -m 0750 /var/lib/fastkv /var/lib/fastkv/certs \
+    && install -d -o fastkv -g 0 -m 0770 /var/lib/fastkv /var/lib/fastkv/certs \
     && cd /usr/lib/python3.11 \
     && rm -rf ensurepip idlelib lib2to3 pydoc_data test \
     && rm -f lib-dynload/nis.* lib-dynload/_test* \
@@ -103,7 +108,8 @@ RUN /usr/local/lib/fastkv/bin/python -B /usr/local/lib/fastkv/check_imports.py
 ENV PATH=/usr/local/bin:/usr/local/lib/fastkv/bin:$PATH \
     PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 KV_DATA_DIR=/var/lib/fastkv
 
-USER fastkv
+# A number, because the kubelet cannot verify runAsNonRoot for a name.
+USER 10001
 WORKDIR /var/lib/fastkv
 VOLUME /var/lib/fastkv
 # HTTP, the binary protocol, Redis, Sentinel, the Redis Cluster protocol and etcd.

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import fastkv
 
-EXTRAS = {"matplotlib", "opentelemetry", "psycopg", "pytest", "redis"}
+EXTRAS = {"matplotlib", "opentelemetry", "psycopg", "pytest"}
 """Optional packages. A command that needs one of them says how to install it."""
 
 

@@ -8,7 +8,7 @@ cluster:
     node-2: {raft: "kvstore-node-2:9002", http: "kvstore-node-2:8082"}
     node-3: {raft: "kvstore-node-3:9003", http: "kvstore-node-3:8083"}
 server:
-  host: "0.0.0.0"        # 127.0.0.1 would be unreachable from outside the container
+  host: "::"        # all IPv4 and IPv6 addresses; 127.0.0.1 would be unreachable from outside the container
   redis_port: 6379
   sentinel_port: 26379
   redis_cluster_port: 7000

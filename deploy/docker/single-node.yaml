@@ -1,6 +1,6 @@
 # The container's default configuration: one durable node, with TLS and authentication.
 server:
-  host: "0.0.0.0"        # 127.0.0.1 would be unreachable from outside the container
+  host: "::"        # all IPv4 and IPv6 addresses; 127.0.0.1 would be unreachable from outside the container
   redis_port: 6379
   sentinel_port: 26379
   redis_cluster_port: 7000

@@ -22,7 +22,7 @@ from tests.fixtures.release import content, keys_of, unpack
 # The image is made in the first test's setup: with debootstrap and a compiler, on a machine that may be busy.
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 
-IMAGE_LIMIT_BYTES = 155_000_000
+IMAGE_LIMIT_BYTES = 160_000_000
 
 
 @pytest.fixture(scope="module")
@@ -54,7 +54,7 @@ def test_the_image_is_small_and_has_only_what_a_node_needs(engine: Engine, image
 def test_the_image_has_identifying_metadata(engine: Engine, image: str) -> None:
     assert engine.docker("run", "--rm", "--network=none", image, "version").startswith(f"fastkv {__version__} ")
     config = json.loads(engine.docker("image", "inspect", "--format", "{{json .Config}}", image))
-    assert (config["User"], config["StopSignal"]) == ("fastkv", "SIGTERM")
+    assert (config["User"], config["StopSignal"]) == ("10001", "SIGTERM")
     assert config["Healthcheck"]["Test"] == ["CMD", "fastkv-healthcheck"]
     assert config["ExposedPorts"].keys() == {f"{port}/tcp" for port in (8081, 9001, 6379, 26379, 7000, 2379)}
 

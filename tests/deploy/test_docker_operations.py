@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -102,3 +103,28 @@ def test_commands_for_a_running_node(shell: Shell) -> None:
         ("export", "東京"),
     ):
         assert expected in shell(f"docker exec -i kv fastkv {command}"), command
+
+
+def test_an_arbitrary_user_runs_a_node(shell: Shell) -> None:
+    shell.serve("kv-restored", f"--user 1000660000 -e FASTKV_PASSWORD={PASSWORD}")
+    assert shell("docker exec kv-restored id -G").strip() == "0"
+    assert shell("docker exec kv-restored fastkv get ready").strip() == "1"
+
+
+def test_the_public_cas_are_trusted(shell: Shell) -> None:
+    assert int(shell("docker exec kv python -c 'import ssl; print(len(ssl.create_default_context().get_ca_certs()))'"))
+
+
+@pytest.mark.needs("redis-server")
+def test_a_running_redis_is_followed_and_cut_over(shell: Shell) -> None:
+    beside = f"nsenter --net --target {shell('docker inspect --format {{.State.Pid}} kv').strip()}"
+    command = f"{beside} redis-server --bind 127.0.0.1 --port 6400 --repl-diskless-sync-delay 0"
+    with subprocess.Popen(command.split(), cwd=shell.directory) as source:
+        try:
+            write = f"{beside} redis-cli -p 6400 set city Oslo"
+            eventually(lambda: "OK" in shell(write, check=False), within_s=WITHIN_S, what="Redis serves")
+            for db, mode in ((1, ""), (2, "--follow --cutover")):
+                shell(f"docker exec kv fastkv import redis://127.0.0.1:6400/0 --db {db} {mode}")
+                assert shell(f"docker exec kv fastkv get city --db {db}").strip() == "Oslo"
+        finally:
+            source.kill()
