@@ -8,9 +8,11 @@ metadata:
 spec:
   serviceName: kvstore-peers
   replicas: 3
-  # Start all pods together, because none is ready without a majority. Updates still proceed one pod at a time.
+  # Start all pods together, because none is ready without a majority. Updates still proceed one pod at a time, but
+  # ignore the pods with lower ordinals, so preStop waits for those.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without a partition, a broken pod that is deleted during an update would return with its old template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels:
@@ -20,20 +22,21 @@ spec:
       labels:
         app.kubernetes.io/name: kvstore
       annotations:
-        checksum/config: a2ddeb1a017be1d62de478c7406f33710e8883bdebc6f3103fe356503a91e9cf
+        checksum/config: 2ba4d6dae3756879b5130b9441f87ad33869eb6845f1a7faa0b4f974a25dbe5a
     spec:
       automountServiceAccountToken: false
       # A Service named kv-http would otherwise set KV_HTTP_PORT.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      # Longer than preStop plus the request timeout.
-      terminationGracePeriodSeconds: 60
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      # How long preStop may wait for a voter that is down.
+      terminationGracePeriodSeconds: 3600
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -124,12 +127,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            terminationGracePeriodSeconds: 60
           # Checks the process, not whether it has a leader, which a restart would not fix.
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
@@ -138,13 +143,15 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # Transfer leadership while the node still accepts requests, and continue even if that fails (no
-                # majority). Then wait five seconds for the Services to stop routing requests here.
+                # Keep voting while another voter is down, and report that in the container's log. Transfer leadership
+                # while the node still accepts requests, and continue even if that fails (no majority). Then wait five
+                # seconds for the Services to stop routing requests here.
                 command:
                   - /bin/bash
                   - -c
                   - |
                     ((node = ${POD_NAME##*-} + 1))
+                    python /etc/kvstore/members.py stop "${POD_NAME##*-}" 2>&1 | tee /proc/1/fd/2
                     fastkv leader transfer --from "node-$node" --timeout 10
                     sleep 5
           resources:

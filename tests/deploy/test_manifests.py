@@ -47,6 +47,7 @@ def test_each_deployment_has_tls_authentication_and_the_same_ports(tmp_path: Pat
     for file in files:
         config = load_config(file, {"RAFT_NODE_ID": "node-1"}, {})
         assert (config.tls.enforced, config.auth.enabled, config.security.insecure) == (True, True, False), file
+        assert config.server.host == "::" or file.parent == UNIT.parent, "a container may have only IPv6"
         assert {name: getattr(config.server, name) for name in CLIENT_PORTS} == CLIENT_PORTS, file
 
 
@@ -59,7 +60,9 @@ def test_the_image_s_packages_are_pinned_by_hash_and_are_what_the_project_asks_f
     assert len(pins) == text.count("==")
     pinned = {canonicalize_name(name): version for name, version in pins}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    for asked in [*project["dependencies"], *project["optional-dependencies"]["postgres"]]:
+    extras = project["optional-dependencies"]
+    assert "async-timeout" in pinned, "redis-py needs it on Debian's Python 3.11.2"
+    for asked in [*project["dependencies"], *extras["redis"], *extras["postgres"], *extras["otel"]]:
         requirement = Requirement(asked)
         assert requirement.specifier.contains(pinned[canonicalize_name(requirement.name)]), asked
 

@@ -21,6 +21,8 @@ advertisedHost: ""            # default: $(POD_NAME).NAME-peers.NAMESPACE.svc
 service:                      # leads to any ready node
   type: ClusterIP
   annotations: {}
+  ipFamilyPolicy: ""          # for all of the chart's Services, such as PreferDualStack
+  ipFamilies: []              # default: the primary family of the Kubernetes cluster
 podServices:                  # one Service for each pod, for clients outside Kubernetes
   enabled: false
   type: LoadBalancer
@@ -45,7 +47,7 @@ persistence:
   size: 10Gi
   storageClass: ""
 
-# Set after each install and upgrade: [{size: 3GiB}, {db: 1, size: 1GiB, policy: allkeys-lru}]. Size 0 removes a quota.
+# Set after each install and upgrade: [{size: 3Gi}, {db: 1, size: 1Gi, policy: allkeys-lru}]. Size 0 removes a quota.
 quotas: []
 
 # Any settings of docs/configuration.md.
@@ -58,11 +60,14 @@ extraEnv: []
 
 spread:                       # required or preferred
   hosts: required
-  zones: preferred
+  zones: preferred            # `required` needs three zones; with fewer, pods stay Pending
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+# Overrides fields of each pod's securityContext; null removes one. Except on OpenShift, the user and groups are 10001.
+podSecurityContext: {}
+terminationGracePeriodSeconds: 3600       # how long a deleted pod keeps voting while another voter is down
 
 networkPolicy:
   enabled: true               # admits the pods of this namespace that have the label NAME-client: "true"
@@ -94,5 +99,6 @@ restore:
   from: ""                    # BUCKET/PREFIX/FILE; only empty volumes are restored
   keepName: false             # allows the backup's own cluster name
 
-hooks: true                   # Jobs that remove members before scaling down, and set the quotas
+hooks: true                   # Jobs that refuse an upgrade while a voter is down, remove members, and set the quotas
+repair: false                 # allows such an upgrade; only the pods that you delete get the new values
 nameOverride: ""              # the label app.kubernetes.io/name

@@ -168,6 +168,11 @@ class Kubernetes:
             *flags,
         )  # fmt: skip
 
+    def start_scheduler(self) -> None:
+        """Start kube-scheduler, which listens on no port. Does not wait for it."""
+        access = f"--kubeconfig={self.kubeconfig}"
+        self._start("scheduler", "kube-scheduler", access, "--secure-port=0", "--leader-elect=false")
+
     def kill(self, name: str) -> None:
         """Kill a program and wait for it to exit."""
         process = self.processes.pop(name)

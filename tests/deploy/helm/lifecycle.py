@@ -2,20 +2,21 @@
 
 import json
 import re
-import subprocess
 import sys
 from pathlib import Path
 
 import redis
 
+from fastkv.version import __version__
 from tests.deploy.compose import ROOT
-from tests.deploy.helm.machine import S3, S3_KEYS, WITHIN_S, boot, rclone, sh, start
+from tests.deploy.helm.chart import CHART, extract_first_chart
+from tests.deploy.helm.machine import IPV4, S3, S3_KEYS, WITHIN_S, booted, rclone, sh, start, start_s3
 from tests.e2e.cluster import eventually
 
-CHART = ROOT / "deploy/helm/fastkv"
 VALUES = {
+    "image": {"tag": __version__},
     "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"memory": "512Mi"}},
-    "spread": {"hosts": "preferred", "zones": "required"},
+    "spread": {"hosts": "preferred"},
     "quotas": [{"size": "1GiB"}, {"db": 1, "size": "64MiB", "policy": "allkeys-lru"}],
     "config": {"server": {"redis_pop_recovery": True}},
     "s3": {"endpoint": S3, "secretName": "s3"},
@@ -38,8 +39,8 @@ class Release:
         (commands,) = [block for block in blocks if "fastkv cert ca" in block]
         sh(f"mkdir {self.name}; cd {self.name}\n{commands.replace('kvstore', self.name)}")
 
-    def install(self, options=""):
-        sh(f"helm install {self.name} {CHART} --values values.json --wait {options}")
+    def install(self, options="", chart=CHART):
+        sh(f"helm install {self.name} {chart} --values values.json --wait {options}")
 
     def upgrade(self, options):
         sh(f"helm upgrade {self.name} {CHART} --reuse-values --wait {options}")
@@ -126,11 +127,11 @@ def scale_up_and_down(release):
 
 
 def run(celery_path):
-    sh("kubectl create namespace kv && kubectl config set-context --current --namespace kv")
+    start_s3()
     sh("kubectl create secret generic s3" + "".join(f" --from-literal={k}={v}" for k, v in S3_KEYS.items()))
     sh("touch acknowledged executed; cat > values.json", json.dumps(VALUES))
     first = Release("kvstore", celery_path)
-    first.install()
+    first.install(chart=extract_first_chart(Path.cwd()))        # change_a_setting upgrades it to the current chart
     check_advertised_addresses(first)
     check_quotas(first)
 
@@ -175,9 +176,5 @@ def run_without_helm(release):
 
 if __name__ == "__main__":
     images, celery_path = sys.argv[1:]
-    try:
-        boot(images)
+    with booted(images, IPV4):
         run(celery_path)
-    except Exception:
-        subprocess.run("kubectl get pods,events | tail -n 60; tail -n 8 ./*.log pods/*/*/*", shell=True, check=False)
-        raise

@@ -5,15 +5,24 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.api.etcd.kubernetes import Kubernetes, program
 from tests.e2e.cluster import eventually
 
-ADDRESS = "10.99.0.1"
-PODS = "10.88.0.0/16"
+
+class Network(NamedTuple):
+    address: str
+    pods: str
+    services: str
+
+
+IPV4 = Network("10.99.0.1", "10.88.0.0/16", "10.0.0.0/24")
+IPV6 = Network("fd00:99::1", "fd00:88::/64", "fd00:10::/112")
 PAUSE_IMAGE = "localhost/pause:test"
-S3 = f"http://{ADDRESS}:8333"
+S3 = f"http://{IPV4.address}:8333"
 S3_KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test-secret"}
 WITHIN_S = 300
 
@@ -33,30 +42,43 @@ def start(name, *command, **environment):
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=os.environ | environment)
 
 
-def boot(images):
-    """Start everything in the working directory, and point kubectl and helm to it."""
+@contextmanager
+def booted(images, network):
+    """Start Kubernetes in the working directory, and point kubectl and helm to it. Print the logs after a failure."""
     assert os.getppid() == 1, "this changes the network and the mounts: use run_in_sandbox"
+    try:
+        _boot(images, network)
+        yield
+    except Exception:
+        subprocess.run("kubectl get pods,events | tail -n 60; tail -n 8 ./*.log pods/*/*/*", shell=True, check=False)
+        raise
+
+
+def _boot(images, network):
     here = Path.cwd()
-    _create_network()
-    _start_containerd(here, images)
+    _create_network(network.address)
+    _start_containerd(here, images, network.pods)
     start("store", sys.executable, "-m", "fastkv", "serve", "--etcd-port=2379", "--data-dir=store")
     (here / "control").mkdir()
     control = Kubernetes(here / "control")
-    control.start_apiserver(["http://127.0.0.1:2379"])
+    control.start_apiserver(
+        ["http://127.0.0.1:2379"], f"--advertise-address={network.address}",
+        f"--service-cluster-ip-range={network.services}",
+    )  # fmt: skip
     control.start_controller_manager("--leader-elect=false")
     os.environ["KUBECONFIG"] = str(control.kubeconfig)
     access = f"--kubeconfig={control.kubeconfig}"
-    start("scheduler", program("kube-scheduler"), access, "--secure-port=0", "--leader-elect=false")
-    _start_kubelet(here, access)
-    start("proxy", program("kube-proxy"), access, f"--cluster-cidr={PODS}", "--conntrack-max-per-core=0")
+    control.start_scheduler()
+    _start_kubelet(here, access, network.address)
+    start("proxy", program("kube-proxy"), access, f"--cluster-cidr={network.pods}", "--conntrack-max-per-core=0")
     Path("Corefile").write_text(
-        f".:53 {{\nbind {ADDRESS}\nkubernetes cluster.local {{\nkubeconfig {control.kubeconfig} test\n}}\n}}\n"
+        f".:53 {{\nbind {network.address}\nkubernetes cluster.local {{\nkubeconfig {control.kubeconfig} test\n}}\n}}\n"
     )
     start("dns", "coredns")
     _create_volumes(here)
     ready = "kubectl wait --for=condition=Ready node/machine --timeout=10s"
     eventually(lambda: succeeds(ready), within_s=WITHIN_S, what="the kubelet")
-    _start_s3()
+    sh("kubectl create namespace kv && kubectl config set-context --current --namespace kv")
 
 
 def rclone(arguments):
@@ -66,21 +88,24 @@ def rclone(arguments):
     return f"rclone --config /dev/null --s3-provider Other --s3-endpoint {S3} {login} {arguments}"
 
 
-def _create_network():
-    Path("resolv.conf").write_text(f"nameserver {ADDRESS}\nsearch cluster.local\noptions ndots:5\n")
-    Path("hosts").write_text(f"127.0.0.1 localhost\n{ADDRESS} machine\n")
+def _create_network(address):
+    Path("resolv.conf").write_text(f"nameserver {address}\nsearch cluster.local\noptions ndots:5\n")
+    Path("hosts").write_text(f"127.0.0.1 localhost\n{address} machine\n")
+    is_ipv6 = ":" in address
+    if is_ipv6:     # addresses are unusable during duplicate address detection
+        Path("/proc/sys/net/ipv6/conf/default/accept_dad").write_text("0")
     sh(f"""hostname machine
         ip link set lo up
         ip link add uplink up type veth peer name nowhere
         ip link set nowhere up
-        ip address add {ADDRESS}/24 dev uplink
-        ip route add default dev uplink
+        ip address add {address}/{64 if is_ipv6 else 24} dev uplink
+        ip -{6 if is_ipv6 else 4} route add default dev uplink
         mount --bind resolv.conf /etc/resolv.conf
         mount --bind hosts /etc/hosts""")
 
 
-def _start_containerd(here, images):
-    ipam = {"type": "host-local", "subnet": PODS}
+def _start_containerd(here, images, pods):
+    ipam = {"type": "host-local", "subnet": pods}
     bridge = {"type": "bridge", "bridge": "pods", "isDefaultGateway": True, "hairpinMode": True, "ipam": ipam}
     Path("cni").mkdir()
     Path("cni/pods.conflist").write_text(json.dumps({"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]}))
@@ -101,19 +126,19 @@ def _start_containerd(here, images):
     sh(f"ctr --namespace k8s.io images import {images}")
 
 
-def _start_kubelet(here, access):
+def _start_kubelet(here, access, address):
     Path("kubelet.json").write_text(json.dumps({
         "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
         "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
         "authorization": {"mode": "AlwaysAllow"},
-        "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local", "resolvConf": "",
+        "clusterDNS": [address], "clusterDomain": "cluster.local", "resolvConf": "",
         "cgroupsPerQOS": False, "enforceNodeAllocatable": [], "failSwapOn": False, "oomScoreAdj": 0,
         "evictionHard": {"memory.available": "1Mi"}, "imageGCHighThresholdPercent": 100,
         "volumePluginDir": str(here / "plugins"), "podLogsDir": str(here / "pods"),
     }))  # fmt: skip
     start(
         "kubelet", program("kubelet"), access, "--config=kubelet.json", f"--root-dir={here}/kubelet",
-        f"--node-ip={ADDRESS}", "--node-labels=topology.kubernetes.io/zone=a",
+        f"--node-ip={address}", "--node-labels=topology.kubernetes.io/zone=a",
     )  # fmt: skip
 
 
@@ -131,10 +156,10 @@ def _create_volumes(here):
     sh("kubectl create -f -", json.dumps({"apiVersion": "v1", "kind": "List", "items": volumes}))
 
 
-def _start_s3():
+def start_s3():
     Path("s3").mkdir()
     start(
-        "s3", "weed", "-logtostderr", "server", "-dir=s3", f"-ip={ADDRESS}", "-s3", "-master.telemetry=false",
+        "s3", "weed", "-logtostderr", "server", "-dir=s3", f"-ip={IPV4.address}", "-s3", "-master.telemetry=false",
         "-master.volumeSizeLimitMB=64", "-volume.max=50", **S3_KEYS,
     )  # fmt: skip
     eventually(lambda: succeeds(rclone("mkdir :s3:backups")), within_s=WITHIN_S, what="the S3 server")

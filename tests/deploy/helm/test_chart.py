@@ -1,6 +1,7 @@
 """What the chart renders, including the resources of operators that test_lifecycle.py does not run."""
 
 import json
+import shlex
 import subprocess
 import sys
 
@@ -9,26 +10,16 @@ import pytest
 import yaml
 
 from fastkv.config import load_config
+from fastkv.service.maintenance import SIZE
 from tests.deploy.compose import ROOT
+from tests.deploy.helm.chart import CHART, pod_of, render, template
 
 pytestmark = pytest.mark.needs("helm")
-CHART = ROOT / "deploy/helm/fastkv"
 EVERYTHING = (
     "backup.to=bucket/a", "restore.from=bucket/a/b", "podServices.enabled=true", "tls.certManager.enabled=true",
     "monitoring.serviceMonitor.enabled=true", "monitoring.rules.enabled=true", "monitoring.dashboard.enabled=true",
     "advertisedHost=$(POD_NAME).example.com", "quotas[0].size=1GiB", "tolerations[0].operator=Exists",
 )  # fmt: skip
-
-
-def template(*values, chart=CHART, file=""):
-    command = ["helm", "template", "shop", chart, "--namespace=prod", "--values=-", *(f"--set={v}" for v in values)]
-    return subprocess.run(command, input=file, capture_output=True, text=True, check=False)
-
-
-def render(*values, **options):
-    done = template(*values, **options)
-    assert done.returncode == 0, done.stderr
-    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(done.stdout) if one}
 
 
 def test_the_plain_manifests_are_generated_from_the_chart(tmp_path):
@@ -88,3 +79,40 @@ def test_the_schema_names_an_invalid_value(value):
     done = template(value)
     assert done.returncode != 0
     assert value.partition("=")[0].rpartition(".")[2] in done.stderr
+
+
+def test_sizes_and_durations_are_accepted_in_each_spelling():
+    sizes = {"2Gi": 2 << 30, "2G": 2 * 10**9, "100mb": 10**8, "512k": 512_000, "1.5 GiB": 3 << 29, "129e6": 129 * 10**6}
+    found = render(
+        "persistence.size=20GiB", "monitoring.serviceMonitor.interval=1m30s",
+        file=json.dumps({"quotas": [{"size": size} for size in sizes]}),
+    )  # fmt: skip
+    commands = pod_of(found["Job", "shop-configure"])["containers"][0]["args"][0].splitlines()[1:]
+    assert [SIZE.parse(shlex.split(command)[3]) for command in commands] == list(sizes.values())
+    (claim,) = found["StatefulSet", "shop"]["spec"]["volumeClaimTemplates"]
+    assert claim["spec"]["resources"]["requests"]["storage"] == "20Gi"
+
+
+@pytest.mark.parametrize(
+    ("apis", "context", "expected"),
+    [
+        ("v1", "{}", [10001, 10001, 10001]),
+        ("security.openshift.io/v1", "{}", [None, None, None]),
+        ("v1", "{runAsUser: 1000660000, runAsGroup: 0, fsGroup: null}", [1000660000, 0, None]),
+    ],
+)
+def test_every_pod_has_the_chosen_user_and_groups(apis, context, expected):
+    found = render(*EVERYTHING, apis=apis, file=f"podSecurityContext: {context}")
+    pods = [pod_of(one) for (kind, _), one in found.items() if kind in ("StatefulSet", "Job", "CronJob")]
+    assert len(pods) == 5
+    for pod in pods:
+        assert [pod["securityContext"].get(name) for name in ("runAsUser", "runAsGroup", "fsGroup")] == expected
+        assert pod["securityContext"]["runAsNonRoot"]
+
+
+def test_scaling_and_repair_mode_restart_no_pod():
+    before, after = (
+        render("spread.zones=required", values)["StatefulSet", "shop"]["spec"]["template"]
+        for values in ("replicas=3", "replicas=5,repair=true")
+    )
+    assert before == after

@@ -1,4 +1,4 @@
-"""The chart on a real kubelet. lifecycle.py has the steps."""
+"""The chart on a real kubelet. lifecycle.py and outage.py have the steps."""
 
 import os
 import shutil
@@ -43,14 +43,23 @@ def save_images(engine, image, directory):
     return directory / "images.tar"
 
 
-def run_lifecycle(images, directory):
+def run_scenario(name, directory, *arguments):
     programs = os.environ.get("FASTKV_KUBERNETES_BIN", "")
     path = os.pathsep.join(filter(None, [os.path.dirname(sys.executable), programs, os.environ["PATH"]]))
     environment = {"PATH": path, "HOME": str(directory), "PYTHONPATH": str(ROOT), "FASTKV_KUBERNETES_BIN": programs}
-    command = [sys.executable, "-m", "tests.deploy.helm.lifecycle", images, provide("python")["PYTHONPATH"]]
+    command = [sys.executable, "-m", f"tests.deploy.helm.{name}", *arguments]
     return run_in_sandbox(command, timeout_s=1800, cwd=directory, env=environment).returncode
 
 
-def test_a_release_loses_no_acknowledged_job_from_install_to_restore(engine, image, tmp_path_factory):
-    images = save_images(engine, image, tmp_path_factory.mktemp("images"))
-    assert run_lifecycle(images, tmp_path_factory.mktemp("k")) == 0     # the kubelet's sockets need a short path
+@pytest.fixture(scope="module")
+def images(engine, image, tmp_path_factory):
+    return save_images(engine, image, tmp_path_factory.mktemp("images"))
+
+
+def test_a_release_loses_no_acknowledged_job_from_install_to_restore(images, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("k")        # the kubelet's sockets need a short path
+    assert run_scenario("lifecycle", directory, images, provide("python")["PYTHONPATH"]) == 0
+
+
+def test_a_release_keeps_its_majority_while_a_voter_is_down(images, tmp_path_factory):
+    assert run_scenario("outage", tmp_path_factory.mktemp("k"), images) == 0

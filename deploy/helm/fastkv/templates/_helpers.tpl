@@ -28,7 +28,12 @@ http: 8081
 {{- end }}
 {{- end }}
 
-{{- define "fastkv.servicePorts" -}}
+{{- define "fastkv.serviceSpec" -}}
+{{- range $key, $value := pick .Values.service "ipFamilyPolicy" "ipFamilies" }}
+{{- if $value -}}
+{{ $key }}: {{ toJson $value }}
+{{ end }}
+{{- end -}}
 ports:
   {{- range $name, $port := include "fastkv.ports" . | fromYaml }}
   - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
@@ -47,7 +52,7 @@ ports:
 {{- end }}
 {{- $config := dict
   "cluster" (dict "name" $name "bootstrap_id" "node-1" "data_dir" "/var/lib/fastkv" "nodes" $nodes)
-  "server" (dict "host" "0.0.0.0" "redis_port" $ports.redis "sentinel_port" $ports.sentinel
+  "server" (dict "host" "::" "redis_port" $ports.redis "sentinel_port" $ports.sentinel
     "redis_cluster_port" $ports.redisCluster "etcd_port" $ports.etcd)
   "tls" (dict "ca" "/etc/kvstore-tls/ca.crt" "cert" "/etc/kvstore-tls/tls.crt" "key" "/etc/kvstore-tls/tls.key")
   "auth" (dict "enabled" true "admin_file" "/dev/shm/first-user")
@@ -59,13 +64,21 @@ ports:
 automountServiceAccountToken: false
 # A Service named kv-http would otherwise set KV_HTTP_PORT.
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+{{- $context := dict
+  "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault")
+}}
+{{- /* OpenShift assigns IDs from the namespace's range, and rejects others. */}}
+{{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+{{- $context = merge $context (dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001) }}
+{{- end }}
+{{- range $key, $value := .Values.podSecurityContext }}
+{{- if kindIs "invalid" $value }}
+{{- $_ := unset $context $key }}
+{{- else }}
+{{- $_ := set $context $key $value }}
+{{- end }}
+{{- end }}
+securityContext: {{- toYaml $context | nindent 2 }}
 {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- if $value }}
 {{ $key }}: {{ toJson $value }}

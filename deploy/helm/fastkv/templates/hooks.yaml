@@ -1,7 +1,7 @@
 {{- if .Values.hooks }}
-{{- $hooks := dict "configure" "post-install,post-upgrade,post-rollback" }}
-{{- if eq (int .Values.replicas) 3 }}
-{{- $_ := set $hooks "shrink" "pre-upgrade,pre-rollback" }}
+{{- $hooks := dict "upgrade" "pre-upgrade" "rollback" "pre-rollback" }}
+{{- if not .Values.repair }}
+{{- $_ := set $hooks "configure" "post-install,post-upgrade,post-rollback" }}
 {{- end }}
 {{- range $job, $events := $hooks }}
 ---
@@ -13,9 +13,15 @@ metadata:
   annotations:
     helm.sh/hook: {{ $events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
+  {{- if eq $job "configure" }}
+  activeDeadlineSeconds: 21600
+  {{- else }}
   # Helm leaves a Job running when it times out, and members must not be removed long after that.
-  activeDeadlineSeconds: {{ eq $job "shrink" | ternary 240 21600 }}
+  activeDeadlineSeconds: 240
+  backoffLimit: 0
+  {{- end }}
   template:
     metadata:
       labels:
@@ -28,14 +34,17 @@ spec:
           {{- include "fastkv.container" $ | nindent 10 }}
           args:
             - |
-              {{- if eq $job "shrink" }}
-              python /etc/kvstore/members.py shrink
-              {{- else }}
+              {{- if eq $job "configure" }}
               python /etc/kvstore/members.py wait {{ $.Values.replicas }}
               {{- range $.Values.quotas }}
               fastkv quota set {{ toJson .size }}
               {{- if hasKey . "db" }} --db {{ .db }} --policy {{ .policy | default "noeviction" }}{{ end }}
               {{- end }}
+              {{- else }}
+              # The ConfigMap still has the script of the installed chart.
+              python - {{ empty $.Values.repair | ternary $job "shrink" }} {{ $.Values.replicas }} <<'EOF'
+              {{- $.Files.Get "files/members.py" | trim | nindent 14 }}
+              EOF
               {{- end }}
           env: {{- include "fastkv.clientEnv" $ | nindent 12 }}
           {{- include "fastkv.jobResources" $ | nindent 10 }}

@@ -10,7 +10,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "fastkv.selector" . | nindent 4 }}
-  {{- include "fastkv.servicePorts" . | nindent 2 }}
+  {{- include "fastkv.serviceSpec" . | nindent 2 }}
 ---
 # Routes clients to any ready node.
 apiVersion: v1
@@ -24,7 +24,7 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "fastkv.selector" . | nindent 4 }}
-  {{- include "fastkv.servicePorts" . | nindent 2 }}
+  {{- include "fastkv.serviceSpec" . | nindent 2 }}
 {{- if .Values.podServices.enabled }}
 {{- range until (int .Values.replicas) }}
 {{- $pod := printf "%s-%d" $.Release.Name . }}
@@ -38,6 +38,6 @@ metadata:
 spec:
   type: {{ $.Values.podServices.type }}
   selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
-  {{- include "fastkv.servicePorts" $ | nindent 2 }}
+  {{- include "fastkv.serviceSpec" $ | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -7,9 +7,15 @@ metadata:
 spec:
   serviceName: {{ .Release.Name }}-peers
   replicas: {{ .Values.replicas }}
-  # Start all pods together, because none is ready without a majority. Updates still proceed one pod at a time.
+  # Start all pods together, because none is ready without a majority. Updates still proceed one pod at a time, but
+  # ignore the pods with lower ordinals, so preStop waits for those.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  {{- if .Values.repair }}
+  updateStrategy: {type: OnDelete}
+  {{- else }}
+  # Without a partition, a broken pod that is deleted during an update would return with its old template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  {{- end }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {{- include "fastkv.selector" . | nindent 6 }}
@@ -23,8 +29,8 @@ spec:
         {{- end }}
     spec:
       {{- include "fastkv.pod" . | nindent 6 }}
-      # Longer than preStop plus the request timeout.
-      terminationGracePeriodSeconds: 60
+      # How long preStop may wait for a voter that is down.
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default 3600 | int }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.spread.hosts "required" }}
@@ -43,6 +49,10 @@ spec:
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
+          {{- if eq .Values.spread.zones "required" }}
+          # With fewer zones, one of them would hold the majority.
+          minDomains: 3
+          {{- end }}
           whenUnsatisfiable: {{ eq .Values.spread.zones "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
           labelSelector:
             matchLabels: {{- include "fastkv.selector" . | nindent 14 }}
@@ -112,12 +122,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            terminationGracePeriodSeconds: 60
           # Checks the process, not whether it has a leader, which a restart would not fix.
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
@@ -126,13 +138,15 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # Transfer leadership while the node still accepts requests, and continue even if that fails (no
-                # majority). Then wait five seconds for the Services to stop routing requests here.
+                # Keep voting while another voter is down, and report that in the container's log. Transfer leadership
+                # while the node still accepts requests, and continue even if that fails (no majority). Then wait five
+                # seconds for the Services to stop routing requests here.
                 command:
                   - /bin/bash
                   - -c
                   - |
                     ((node = ${POD_NAME##*-} + 1))
+                    python /etc/kvstore/members.py stop "${POD_NAME##*-}" 2>&1 | tee /proc/1/fd/2
                     fastkv leader transfer --from "node-$node" --timeout 10
                     sleep 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -155,4 +169,4 @@ spec:
         storageClassName: {{ . | quote }}
         {{- end }}
         resources:
-          requests: {storage: {{ .Values.persistence.size }}}
+          requests: {storage: {{ .Values.persistence.size | trimSuffix "B" }}}

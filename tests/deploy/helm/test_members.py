@@ -1,0 +1,123 @@
+"""The script of the hooks and of preStop, against real nodes."""
+
+import importlib.util
+import os
+import sys
+
+import pytest
+
+from fastkv.net.ca import CertificateAuthority
+from tests.deploy.helm.chart import CHART, pod_of, render
+from tests.deploy.manifests import run_in_pod
+from tests.e2e import tls
+from tests.e2e.cluster import START_TIMEOUT_S, Cluster, eventually
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def members(monkeypatch):
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)       # Helm would package the cache
+    spec = importlib.util.spec_from_file_location("members", CHART / "files/members.py")
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    module.SETTLE_S, module.POLL_S = 0.2, 0.1
+    return module
+
+
+@pytest.fixture
+def cluster(request, members, tmp_path, monkeypatch):
+    count, certs = getattr(request, "param", 3), tmp_path / "certs"
+    CertificateAuthority.create(certs, "test", 2).node(f"test-{tmp_path.name}", "*", [], 2)
+    cluster = Cluster(tmp_path, count, extra=tls.settings(certs, ""))
+    monkeypatch.setenv("FASTKV_CA", str(certs / "ca.crt"))
+    monkeypatch.setenv("FASTKV_ENDPOINTS", cluster.endpoints)
+    for node in cluster:
+        node.tls = tls.context(certs)
+    try:
+        cluster.start()
+        wait_for_voters(members, count)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def wait_for_voters(members, count, *down):
+    def is_settled():
+        voters = members.probe_voters()
+        return len(voters) == count and {node for node, problem in voters.items() if problem} == set(down)
+
+    eventually(is_settled, within_s=START_TIMEOUT_S, what=f"{count} voters, without {down}")
+
+
+def run_hook(name, *values):
+    (container,) = pod_of(render(*values)["Job", f"shop-{name}"])["containers"]
+    return run_in_pod(container["args"][0], name, PATH=f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}")
+
+
+@pytest.mark.needs("helm")
+def test_nothing_restarts_while_a_voter_is_down(cluster, members):
+    cluster.nodes["node-1"].stop()
+    wait_for_voters(members, 3, "node-1")
+    for prepare, replicas in ((members.upgrade, 3), (members.upgrade, 5), (members.rollback, 3)):
+        with pytest.raises(SystemExit, match=r"node-1 is unreachable.*repair=true"):
+            prepare(replicas)
+    assert not members.wait(3)
+    assert not members.stop(2)
+    assert members.stop(0), "the broken pod itself can be replaced"
+    run_hook("upgrade", "repair=true")
+
+    cluster.nodes["node-1"].start()
+    wait_for_voters(members, 3)
+    assert members.stop(2)
+    run_hook("upgrade")
+
+
+@pytest.mark.needs("helm")
+def test_the_last_pod_may_be_down_for_a_rollback_but_not_removed(cluster, members):
+    cluster.nodes["node-3"].stop()
+    wait_for_voters(members, 3, "node-3")
+    run_hook("rollback")
+    members.admin(do="remove", id="node-3")
+    with pytest.raises(SystemExit, match="only 2 of 3 nodes are voters"):
+        members.rollback(3)
+    assert not members.stop(1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cluster", [5], indirect=True)
+def test_scaling_down_needs_only_the_voters_that_stay(cluster, members):
+    for name in ("node-2", "node-5"):
+        cluster.nodes[name].stop()
+    wait_for_voters(members, 5, "node-2", "node-5")
+    with pytest.raises(SystemExit, match="node-2 is unreachable"):
+        members.upgrade(3)
+    cluster.nodes["node-2"].start()
+    wait_for_voters(members, 5, "node-5")
+    members.main("upgrade", "3")
+    wait_for_voters(members, 3)
+
+
+@pytest.mark.long
+def test_without_a_majority_an_upgrade_is_refused_and_a_pod_may_stop(cluster, members):
+    for name in ("node-1", "node-2"):
+        cluster.nodes[name].kill()
+    wait_for_voters(members, 0)
+    with pytest.raises(SystemExit, match="no leader"):
+        members.upgrade(3)
+    assert members.stop(2)
+
+
+@pytest.mark.parametrize(
+    ("health", "stopping", "problem"),
+    [
+        ({"status": "unavailable", "failed": ["caught_up"]}, "", "fails the health checks: caught_up"),
+        ({"one_way_links": ["node-2"]}, "node-3", "cannot send to node-2"),
+        ({"one_way_links": ["node-2"]}, "node-2", ""),
+        ({"checks": {}, "applied_index": 99}, "", "is catching up"),
+        ({"checks": {}, "applied_index": 100}, "", ""),
+    ],
+)
+def test_a_reachable_voter_is_judged_by_its_report(members, health, stopping, problem):
+    members.fetch_health = lambda _: {"status": "ok", "checks": {"caught_up": True}, **health}
+    assert members.probe({"id": "node-1", "http": ""}, 100, stopping) == problem
