@@ -2,9 +2,9 @@
 
     python -m bench.cluster.restart --keys 1000000 --rounds 3
 
-The first time is from process start until /readyz reports a leader. It includes starting the interpreter, opening the
-store and the log, and connecting to the peers. The second is until the node serves a linearizable read, which requires
-replaying the log since the last checkpoint. That also applies after SIGTERM, which writes no checkpoint.
+The first time is from process start until /readyz succeeds. It includes starting the interpreter, opening the store and
+the log, connecting to the peers, and replaying the log since the last checkpoint. That also applies after SIGTERM,
+which writes no checkpoint. The second time is until the node has served a linearizable read.
 """
 
 from __future__ import annotations
