@@ -313,6 +313,18 @@ groups:
             node reloads it automatically.
           runbook: "docs/failures.md#fastkvcertificateexpires"
 
+      - alert: FastkvConnectionLimitReached
+        expr: fastkv_connections_available == 0 or rate(fastkv_connections_refused_total[1m]) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses new {{ $labels.api }} clients"
+          description: >-
+            The node has reached limits.connections. Other nodes, probes and administrators can still connect.
+            What to do: find leaked connections with fastkv inspect clients, or raise limits.connections.
+          runbook: "docs/failures.md#fastkvconnectionlimitreached"
+
       - alert: FastkvFewFilesLeft
         expr: fastkv_process_open_fds / fastkv_process_max_fds > 0.8
         for: 5m

@@ -64,6 +64,12 @@ cdef class WriteBuffer:
             self.capacity = 0
         return None
 
+    def trim(self):
+        """Free the memory of an empty buffer."""
+        if not self.length:
+            free(self.data)
+            self.data, self.capacity = NULL, 0
+
     def write(self, const uint8_t[::1] data not None):
         """Append bytes."""
         if data.shape[0]:

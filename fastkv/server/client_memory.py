@@ -1,6 +1,6 @@
-"""Keeps the buffers of all clients together within the memory budget, like `maxmemory-clients` in Redis.
+"""Keeps the buffers and the state of all clients within the memory budget, like `maxmemory-clients` in Redis.
 
-Each connection has its own limits, but a thousand of them can still exhaust the memory. Adding up their buffers takes
+Each connection has its own limits, but a thousand of them can still exhaust the memory. Adding up their memory takes
 time, so that happens only while the process is near its budget.
 """
 
@@ -31,12 +31,8 @@ MIN_REPLY_SHARE = 1024
 """This fraction of the budget may be read every CHECK_S in any case, so clients that do not read stop no others."""
 
 
-class Buffering(Protocol):
+class Evictable(Protocol):
     """A client's connection."""
-
-    @property
-    def buffered_bytes(self) -> int:
-        """The memory for the requests that it has not handled and the replies that it has not sent."""
 
     def get_extra_info(self, name: str) -> Any:
         """Return a property of the transport."""
@@ -46,10 +42,10 @@ class Buffering(Protocol):
 
 
 class ClientMemory:
-    """Disconnects the clients with the largest buffers. `connections()` returns those of all APIs."""
+    """Disconnects the clients that hold the most memory. `measure()` returns all clients with their bytes."""
 
-    def __init__(self, budget: MemoryBudget, connections: Callable[[], Iterable[Buffering]]) -> None:
-        self._budget, self._connections = budget, connections
+    def __init__(self, budget: MemoryBudget, measure: Callable[[], Iterable[tuple[int, Evictable]]]) -> None:
+        self._budget, self._measure = budget, measure
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         self._next_check = self._next_sweep = 0.0
         self._sweep_at_bytes = 0
@@ -93,7 +89,7 @@ class ClientMemory:
         return (resident - shared) * mmap.PAGESIZE      # the kernel can drop shared pages
 
     def _sweep(self) -> None:
-        held = [(nbytes, each) for each in self._connections() if (nbytes := each.buffered_bytes)]
+        held = list(self._measure())
         total = sum(nbytes for nbytes, _ in held)
         if total <= self._budget.client_bytes:
             return
@@ -101,7 +97,7 @@ class ClientMemory:
             if total <= self._budget.client_bytes:
                 break
             log.warning(
-                "disconnecting the client at %s: it holds %d of %d bytes in client buffers, and the node is near "
+                "disconnecting the client at %s: it holds %d of the %d bytes of all clients, and the node is near "
                 "limits.memory_bytes", connection.get_extra_info("peername"), nbytes, total,
             )  # fmt: skip
             connection.abort()

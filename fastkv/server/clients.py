@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from fastkv._core.frontend.base_connection import BaseConnection
@@ -14,8 +15,10 @@ from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.http import HttpServer
 from fastkv.api.http.logged_target import logged_target
 from fastkv.api.http.request import Request
+from fastkv.api.memory_costs import CONNECTION_BYTES, TLS_BYTES
 from fastkv.api.redis.server import RedisServer
 from fastkv.net.peer_address import format_address, network_of
+from fastkv.server.client_memory import Evictable
 from fastkv.server.idle_timeout import IdleTimeout
 from fastkv.service.diagnostics.fields import Json
 from fastkv.service.diagnostics.slow_log import SlowClient
@@ -50,19 +53,38 @@ class Clients:
         if self._etcd is not None:
             self._slow_log.connect(self._etcd.endpoint.stats.slow, self._on_slow_call)
 
+    def trim_and_measure(self) -> Iterator[tuple[int, Evictable]]:
+        """Free the clients' spare buffers, and yield the bytes that count for each of them."""
+        for binary in self._binary.connections:
+            if not binary.peer_id:
+                binary.trim_buffers()
+                yield _fixed_bytes(binary) + self._binary.memory_of(binary), binary
+        # The largest transaction has the budget's share for one request.
+        largest = max(self._redis.connections.values(), key=attrgetter("transaction_bytes"), default=None)
+        for redis, session in self._redis.connections.items():
+            redis.trim_buffers()
+            exempt_bytes = session.transaction_bytes if session is largest else 0
+            yield _fixed_bytes(redis) + session.memory_bytes - exempt_bytes, redis
+        for http in (*self._http.connections, *(self._etcd.gateway.connections if self._etcd else ())):
+            yield _fixed_bytes(http) + http.memory_bytes, http
+        if self._etcd is not None:
+            for grpc in self._etcd.connections:
+                grpc.trim_buffers()
+                yield _fixed_bytes(grpc) + self._etcd.memory_of(grpc), grpc
+
     def _binary_clients(self) -> list[BinaryConnection]:
         return [each for each in self._binary.connections if each.role == Role.CLIENT]
 
     def _describe_all(self) -> Iterator[Json]:
-        yield from (_describe("binary", each) for each in self._binary_clients())
+        yield from (_describe("binary", each, self._binary.memory_of(each)) for each in self._binary_clients())
         for connection, session in self._redis.connections.items():
-            yield _describe("redis", connection) | {
+            yield _describe("redis", connection, session.memory_bytes) | {
                 "id": session.id, "name": session.name.decode(), "library": session.library.decode(), "db": session.db,
                 "command": (connection.last_command or b"").decode(),
             }  # fmt: skip
         yield from _describe_http("http", self._http)
         if self._etcd is not None:
-            yield from (_describe("etcd", each) for each in self._etcd.connections)
+            yield from (_describe("etcd", each, self._etcd.memory_of(each)) for each in self._etcd.connections)
             yield from _describe_http("etcd", self._etcd.gateway)
 
     def _renew_rate_limiters(self) -> None:
@@ -99,15 +121,23 @@ def _client_of(connection: Any, caller: Caller | None) -> SlowClient:
     return SlowClient(format_address(connection.get_extra_info("peername")), caller.name if caller else "")
 
 
-def _describe(api: str, connection: BaseConnection) -> Json:
+def _fixed_bytes(connection: Evictable) -> int:
+    return CONNECTION_BYTES + (TLS_BYTES if connection.get_extra_info("ssl_object") else 0)
+
+
+def _describe(api: str, connection: BaseConnection, state_bytes: int) -> Json:
     now_s = int(time.monotonic())
     return {
         "api": api, **_client_of(connection, connection.caller)._asdict(), "age_s": now_s - connection.opened_s,
         "idle_s": now_s - max(connection.active_s, connection.opened_s), "buffered_bytes": connection.buffered_bytes,
+        "memory_bytes": _fixed_bytes(connection) + state_bytes,
     }  # fmt: skip
 
 
 def _describe_http(api: str, server: HttpServer) -> Iterator[Json]:
     for each in server.connections:
         client = _client_of(each, each.caller)._asdict()
-        yield {"api": api, **client, "idle_s": int(server.now - each.since), "buffered_bytes": each.buffered_bytes}
+        yield {
+            "api": api, **client, "idle_s": int(server.now - each.since), "buffered_bytes": each.buffered_bytes,
+            "memory_bytes": _fixed_bytes(each) + each.memory_bytes,
+        }  # fmt: skip

@@ -14,7 +14,7 @@ import errno
 import logging
 import os
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +24,7 @@ from fastkv._core.frontend.binary_connection import Role
 from fastkv._core.state.memory import arena
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import BinaryServer
+from fastkv.api.connection_limit import Abortable
 from fastkv.api.http import HttpServer
 from fastkv.api.redis import discovery
 from fastkv.api.redis.server import RedisServer
@@ -37,7 +38,7 @@ from fastkv.raft import LEADER
 from fastkv.server import fd_limit, malloc_tuning, reserved_memory, signals, systemd
 from fastkv.server.builder import NodeBuilder, tick_s
 from fastkv.server.certificates import load_tls
-from fastkv.server.client_memory import Buffering, ClientMemory
+from fastkv.server.client_memory import ClientMemory
 from fastkv.server.clients import Clients
 from fastkv.server.metrics import (
     BATCH_BOUNDS,
@@ -151,7 +152,8 @@ class Runtime:
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
         self._lag_file, self._disk, self._history_files = parts.lag_file, parts.disk, parts.history_files
-        self._memory, self._client_memory = parts.memory, ClientMemory(parts.memory, self._client_connections)
+        self._memory = parts.memory
+        self._client_memory = ClientMemory(parts.memory, lambda: self._clients.trim_and_measure())
         self._scheduler = Scheduler(
             self.log, self.archive, tick_s(config), on_tick=self._client_memory.check,
             on_leadership=self._on_leadership_change, on_alarm=self._on_alarm_change, on_fatal=self._abort,
@@ -433,18 +435,12 @@ class Runtime:
     def _on_auth_switched(self) -> None:
         """Disconnect the clients, whose connections have the permissions of the old rule."""
         log.warning("authentication is now %s", "enabled" if self.service.auth_enabled else "disabled")
-        for connection in list(self._client_connections(with_etcd=False)):
+        binary = [each for each in self.binary.connections if each.role != Role.PEER]
+        clients: list[Abortable] = [*binary, *self.redis.connections, *self.http.connections]
+        for connection in clients:
             connection.abort()
         if self.etcd is not None:
             self.etcd.on_auth_switched()
-
-    def _client_connections(self, *, with_etcd: bool = True) -> Iterator[Buffering]:
-        yield from (each for each in self.binary.connections if each.role != Role.PEER)
-        yield from self.redis.connections
-        yield from self.http.connections
-        if self.etcd is not None and with_etcd:
-            yield from self.etcd.connections
-            yield from self.etcd.gateway.connections
 
     def _stats(self) -> NodeStats:
         """Collect the statistics for /metrics and the overview."""

@@ -266,10 +266,11 @@ class NodeService:
                 notify(Status.PERMISSION_DENIED, 0, range_denied(caller, KeyAccess.READS, *keys, db=db))
 
         def end() -> None:
-            nonlocal ended
+            nonlocal ended, watch
             ended = True
             if watch is not None:
                 self._node.watches.cancel(watch)
+                watch = None        # `notify` refers to this function, and that cycle would delay freeing both
 
         ingress = self._node.ingress
         if ingress.refuse_reads:

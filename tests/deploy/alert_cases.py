@@ -269,6 +269,14 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Quiet("15m", {on("fastkv_certificate_expiry_timestamp_seconds", "n1"): "8640000+0x19"}),
         Quiet("15m", {on("fastkv_certificate_expiry_timestamp_seconds", "n1"): "0+0x19"}),
     ],
+    "FastkvConnectionLimitReached": [
+        Fires(
+            "5m",
+            {on("fastkv_connections_available", "n1", api="http"): "0+0x9"},
+            {"{instance=n1,api=http}": "n1 refuses new http clients"},
+        ),
+        Quiet("5m", {on("fastkv_connections_available", "n1", api="http"): "1+0x9"}),
+    ],
     "FastkvFewFilesLeft": [
         Fires(
             "9m",

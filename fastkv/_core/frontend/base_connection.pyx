@@ -64,6 +64,7 @@ cdef class BaseConnection(Sink):
         self.transport = self.tcp_transport = None
         self.fd = -1
         self.out.clear()
+        self.out.trim()
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None
@@ -120,6 +121,18 @@ cdef class BaseConnection(Sink):
 
     def _input_bytes(self):
         return 0
+
+    @property
+    def memory_bytes(self):
+        """`buffered_bytes`, and the rest of the connection's buffers, including their unused parts."""
+        return self.buffered_bytes + self.out.capacity - self.out.length + self._other_bytes()
+
+    def _other_bytes(self):
+        return 0
+
+    def trim_buffers(self):
+        """Free the buffers that are kept only for later requests."""
+        self.out.trim()
 
     @property
     def congested(self):

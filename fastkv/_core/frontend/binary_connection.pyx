@@ -107,6 +107,9 @@ cdef class BinaryConnection(BaseConnection):
     def _input_bytes(self):
         return self.reader.end - self.reader.start
 
+    def _other_bytes(self):
+        return self.reader.spare_bytes
+
     def connection_lost(self, exc):
         self.role = CLOSING
         self.forget_transport()

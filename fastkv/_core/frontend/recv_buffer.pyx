@@ -81,6 +81,11 @@ cdef class RecvBuffer:
         return self.end - self.start
 
     @property
+    def spare_bytes(self):
+        """The unused memory. Room for the rest of a long request takes none until that arrives."""
+        return max(0, self.capacity - <Py_ssize_t>GROWTH * (self.end - self.start))
+
+    @property
     def held_bytes(self):
         """The size of the allocated buffer."""
         return self.capacity

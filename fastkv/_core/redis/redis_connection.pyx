@@ -24,7 +24,7 @@ from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.recv_buffer cimport READ_BYTES
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.request_metrics cimport read_clock
-from fastkv._core.frontend.resp cimport RequestReader
+from fastkv._core.frontend.resp cimport Argument, RequestReader
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
@@ -52,6 +52,7 @@ cdef enum:
     SLICE_COMMANDS = 1000           # the same for commands that this node executes itself
     MAX_QUEUE_BYTES = 1 << 18       # a larger transaction is left to the owner, which knows its limits
     MAX_PUSHED_BYTES = 1 << 16      # of pub/sub messages that wait for the end of the iteration
+    MESSAGE_BYTES = 256             # the memory of a PUBLISH in a pipeline, besides its text
     CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
     SEGMENT_BYTES = 512             # TCP splits a write only after this many bytes
 
@@ -183,11 +184,38 @@ cdef class RedisConnection(Dispatcher):
     def _input_bytes(self):
         return self.reader.end - self.reader.start
 
+    def _other_bytes(self):
+        cdef Pipeline pipeline = self.pipeline
+        return (
+            self.reader.spare_bytes + self.reader.slots * <Py_ssize_t>sizeof(Argument)
+            + self.queued_commands.capacity
+            + pipeline.requests.capacity + pipeline.records.capacity + pipeline.trailers.capacity
+            + sum([MESSAGE_BYTES + len(channel) + len(text)
+                   for messages in pipeline.messages.values() for _, channel, text in messages])
+        )
+
+    def trim_buffers(self):
+        """Free the buffers that are kept only for later requests."""
+        cdef Pipeline pipeline = self.pipeline
+        for each in (self.out, self.queued_commands, pipeline.requests, pipeline.records, pipeline.trailers):
+            each.trim()
+
     def connection_lost(self, exc):
         self.move(CLOSING)
         self.forget_transport()
+        self.drop_commands()
         self.release_memory()
         self.owner.connection_lost(self)
+
+    cdef int drop_commands(self) except -1:
+        """Free what will never be executed. The connection itself is freed only by a full garbage collection."""
+        self.reader = RequestReader(self.reader.limit_bytes)
+        self.queued_commands.clear()
+        if self.pipeline.stage == STOPPED:
+            self.pipeline.records.clear()
+            self.pipeline.messages.clear()
+        self.trim_buffers()
+        return 0
 
     def get_buffer(self, Py_ssize_t sizehint):
         return self.reader.get_buffer(sizehint)

@@ -11,6 +11,7 @@ from fastkv._core.codes import MAX_KEY_BYTES
 CURSOR_BITS = 53
 """Some clients store numbers as doubles."""
 MAX_CURSORS = 10_000
+MAX_KEYS_BYTES = 4 << 20
 
 
 def cursor_for(key: bytes) -> int:
@@ -23,16 +24,18 @@ class ScanCursors:
 
     def __init__(self) -> None:
         self.keys: OrderedDict[int, bytes] = OrderedDict()
+        self._nbytes = 0
         self.on_issue: Callable[[bytes], None] = lambda key: None
 
     def remember(self, key: bytes) -> int:
         """Store the key of a cursor, and return the cursor."""
         cursor = cursor_for(key)
         if len(key) <= MAX_KEY_BYTES:
+            self._nbytes += len(key) - len(self.keys.get(cursor, b""))
             self.keys[cursor] = key
             self.keys.move_to_end(cursor)
-        if len(self.keys) > MAX_CURSORS:
-            self.keys.popitem(last=False)
+        while len(self.keys) > MAX_CURSORS or self._nbytes > MAX_KEYS_BYTES:
+            self._nbytes -= len(self.keys.popitem(last=False)[1])
         return cursor
 
     def issue(self, key: bytes) -> bytes:

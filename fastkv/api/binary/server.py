@@ -158,6 +158,10 @@ class BinaryServer:
         matching = [connection for connection in self.connections if connection.role == role]
         return len({connection.peer_id for connection in matching}) if role == Role.PEER else len(matching)
 
+    def memory_of(self, connection: BinaryConnection) -> int:
+        """Return the memory of a client's buffers and watches, in bytes."""
+        return connection.memory_bytes + self._watches.memory_of(connection)
+
     def _create_connection(self) -> BinaryConnection:
         limits = self._config.limits
         return BinaryConnection(

@@ -46,6 +46,12 @@ class Context:
         )
 
 
+def state_bytes(call: Call) -> int:
+    """Return the memory that a handler keeps for a call. Its `state` is None, bytes, or has `memory_bytes`."""
+    state = call.state
+    return 0 if state is None else len(state) if isinstance(state, bytes) else int(state.memory_bytes)
+
+
 class PythonHandler(Handler):
     """Decodes each request message of a method, such as "Lease/LeaseGrant", and calls `handle(call, request)`."""
 

@@ -10,6 +10,7 @@ from fastkv._core.grpc.call import Code
 from fastkv._core.grpc.connection import GrpcCall
 from fastkv.api.http.request import LongLivedResponse, Request
 from fastkv.api.http.responses import JSON, json_body
+from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.net.peer_address import network_of
 
 log = logging.getLogger(__name__)
@@ -44,6 +45,11 @@ class Http2Request:
         self.long_lived: LongLivedResponse | None = None
         self.produce: Callable[[], None] | None = None
         call.state, call.on_close = self, self._on_close
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that it keeps until its response is sent."""
+        return REQUEST_BYTES + len(self.body) + (self.long_lived.memory_bytes if self.long_lived else 0)
 
     def _on_close(self) -> None:
         was_finished, self.finished = self.finished, True

@@ -10,10 +10,12 @@ from http import HTTPStatus
 from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.grpc.call import Call, Code, Endpoint, Handler
 from fastkv.api.etcd import errors
+from fastkv.api.etcd.context import state_bytes
 from fastkv.api.etcd.http2_request import GatewayRequest
 from fastkv.api.etcd.json_codec import encode_message, fill_message, split_documents
 from fastkv.api.etcd.schema import Method
 from fastkv.api.http.responses import JSON, json_body
+from fastkv.api.memory_costs import REQUEST_BYTES
 from fastkv.service.slices import is_over
 
 SLICE_BYTES = 256 << 10
@@ -79,6 +81,11 @@ class JsonCall(Call):
         self._continue_input()
 
     # -- called by the HTTP connection ---------------------------------------------------------------------------------
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of its unsent responses and of its handler."""
+        return 2 * REQUEST_BYTES + self._message_bytes + len(self._text) + state_bytes(self)
 
     def finish_now(self) -> None:
         """End a call that may wait indefinitely, because the client has half-closed or the node is stopping."""

@@ -15,6 +15,7 @@ from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.retries import CallError, Requests, Tasks, checked, has_status
 from fastkv.api.etcd.schema import pb
+from fastkv.api.memory_costs import REQUEST_BYTES, STRING_BYTES
 from fastkv.service.results import Leases, LeaseWithKeys
 from fastkv.service.slices import map_in_chunks
 from fastkv.wire.requests import LONGEST_TTL_MS, GrantLease, KeepLeaseAlive, RevokeLease
@@ -118,6 +119,11 @@ class KeepAliveStream:
         self._queue: deque[int] = deque()
         self._is_running = self._is_half_closed = False
         call.on_close, call.on_half_close = self._on_close, self._on_half_close
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the stream and its queued renewals."""
+        return 2 * REQUEST_BYTES + STRING_BYTES * len(self._queue)
 
     def add(self, lease_id: int) -> None:
         """Queue a renewal."""

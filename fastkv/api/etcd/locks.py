@@ -115,6 +115,7 @@ async def _observe(requests: Requests, message: Any) -> None:
     def announce(entry: Entry, revision: int) -> None:
         nonlocal sent
         if entry != sent:       # after an interrupted watch, the same leader is read again
+            requests.memory_bytes += 2 * (len(entry.record.value) - (len(sent.record.value) if sent else 0))
             sent = entry
             response = pb.LeaderResponse(header=requests.context.header(revision), kv=_key_value(entry))
             call.send(response.SerializeToString())
@@ -137,6 +138,7 @@ async def _observe(requests: Requests, message: Any) -> None:
         else:
             watch = Watch(leader.key, after=view.revision)
             announce(leader, view.revision)
+        del view        # it would keep a value that the leader has since replaced
         await queue.watch([watch], has_resigned)
         if call.unsent_bytes() and not call.is_finished:
             drained: asyncio.Future[None] = asyncio.get_running_loop().create_future()

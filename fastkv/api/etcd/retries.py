@@ -16,6 +16,7 @@ from fastkv._core.codes import Status
 from fastkv._core.grpc.call import Call, Code, Handler
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.context import Context, PythonHandler
+from fastkv.api.memory_costs import TASK_BYTES
 from fastkv.service.results import Failure
 
 log = logging.getLogger(__name__)
@@ -72,6 +73,8 @@ class Requests:
         self.call = call
         self.caller = call.caller
         self.kv = context.service.kv
+        self.memory_bytes = TASK_BYTES
+        """The memory that the call's coroutine keeps, which adds what it holds while it waits."""
         elections_s = 4 * context.service.config.raft.election_timeout_ms / 1000
         self._retry_s = elections_s + (REQUIRE_LEADER_RETRY_S if call.requires_leader else RETRY_S)
 
@@ -114,7 +117,9 @@ class Tasks:
         """Return handlers that run `method(requests, message)` for each call."""
 
         def handle(method: Callable[[Requests, Any], Awaitable[None]], call: Call, message: Any) -> None:
-            self.start(call, partial(method, Requests(self._context, call), message))
+            requests = call.state = Requests(self._context, call)
+            requests.memory_bytes += 2 * message.ByteSize()
+            self.start(call, partial(method, requests, message))
 
         return {name: PythonHandler(name, partial(handle, method)) for name, method in methods.items()}
 

@@ -32,13 +32,14 @@ from fastkv.api.etcd import (
     users,
     watch,
 )
-from fastkv.api.etcd.context import Context, numeric_id
+from fastkv.api.etcd.context import Context, numeric_id, state_bytes
 from fastkv.api.etcd.first_revision import FirstRevision
 from fastkv.api.etcd.gateway import Gateway, Http2Handler
 from fastkv.api.etcd.json_call import HTTP_STATUSES, error_body
 from fastkv.api.etcd.metrics import EtcdRequestMetrics
 from fastkv.api.etcd.schema import METHODS
 from fastkv.api.http.responses import JSON
+from fastkv.api.memory_costs import HTTP2_BYTES, REQUEST_BYTES
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.config import bind_addresses
 from fastkv.config.memory_budget import MemoryBudget
@@ -236,6 +237,11 @@ class EtcdServer:
         """Return the number of unfinished calls, by the number of their handler."""
         calls = [*self._open_calls(), *self.gateway.streams]
         return Counter(call.handler.number for call in calls if not call.is_finished)
+
+    def memory_of(self, connection: GrpcConnection) -> int:
+        """Return the memory of a connection's buffers and calls, in bytes."""
+        calls_bytes = sum(REQUEST_BYTES + state_bytes(call) for call in connection.open_calls())
+        return HTTP2_BYTES + connection.memory_bytes + calls_bytes
 
     def _open_calls(self) -> list[GrpcCall]:
         return [call for connection in self.connections for call in connection.open_calls()]

@@ -18,6 +18,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, CompareTarget, Relation, Status
 from fastkv._core.grpc.call import Code
 from fastkv.api.etcd import errors
 from fastkv.api.etcd.retries import RETRY_DELAY_S, CallError, Requests, checked, has_status, resolve
+from fastkv.api.memory_costs import watch_bytes
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.service.results import Event, Events, Failure, Page, Record, WriteResult
 from fastkv.wire.requests import Compare, Delete, Expiry, GrantLease, Put, Range, Txn, Watch
@@ -83,6 +84,7 @@ class WaitQueue:
     def __init__(self, requests: Requests, name: bytes) -> None:
         self._requests = requests
         self.start, self.end = checked_key(name + b"/"), name + b"0"
+        requests.memory_bytes += 3 * watch_bytes(self.start, None)      # two watches, and the keys of a view
 
     async def read(
         self, *, with_values: bool = False, own_key: bytes = b"", before: int = 0, cleanup_s: float = 0

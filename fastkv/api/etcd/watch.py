@@ -23,6 +23,7 @@ from fastkv._core.state.changes.history import Cause
 from fastkv.api.etcd import auth, errors
 from fastkv.api.etcd.context import Context, PythonHandler
 from fastkv.api.etcd.schema import pb
+from fastkv.api.memory_costs import REQUEST_BYTES, watch_bytes
 from fastkv.node.requests.watches import Watch, WatchFilter
 from fastkv.service.results import Failure
 
@@ -188,6 +189,8 @@ class WatchStream:
         self._watches: dict[int, EtcdWatch] = {}
         self._detached: set[EtcdWatch] = set()
         self._next_id = 0
+        self.memory_bytes = 2 * REQUEST_BYTES
+        """The memory of the stream, with its watches and its queued requests."""
         self._progress_revision: int | None = None
         """The revision that the answer to a pending progress request must reach."""
         self._progress_timer: asyncio.TimerHandle | None = None
@@ -238,13 +241,16 @@ class WatchStream:
             self._interrupt("too many watch requests are waiting")
             return
         self._shared.queued_bytes += nbytes
+        self.memory_bytes += nbytes
         self._requests.append(request)
         if len(self._requests) == 1:
             self._start_batch()
 
     def _take_request(self) -> Any:
         request = self._requests.popleft()
-        self._shared.queued_bytes -= request.ByteSize() + REQUEST_OVERHEAD_BYTES
+        nbytes = request.ByteSize() + REQUEST_OVERHEAD_BYTES
+        self._shared.queued_bytes -= nbytes
+        self.memory_bytes -= nbytes
         return request
 
     def _start_batch(self) -> None:
@@ -299,6 +305,7 @@ class WatchStream:
         start = request.start_revision or self._table.revision + 1
         watch = self._watches[watch_id] = EtcdWatch(self, watch_id, request, start - 1, self._table.compact_revision)
         self._shared.watch_count += 1
+        self.memory_bytes += watch_bytes(watch.filter.start, watch.filter.end)
         self._send(watch_id=watch_id, created=True)
         if start < self._table.compact_revision or self._history.lacks(start - 1):
             self._cancel_compacted(watch)
@@ -349,6 +356,7 @@ class WatchStream:
     def _remove(self, watch: EtcdWatch) -> None:
         if self._watches.pop(watch.id, None) is not None:
             self._shared.watch_count -= 1
+            self.memory_bytes -= watch_bytes(watch.filter.start, watch.filter.end)
         self._detached.discard(watch)
         if watch.attached is not None:
             self._registry.cancel(watch.attached)

@@ -10,6 +10,7 @@ from fastkv._core.codes import Status
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import read_error
+from fastkv.api.memory_costs import watch_bytes
 from fastkv.service.results import Events, Failure, GetResult
 from fastkv.wire.requests import Get, Watch
 
@@ -58,6 +59,11 @@ class LongPoll:
         self._done = False
         self._cancel_watch: Callable[[], None] = lambda: None
         self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of its watch."""
+        return watch_bytes(self._request.key, None)
 
     def start(self) -> None:
         """Start waiting."""

@@ -134,6 +134,11 @@ class RequestParser:
         """How much of an incomplete body has been received."""
         return self._body_bytes
 
+    @property
+    def head_bytes(self) -> int:
+        """The size of the target and the headers of an incomplete request."""
+        return self._head_bytes + self._unparsed_bytes if self.receiving else 0
+
     def feed(self, data: bytes) -> list[Event]:
         """Parse bytes from the socket and return the events that they complete."""
         before = self._request
@@ -214,6 +219,10 @@ class RequestParser:
         self.stopped = True
         self._request = None
         self._take_body()
+
+    def close(self) -> None:
+        """Free an incomplete header, which httptools' reference to this object would keep until a collection."""
+        self._parser = HttpRequestParser(None)
 
     def _refuse(self, status: int, code: str, message: str, *, headers: bytes = b"") -> None:
         self._events.append(self.refuse(status, code, message, headers=headers))

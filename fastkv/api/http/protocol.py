@@ -121,6 +121,7 @@ class HttpProtocol(asyncio.Protocol):
         self._transport = None
         self._stop_reading()
         self._drop_requests()
+        self._parser.close()
         self.server.unregister(self)
 
     def data_received(self, data: bytes) -> None:
@@ -172,6 +173,11 @@ class HttpProtocol(asyncio.Protocol):
     def buffered_bytes(self) -> int:
         """The memory for unsent responses. Request bodies have a budget of their own."""
         return self.unsent_bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """`buffered_bytes`, and the memory of the requests that have no complete response yet."""
+        return self.buffered_bytes + self._parser.head_bytes + sum(each.memory_bytes for each in self._queue)
 
     @property
     def pending(self) -> int:

@@ -24,6 +24,7 @@ from fastkv.api.http.responses import (
     json_body,
     not_modified,
 )
+from fastkv.api.memory_costs import REQUEST_BYTES, strings_bytes
 from fastkv.config import Limits
 from fastkv.service.interface import Service
 from fastkv.service.principal import Caller
@@ -76,6 +77,10 @@ class ServerContext(Protocol):
 
 class LongLivedResponse(Protocol):
     """A response that waits for events: a watch or a long poll."""
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that it keeps while it waits."""
 
     def finish_now(self) -> None:
         """Finish the response, because the client has half-closed the connection or the server is shutting down."""
@@ -243,6 +248,14 @@ class Request:
 
     # -- responses -----------------------------------------------------------------------------------------------------
 
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that it keeps until its response is sent. A body counts unless the node is working on it."""
+        nbytes = REQUEST_BYTES + strings_bytes([self.path, self.query, self.key, self.output, *self.headers.values()])
+        if self.long_lived is not None:
+            return nbytes + len(self.body) + self.long_lived.memory_bytes
+        return nbytes + (len(self.body) if self.finished or not self.started else 0)
+
     def respond(
         self,
         status: int,
@@ -291,6 +304,7 @@ class Request:
     def _complete(self, code: str) -> None:
         """Mark the request as finished, release its rate limits, record its metrics and end its span."""
         self.finished = True
+        self.long_lived = None      # it refers to this request
         for limiter in self.rate_limiters:
             limiter.release()
         server = self.connection.server

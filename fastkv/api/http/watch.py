@@ -29,6 +29,7 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
+from fastkv.api.memory_costs import watch_bytes
 from fastkv.node.requests.watches import NOTIFICATION_BYTES
 from fastkv.service.results import Event, Events, Failure
 from fastkv.service.slices import run_in_slices
@@ -153,6 +154,11 @@ class WatchStream:
             self._request.end_stream(self._format.end(error, revision if status == Status.WATCH_ENDED else None))
         else:
             self._request.fail(error)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of its watch, whose keys are in the query."""
+        return watch_bytes(self._request.query, b"")
 
     def finish_now(self) -> None:
         """End the stream because the connection is closing, and report the revision from which to resume."""

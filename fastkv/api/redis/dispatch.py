@@ -84,7 +84,7 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
     try:
         result = await _execute(session, arguments, over_limit)
     except CommandError as error:
-        result = error
+        result = error.with_traceback(None)     # a cycle through this frame would keep the arguments
         session.log_if_denied(error)
         if arguments[0].lower() == b"select":
             _after_failed_select(session, arguments)

@@ -16,6 +16,7 @@ from fastkv._core.redis.dispatcher import Mode
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
+from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
 from fastkv.api.receive_budget import ReceiveBudget
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
@@ -39,6 +40,7 @@ from fastkv.wire.peer_requests import ClientCommand
 
 log = logging.getLogger(__name__)
 
+COMMAND_COPIES = 5
 CLOSE_POLL_S = 0.01
 CANCEL_TIMEOUT_S = 0.5
 """How long a node that cannot serve waits for the leader to confirm that a blocked command is cancelled."""
@@ -222,6 +224,7 @@ class RedisServer:
             if not was_queueing:
                 self._sync_session(connection, session)
             return QUEUED_REPLY if result is multi.QUEUED else encode(result, session.protocol)
+        session.command_bytes = _command_bytes(arguments)
         if error is None and arguments[0].lower() in SUBSCRIPTION_COMMANDS:
             if connection not in self._next_changes:
                 self._spawn(self._change_subscriptions(connection))
@@ -232,6 +235,7 @@ class RedisServer:
 
     def block(self, connection: RedisConnection, arguments: list[bytes], db: int) -> None:
         """Let a command wait that has found nothing in its pipeline."""
+        connection.session.command_bytes = _command_bytes(arguments)
         run = partial(blocking.execute, connection.session, COMMANDS[arguments[0].lower()], arguments, db)
         self._spawn(self._run_command(connection, arguments[0], run, resumes_pipeline=True))
 
@@ -363,6 +367,8 @@ class RedisServer:
                 connection.push(reply)
                 reply = b""
             session.close_after_reply |= not await session.wait_while_paused(PauseMode.WRITE)
+        session.command_bytes = 0
+        session.release_if_closed()
         connection.finish_command(reply, session.close_after_reply)
 
     def _disconnect(self, session: Session) -> None:
@@ -414,6 +420,11 @@ class RedisServer:
     def _reject(self, connection: RedisConnection, text: str) -> None:
         connection.push(encode(CommandError(text), 2))
         connection.close()
+
+
+def _command_bytes(arguments: list[bytes]) -> int:
+    """Return the memory of a running command. One that blocks is also kept as a request, and in the leader's index."""
+    return TASK_BYTES + COMMAND_COPIES * strings_bytes(arguments)
 
 
 def _bad_request(text: str) -> bytes:

@@ -16,6 +16,7 @@ from fastkv._core.codes import PIPELINING_MIN_VERSION, Status
 from fastkv._core.frontend.denials import admin_denied
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv.api.binary.backup_sender import BackupServer
+from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import ClientPause, PauseMode
 from fastkv.api.redis.denial_log import Denial, DenialLog
@@ -23,7 +24,14 @@ from fastkv.api.redis.diagnostics.command_stats import CommandStats
 from fastkv.api.redis.diagnostics.monitor import Monitor
 from fastkv.api.redis.diagnostics.slow_commands import log_slow_command
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, REDIS_CHANNEL_DENIED, TIMEOUT_TICKS, error_for_status
-from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
+from fastkv.api.redis.limits import (
+    MAX_CHANNELS_BYTES,
+    MAX_PATTERNS_BYTES,
+    MAX_PEER_CHANNELS_BYTES,
+    SUBSCRIPTION_BYTES,
+    SUBSCRIPTION_MEMORY_BYTES,
+    WATCHED_KEY_BYTES,
+)
 from fastkv.api.redis.messaging.invalidations import Invalidations, Tracker
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
@@ -31,6 +39,7 @@ from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.service_call import call_service, to_reply
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import format_address, is_local_client, network_of
 from fastkv.node.redis.command_path import BlockingRequest
@@ -79,8 +88,8 @@ class Connection(Protocol):
         """When the last input arrived, on the monotonic clock."""
 
     @property
-    def buffered_bytes(self) -> int:
-        """The memory for unsent replies and for input that has not been handled."""
+    def memory_bytes(self) -> int:
+        """The memory of its buffers."""
 
     @property
     def is_queueing(self) -> bool:
@@ -164,7 +173,9 @@ class ClientRegistry:
         self.started_at = time.monotonic()
         self.channels = PubSubRegistry(service.config.limits.subscriber_bytes)
         self.pops = PopDeliveries(service.commands.pop_recovery)
-        self.counts = SubscriberCounts(service.peers, self.channels)
+        budget = MemoryBudget.of(service.config.limits.memory_bytes)
+        service.commands.scripts.budget_bytes = budget.share(16)
+        self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32, MAX_PEER_CHANNELS_BYTES))
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())
         self.denials = DenialLog()
@@ -206,6 +217,7 @@ class ClientRegistry:
         del self.sessions[session.id]
         session.stop_blocking(gone=True)
         session.stop_observing()
+        session.release_if_closed()
         run_in_slices(session.unsubscribe_incrementally())
 
 
@@ -255,6 +267,8 @@ class Session:
         self.channels, self.patterns, self.shard_channels = self.subscriptions.values()
         self._subscribed_bytes = {False: 0, True: 0}
         """The bytes that all channels (False) and patterns (True) count towards their limits."""
+        self.notification_bytes = self.command_bytes = 0
+        """The memory of the watches for keyspace notifications, and of the current command, which may wait for long."""
         self.subscriptions_changed = False
         """Whether the peers may not know of a change yet; see `share_subscriptions`."""
         self._unconfirmed: bytearray | None = None
@@ -291,6 +305,29 @@ class Session:
     def tracker(self) -> Tracker | None:
         """The state of CLIENT TRACKING, or None if it is off."""
         return self.clients.invalidations.trackers.get(self.id)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of all that the client makes this node keep, including the buffers of its connection."""
+        watched_count, tracker = len(self.watched) + len(self.failed_watches), self.tracker
+        return (
+            self.connection.memory_bytes + self.command_bytes + self.transaction_bytes
+            + strings_bytes((self.name, self.label, self.library, self.library_version))
+            + self.watched_bytes + self.failed_watch_bytes + WATCHED_KEY_BYTES * watched_count
+            + sum(self._subscribed_bytes.values()) + SUBSCRIPTION_MEMORY_BYTES * self.subscription_count
+            + self.notification_bytes + len(self._unconfirmed or b"")
+            + (tracker.memory_bytes if tracker else 0)
+        )  # fmt: skip
+
+    @property
+    def transaction_bytes(self) -> int:
+        """The memory of the commands that are queued since MULTI."""
+        return self.queued_bytes + self.queued_overhead_bytes if self.queue else 0
+
+    def release_if_closed(self) -> None:
+        """Free the state of a closed connection after its last command, without waiting for a garbage collection."""
+        if not self.is_open and not self.command_bytes:
+            self.reset_transaction()
 
     @property
     def is_open(self) -> bool:
@@ -444,10 +481,16 @@ class Session:
         """The database of the last valid SELECT in the queue. It is selected only if EXEC succeeds."""
         self.transaction_failed = False
         """Whether a command was rejected after MULTI, so that EXEC must fail."""
+        self.unwatch()
+
+    def unwatch(self) -> None:
+        """Clear the WATCH state."""
         self.watched: dict[DbKey, int] = {}
         """The keys that must not change before EXEC, with the cluster's revision at their WATCH."""
         self.failed_watches: set[DbKey] = set()
         """Keys whose WATCH failed and has not succeeded since. EXEC does nothing while there are any."""
+        self.watched_bytes = self.failed_watch_bytes = 0
+        """The length of the keys in each."""
 
     @property
     def fast_path_allowed(self) -> bool:

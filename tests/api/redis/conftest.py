@@ -33,7 +33,7 @@ class FakeConnection:
         self.pushed = b""
         self.closed = self.wrote = self.used_db = self.is_queueing = self.has_requests_in_flight = False
         self.route = MessageRoute.NO_MESSAGES
-        self.unread = self.buffered_bytes = self.active_s = 0
+        self.unread = self.memory_bytes = self.active_s = 0
         self.is_busy, self.last_command = False, b""
         self.on_input = self.next_command = None
 

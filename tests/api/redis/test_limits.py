@@ -6,10 +6,13 @@ import tracemalloc
 
 import pytest
 
+from fastkv._core.redis.scan_cursors import MAX_KEYS_BYTES, ScanCursors
 from fastkv.api.redis import limits
 from fastkv.api.redis.dispatch import COMMANDS
 from fastkv.api.redis.replies import OK, CommandError
+from fastkv.config import Limits
 from tests.api.redis.conftest import LIMITS, Client
+from tests.api.redis.served import run, serving
 
 MIB = 1 << 20
 MANY = "local s, t = redis.call('get', 'big'), {} for i = 1, 2500 do t[i] = %s end "
@@ -137,3 +140,23 @@ def test_a_command_in_python_limits_its_arguments_or_handles_them_in_slices(conn
     assert conn("MULTI") == OK
     assert is_error(conn("INFO", *arguments), "too many arguments")
     assert is_error(conn("EXEC"), "EXECABORT")
+
+
+def test_a_command_waits_for_a_limited_number_of_keys(conn: Client) -> None:
+    assert is_error(conn("BLPOP", *["k"] * 20_001, 0), "too many keys to wait for")
+
+
+def test_the_keys_of_cursors_are_limited_by_size() -> None:
+    cursors = ScanCursors()
+    issued = [cursors.remember(b"%4096d" % number) for number in range(2000) for _ in range(2)]
+    assert list(cursors.keys) == issued[::2][-MAX_KEYS_BYTES // 4096 :]
+
+
+def test_cached_scripts_have_a_share_of_the_memory_budget() -> None:
+    async def scenario() -> None:
+        async with serving(Limits(memory_bytes=256 * MIB)) as served:
+            for number in range(20):
+                served.service.commands.scripts.add(bytes([number]) * MIB)
+            assert len(served.service.commands.scripts) == 16
+
+    run(scenario)

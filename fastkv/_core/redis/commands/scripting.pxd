@@ -26,6 +26,7 @@ cdef class Script:
 cdef class Scripts:
     cdef object cached              # the least recently used first
     cdef Py_ssize_t nbytes
+    cdef public Py_ssize_t budget_bytes     # its share of the memory budget, which may be below MAX_SCRIPT_BYTES
     cdef Interpreter interpreter    # None until it is needed, and while a script is using it
 
     cdef Script find(self, bytes name)

@@ -54,7 +54,7 @@ cdef class Scripts:
     """The scripts that a node has received, by their SHA-1 in lower-case hexadecimal."""
 
     def __cinit__(self):
-        self.cached = OrderedDict()
+        self.cached, self.budget_bytes = OrderedDict(), MAX_SCRIPT_BYTES
 
     def __len__(self):
         return len(self.cached)
@@ -105,7 +105,7 @@ cdef class Scripts:
             return script.name
         self.cached[script.name] = script
         self.nbytes += len(script.source)
-        while len(self.cached) > MAX_SCRIPTS or self.nbytes > MAX_SCRIPT_BYTES:
+        while len(self.cached) > MAX_SCRIPTS or self.nbytes > min(MAX_SCRIPT_BYTES, self.budget_bytes):
             self.nbytes -= len((<Script>self.cached.popitem(last=False)[1]).source)
         return script.name
 

@@ -42,7 +42,7 @@ def _format_client(session: Session) -> str:
         "psub": len(session.patterns),
         "ssub": len(session.shard_channels),
         "omem": connection.unread,
-        "tot-mem": connection.buffered_bytes,
+        "tot-mem": session.memory_bytes,
         "cmd": (connection.last_command or b"NULL").decode(),
         "user": escape_name(user_name(session).decode()),
         "redir": redirect_of(session),
@@ -342,7 +342,7 @@ async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def no_evict(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT NO-EVICT ON|OFF: do nothing, because fastkv never evicts clients."""
+    """CLIENT NO-EVICT ON|OFF: do nothing, because the memory budget applies to every client."""
     if arguments[0].lower() not in (b"on", b"off"):
         raise CommandError(SYNTAX_ERROR)
     return OK

@@ -12,7 +12,7 @@ fail.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -115,13 +115,19 @@ def after_rejection(session: Session, name: bytes) -> None:
 
 
 def _record_failed_watch(session: Session, keys: Sequence[bytes]) -> None:
-    names = {(session.db, key) if 0 < len(key) <= MAX_KEY_BYTES else UNKNOWN_KEY for key in keys}
-    too_many = _exceeds_watch_limits(session.failed_watches | names)
-    session.failed_watches |= {UNKNOWN_KEY} if too_many or session.db_unknown else names
+    if len(keys) > limits.MAX_WATCHED_KEYS or session.db_unknown:
+        keys = [b""]
+    new = {(session.db, key) if 0 < len(key) <= MAX_KEY_BYTES else UNKNOWN_KEY for key in keys} - session.failed_watches
+    nbytes = session.failed_watch_bytes + sum(len(key) for _, key in new)
+    if _exceeds_watch_limits(len(session.failed_watches) + len(new), nbytes):
+        session.failed_watches.add(UNKNOWN_KEY)
+    else:
+        session.failed_watches |= new
+        session.failed_watch_bytes = nbytes
 
 
-def _exceeds_watch_limits(names: Collection[DbKey]) -> bool:
-    return len(names) > limits.MAX_WATCHED_KEYS or sum(len(key) for _, key in names) > limits.MAX_WATCHED_BYTES
+def _exceeds_watch_limits(count: int, nbytes: int) -> bool:
+    return count > limits.MAX_WATCHED_KEYS or nbytes > limits.MAX_WATCHED_BYTES
 
 
 async def discard(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -140,8 +146,10 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
         # A cluster client that has lost its primary picks a node for each command, so EXEC could miss this WATCH.
         redirect_to_primary(session, arguments[0])
         db = session.require_db()
-        names = [(db, key) for key in arguments]
-        if _exceeds_watch_limits({*session.watched, *names}):
+        names = dict.fromkeys((db, key) for key in arguments)
+        new = [name for name in names if name not in session.watched]
+        nbytes = session.watched_bytes + sum(len(key) for _, key in new)
+        if _exceeds_watch_limits(len(session.watched) + len(new), nbytes):
             raise CommandError(
                 f"ERR a connection can watch at most {limits.MAX_WATCHED_KEYS} keys, with "
                 f"{limits.MAX_WATCHED_BYTES >> 20} MiB in total"
@@ -150,14 +158,17 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
     except CommandError:
         _record_failed_watch(session, arguments)
         raise
-    session.failed_watches.difference_update(name for name in names if name != UNKNOWN_KEY)
-    session.watched = dict.fromkeys(names, int(reply[1:])) | session.watched
+    repeated = session.failed_watches.intersection(names) - {UNKNOWN_KEY}
+    session.failed_watches -= repeated
+    session.failed_watch_bytes -= sum(len(key) for _, key in repeated)
+    session.watched |= dict.fromkeys(new, int(reply[1:]))
+    session.watched_bytes = nbytes
     return OK
 
 
 async def unwatch(session: Session, arguments: Sequence[bytes]) -> Reply:
     """UNWATCH."""
-    session.watched, session.failed_watches = {}, set()
+    session.unwatch()
     return OK
 
 

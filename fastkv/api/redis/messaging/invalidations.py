@@ -19,6 +19,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, PRIVATE_DB, Status
 from fastkv._core.internal_key import internal_key
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.changes.key_events import EVENT_NAMES
+from fastkv.api.memory_costs import strings_bytes
 from fastkv.api.redis.replies import Push, encode
 from fastkv.config.memory_budget import MemoryBudget
 from fastkv.node.requests.watches import Watch, WatchFilter
@@ -78,6 +79,11 @@ class Tracker:
     """Whether CLIENT CACHING applies to the next command or transaction."""
     pending: dict[bytes | None, bool] = field(default_factory=dict)
     """The keys to invalidate after the replies in flight, or None for all; and whether that was also done early."""
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of its prefixes and pending keys. The table of tracked keys has a share of its own."""
+        return strings_bytes(self.prefixes) + strings_bytes([key for key in self.pending if key])
 
     def may_read(self, db: int, key: bytes) -> bool:
         """Return whether the client may learn of a key's changes."""

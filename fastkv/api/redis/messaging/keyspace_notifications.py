@@ -18,6 +18,7 @@ from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.glob import literal_prefix
 from fastkv._core.state.changes.key_events import EVENT_NAMES
+from fastkv.api.memory_costs import watch_bytes
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import matches
 from fastkv.api.redis.replies import CommandError, Push, encode
@@ -63,6 +64,7 @@ class KeyspaceSubscription:
         self._by_pattern = by_pattern
         self._active = False
         self._cancels: list[Callable[[], None]] = []
+        self._memory_bytes = 0
 
     async def watch(self) -> None:
         """Start the watches. Raise CommandError if the user may not read the keys or there are too many watches.
@@ -91,6 +93,9 @@ class KeyspaceSubscription:
 
         # Report nothing as unread: `push_message` applies the limit for subscribers, which is higher than a watch's.
         self._cancels.append(session.service.kv.watch(session.caller, request, notify, lambda: 0))
+        nbytes = watch_bytes(request.start, request.end)
+        self._memory_bytes += nbytes
+        session.notification_bytes += nbytes
         return started
 
     def activate(self) -> Callable[[], None]:
@@ -102,6 +107,8 @@ class KeyspaceSubscription:
         """Cancel the watches."""
         for cancel in self._cancels:
             cancel()
+        self._session.notification_bytes -= self._memory_bytes
+        self._cancels, self._memory_bytes = [], 0
 
     def _notify(self, events: Events) -> None:
         for channel, message in _messages(events):

@@ -30,10 +30,10 @@ Subscription = tuple[bytes, SubscriptionKind]
 class PeerCounts:
     """The subscriber counts that one peer has sent."""
 
-    def __init__(self, peer: str) -> None:
+    def __init__(self, peer: str, channels_bytes: int = MAX_PEER_CHANNELS_BYTES) -> None:
         self._peer = peer
         self.by_kind: dict[SubscriptionKind, dict[bytes, int]] = {kind: {} for kind in SubscriptionKind}
-        self._free_bytes = {False: MAX_PEER_CHANNELS_BYTES, True: MAX_PEER_PATTERNS_BYTES}
+        self._free_bytes = {False: channels_bytes, True: MAX_PEER_PATTERNS_BYTES}
         self._warned = False
 
     def update(self, name: bytes, subscribers: int, kind: SubscriptionKind) -> None:
@@ -66,7 +66,8 @@ class CountSender:
     so a repetition is harmless. Changes meanwhile are collected for the next pass.
     """
 
-    def __init__(self, peer: str, requests: PeerRequests, local: PubSubRegistry) -> None:
+    def __init__(self, peer: str, requests: PeerRequests, local: PubSubRegistry, channels_bytes: int) -> None:
+        self._channels_bytes = channels_bytes
         self._peer, self._requests, self._local = peer, requests, local
         self._changed: set[Subscription] | None = None
         """What the next pass sends; None for all subscriptions."""
@@ -81,7 +82,7 @@ class CountSender:
         if self._changed is not None and (name, kind) not in self._changed:
             self._changed.add((name, kind))
             self._changed_bytes += len(name) + SUBSCRIPTION_BYTES
-            if self._changed_bytes > MAX_PEER_CHANNELS_BYTES:       # the peer has long been silent
+            if self._changed_bytes > self._channels_bytes:       # the peer has long been silent
                 self._changed = None
         if self._task is None:
             self._task = self._requests.spawn(self._run())
@@ -162,7 +163,11 @@ def _split(subscriptions: Iterable[Subscription]) -> Iterator[list[Subscription]
 class SubscriberCounts:
     """The subscriptions of this node and of its reachable peers."""
 
-    def __init__(self, requests: PeerRequests, local: PubSubRegistry) -> None:
+    def __init__(
+        self, requests: PeerRequests, local: PubSubRegistry, channels_bytes: int = MAX_PEER_CHANNELS_BYTES
+    ) -> None:
+        self._channels_bytes = channels_bytes
+        """The limit on the names of the channels that are kept for each peer."""
         self._requests, self._local = requests, local
         self._senders: dict[str, CountSender] = {}
         self._received: dict[str, PeerCounts] = {}
@@ -210,12 +215,12 @@ class SubscriberCounts:
             if each in self._senders:
                 self._senders.pop(each).stop()
         if peer in linked:
-            self._senders[peer] = CountSender(peer, self._requests, self._local)
+            self._senders[peer] = CountSender(peer, self._requests, self._local, self._channels_bytes)
             self._requests.spawn(self._sync(peer))
 
     async def _on_update(self, peer: str, request: UpdateCounts) -> PeerReply:
         if request.replace:
-            self._received[peer] = PeerCounts(peer)
+            self._received[peer] = PeerCounts(peer, self._channels_bytes)
         counts = self._received.get(peer)
         if counts is None:
             return PeerReply(Status.KEY_NOT_FOUND)

@@ -55,17 +55,24 @@ def test_the_mode_selects_the_keys(options, reads, expected):
     run(scenario)
 
 
-def test_a_command_with_too_many_keys_to_track_empties_the_cache(monkeypatch):
+@pytest.mark.parametrize("redirects", [False, True])
+@pytest.mark.parametrize("first", ["MULTI\r\nEXISTS a b c", "XREAD BLOCK 0 STREAMS a b c 0 0 0"])
+def test_a_read_of_too_many_keys_to_track_empties_the_cache_after_its_reply(monkeypatch, first, redirects):
     monkeypatch.setattr("fastkv.api.redis.messaging.invalidations.MAX_COMMAND_KEYS", 2)
 
     async def scenario():
         async with serving() as served:
-            client = await tracking(served)
-            for command in ("EXISTS a b c", "DEL a b c"):
-                client.send(command)
-                while await client.answer() != 0:       # an early invalidation does not count
-                    continue
-                assert await invalidated(client) == [None]
+            other, writer = await tracking(served), await served.connect()
+            (other_id,) = await replies_to(other, "CLIENT ID")
+            client = await tracking(served, f"REDIRECT {other_id}" * redirects)
+            receiver = other if redirects else client
+            client.writer.write(f"{first}\r\n".encode())
+            while await receiver.answer() != [b"invalidate", None]:     # the early one, which a client may ignore
+                continue
+            await (replies_to(client, "EXEC") if "MULTI" in first else replies_to(writer, "XADD a * f v"))
+            if "XREAD" in first:
+                assert b"a" in await client.answer()
+            assert await receiver.answer() == [b"invalidate", None]
 
     run(scenario)
 
