@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from fastkv.config.memory_budget import has_rlimit
+
 CONNECTION_BYTES = 6 << 10
 HTTP2_BYTES = 28 << 10
-TLS_BYTES = 48 << 10
-"""An idle connection, and what HTTP/2 and TLS add to it."""
+TLS_BYTES = (288 if has_rlimit() else 48) << 10
+"""An idle connection, and what HTTP/2 and TLS add to it. A `ulimit` also counts the unused receive buffer of TLS."""
 STRING_BYTES = 64
 """A short string and a reference to it."""
 REQUEST_BYTES = 1 << 10

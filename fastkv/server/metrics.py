@@ -199,7 +199,7 @@ def _space(stats: NodeStats) -> Iterator[Metric]:
     yield _gauge("store_needed_bytes", "Estimated bytes of the store once defragmented.", stats.store_needed_bytes)
     yield _counter("store_defragmentations", "Completed defragmentations of the store.", stats.defragmentations)
     yield _gauge("memory_budget_bytes", "The memory that this node plans to use at most.", stats.memory_budget_bytes)
-    yield _counter("clients_evicted", "Connections closed because their buffers took too much.", stats.clients_evicted)
+    yield _counter("clients_evicted", "Connections closed because they held too much memory.", stats.clients_evicted)
     yield _gauge("garbage_bytes", "Bytes of deleted collections that await deletion.", node.garbage_bytes)
     yield _gauge("live_bytes", "Bytes of the keys and values in all databases.", sum(node.live_bytes.values()))
     yield _gauge("quota_bytes", "The cluster's quota on live bytes; 0 if none.", node.quotas.get(CLUSTER, (0, ""))[0])
@@ -237,9 +237,9 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     yield connections
     available = GaugeMetricFamily(f"{PREFIX}_connections_available", "Room in limits.connections.", labels=("api",))
     refused = CounterMetricFamily(f"{PREFIX}_connections_refused", "Refusals at limits.connections.", labels=("api",))
-    for api, count in stats.connections_available.items():
-        available.add_metric((api,), count)
-        refused.add_metric((api,), stats.connections_refused[api])
+    for name, count in stats.connections_available.items():
+        available.add_metric((name,), count)
+        refused.add_metric((name,), stats.connections_refused[name])
     yield from (available, refused)
 
     totals: Counter[tuple[str, str]] = Counter(dict.fromkeys(_PREINITIALIZED, 0))
