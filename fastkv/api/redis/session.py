@@ -175,6 +175,8 @@ class ClientRegistry:
         self.pops = PopDeliveries(service.commands.pop_recovery)
         budget = MemoryBudget.of(service.config.limits.memory_bytes)
         service.commands.scripts.budget_bytes = budget.share(16)
+        self.blocking_bytes_left = budget.share(16)
+        """For long blocked commands. The leader keeps them too, and cannot disconnect the clients of another node."""
         self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32, MAX_PEER_CHANNELS_BYTES))
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())

@@ -9,10 +9,10 @@ import pytest
 from fastkv._core.redis.scan_cursors import MAX_KEYS_BYTES, ScanCursors
 from fastkv.api.redis import limits
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.api.redis.replies import OK, CommandError
+from fastkv.api.redis.replies import OK, CommandError, encode
 from fastkv.config import Limits
 from tests.api.redis.conftest import LIMITS, Client
-from tests.api.redis.served import run, serving
+from tests.api.redis.served import replies_to, run, serving, until_blocked
 
 MIB = 1 << 20
 MANY = "local s, t = redis.call('get', 'big'), {} for i = 1, 2500 do t[i] = %s end "
@@ -158,5 +158,21 @@ def test_cached_scripts_have_a_share_of_the_memory_budget() -> None:
             for number in range(20):
                 served.service.commands.scripts.add(bytes([number]) * MIB)
             assert len(served.service.commands.scripts) == 16
+
+    run(scenario)
+
+
+def test_long_blocked_commands_have_a_share_of_the_memory_budget() -> None:
+    async def scenario() -> None:
+        async with serving(Limits(memory_bytes=256 * MIB)) as served:
+            first, second = await served.connect(), await served.connect()
+            (first_id,) = await replies_to(first, "CLIENT ID")
+            long = encode([b"BLPOP", *(b"%4000d" % number for number in range(500)), b"0"], 2)
+            for _ in range(2):
+                first.send(long)
+                await until_blocked(second, 1)
+                assert await replies_to(second, long) == ["ERR"]
+                assert await replies_to(second, f"CLIENT UNBLOCK {first_id}") == [1]
+                assert await first.answer() is None
 
     run(scenario)

@@ -24,6 +24,8 @@ from fastkv.service.command_request import CommandReply, CommandRequest
 from fastkv.service.redis_commands import Done
 
 RETRY_S = 0.02
+SHORT_COMMAND_BYTES = 12 << 10
+"""The memory that every client may use for a blocked command: enough for about ten keys."""
 
 Result = TypeVar("Result", bound=CommandReply | None)
 
@@ -48,15 +50,20 @@ async def keeping_pops(
 
 async def execute(session: Session, command: Command, arguments: list[bytes], db: int) -> Reply:
     """Execute a command that has a timeout."""
+    extra_bytes = max(0, session.command_bytes - SHORT_COMMAND_BYTES)
+    if extra_bytes > session.clients.blocking_bytes_left:
+        raise CommandError("ERR too many keys to wait for on this node; pass fewer, or raise limits.memory_bytes")
     request = CommandRequest([arguments], db, session.protocol)
     session.connection.wrote |= command.writes
     session.connection.push(b"")        # send the replies to the earlier commands of a pipeline
     blocked = session.blocked = BlockedCommand()
+    session.clients.blocking_bytes_left -= extra_bytes
     try:
         result = await keeping_pops(session, command, request, partial(_wait, session, blocked, command))
         blocked.was_executed = result is not None
     finally:
         session.blocked = None
+        session.clients.blocking_bytes_left += extra_bytes
         blocked.ended.set()
     session.connection.finds_elements = blocked.request is not None and not blocked.request.has_blocked
     undo = session.clients.pops.undo
