@@ -126,7 +126,7 @@ CASES: dict[str, list[Fires | Quiet]] = {
         Fires(
             "5m",
             {on("fastkv_peer_link_one_way", "n1", peer="node-2"): "1+0x9"},
-            {'{instance="n1",peer="node-2"}': "n1 of fastkv cannot send to node-2"},
+            {"{instance=n1,peer=node-2}": "n1 of fastkv cannot send to node-2"},
         ),
         Quiet("5m", {on("fastkv_peer_link_one_way", "n1", peer="node-2"): "0 0 0 1 0 1 0"}),
     ],
