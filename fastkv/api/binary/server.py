@@ -54,6 +54,8 @@ _PEER_REQUEST = int(Opcode.PEER_REQUEST)
 _PEER_REPLY = int(Opcode.PEER_REPLY)
 
 HELLO_TIMEOUT_S = 5.0
+PEER_BATCH_BYTES = 32 << 20
+"""A peer's frame may always exceed the largest entry by this much, because the peer's settings size its batches."""
 REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
 """The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
 TLS_REQUIRED_FRAME = encode_frame(
@@ -299,7 +301,7 @@ class BinaryServer:
         limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
         self._cancel_hello_timer(connection)
         # The log may hold entries from before this node's limit was lowered, until the cluster has agreed on it.
-        agreed_bytes = self._node.request_limits.entry_bytes + limits.peer_frame_bytes // 2
+        agreed_bytes = self._node.request_limits.entry_bytes + max(limits.peer_frame_bytes // 2, PEER_BATCH_BYTES)
         frame_bytes = max(limits.peer_frame_bytes, agreed_bytes) if is_peer else limits.client_frame_bytes
         if is_peer:
             connection.configure(Role.PEER, hello.id, frame_bytes, caller)
