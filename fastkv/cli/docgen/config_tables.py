@@ -9,7 +9,8 @@ from fastkv.config.fields import rules
 from fastkv.config.parsers import Rule
 from fastkv.config.settings import GIB, KIB, MIB, SECTIONS
 
-ROW = re.compile(r"\| `([a-z_.]+)\.([a-z_]+)` \|")
+ROW = re.compile(r"\| `([a-z_.]+)\.([a-z_]+)` \|(?:[^|]*\|){3}")
+"""A row of a generated table, which has four columns. Other tables may name settings too."""
 TYPES = {"a non-empty string": "string", "true or false": "boolean", "a path, or off": "path"}
 """The names under which the page describes the syntax of values."""
 MANUAL_ROWS = {"cluster.data_dir", "cluster.nodes"}
