@@ -255,7 +255,9 @@ class Reclaimer:
             _check_retry(error, deadline)
 
     async def _next_checkpoint(self) -> None:
-        """Wait for a checkpoint that has not begun yet, even if nothing has changed."""
+        """Wait for backups and snapshots, which pin pages, and then for a new checkpoint, even without changes."""
+        while self._store.is_streaming():  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
         machine, deadline = self._machine, time.monotonic() + SCAN_PATIENCE_S
         count = machine.checkpoints + machine.writing
         while machine.checkpoints <= count:

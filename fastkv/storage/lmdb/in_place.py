@@ -6,21 +6,28 @@ free pages to the file system. Neither changes the content, so a crash may inter
 
 from __future__ import annotations
 
+import logging
+import os
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import lmdb
 
+from fastkv.storage.fsync import disk_bytes
 from fastkv.storage.lmdb import preallocation
 from fastkv.storage.lmdb.commit import read_page_bytes
 from fastkv.storage.lmdb.verify import read_free_pages
 from fastkv.storage.lmdb.write_batches import write_entries, write_in_batches
+
+log = logging.getLogger(__name__)
 
 CHUNK_BYTES = 1 << 20
 ENTRY_BYTES = 16
 """What LMDB adds to each record in a page, at most."""
 PUNCH_S = 0.1
 """How long one step may delay a checkpoint."""
+REFILL_SHARE = 4
+"""Free pages and holes that each exceed this fraction of the disk's free space make `keep_sparse` act."""
 
 
 class Repacker:
@@ -31,16 +38,21 @@ class Repacker:
         self.is_done = False
 
     def step(
-        self, environment: lmdb.Environment, parent: lmdb.Transaction[bytes], trees: Sequence[lmdb._Database]
+        self,
+        environment: lmdb.Environment,
+        parent: lmdb.Transaction[bytes],
+        trees: Sequence[lmdb._Database],
+        is_streaming: Callable[[], bool],
     ) -> None:
-        """Rewrite the next chunk of records, if that saves pages."""
-        if self._tree < len(trees):
+        """Rewrite the next chunk of records, if that saves pages and no backup or snapshot pins the old ones."""
+        if self._tree < len(trees) and not is_streaming():
             tree = trees[self._tree]
             before = parent.stat(tree)
             items = self._read_chunk(parent, tree, before["psize"])
             attempt = environment.begin(parent=parent, write=True)      # it is aborted with its parent
             _rewrite(attempt, tree, items)
-            if attempt.stat(tree)["leaf_pages"] < before["leaf_pages"]:
+            # In the lmdb package, an abort would wait for the end of a backup that has begun meanwhile.
+            if attempt.stat(tree)["leaf_pages"] < before["leaf_pages"] or is_streaming():
                 attempt.commit()
             else:
                 attempt.abort()
@@ -99,6 +111,23 @@ class HolePuncher:
                 return True
         preallocation.trim(self._fd, 0)     # see `preallocation.is_sparse`
         return False
+
+
+def keep_sparse(environment: lmdb.Environment, fd: int, *, used_bytes: int, free_bytes: int) -> None:
+    """Release the free pages of a file whose holes might use up the disk. No write transaction may be open.
+
+    LMDB reuses the oldest free pages first, and those are the holes. So even deletions keep taking new blocks, and a
+    disk that has no room for all holes would never reach the pages that they have freed.
+    """
+    end, file_bytes = preallocation.pages_end(fd), disk_bytes(os.fstat(fd))
+    if min(end - file_bytes, file_bytes - used_bytes) < max(free_bytes // REFILL_SHARE, preallocation.MIN_HOLE_BYTES):
+        return
+    puncher = HolePuncher(environment, fd)
+    try:
+        while puncher.step():
+            pass
+    except OSError as error:        # the checkpoint may still fit
+        log.warning("cannot release the store's free pages: %s", error)
 
 
 def _open_transactions(environment: lmdb.Environment) -> list[int]:

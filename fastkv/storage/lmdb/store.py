@@ -58,7 +58,7 @@ from fastkv.storage.lmdb.format import (
     encode_identity,
     encode_meta,
 )
-from fastkv.storage.lmdb.in_place import HolePuncher, Repacker
+from fastkv.storage.lmdb.in_place import HolePuncher, Repacker, keep_sparse
 from fastkv.storage.lmdb.key_trees import KeyWriter, read_keys
 from fastkv.storage.lmdb.pinned_snapshot import PinnedSnapshot
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
@@ -324,7 +324,7 @@ class LmdbStore:
         if self._views:
             raise StorePinned("cannot grow the store's map until open scans finish or expire")
         self._streams.abort_all(TOO_SLOW)     # a slow backup can be retried, but writes have no alternative
-        if self._snapshot_waiters or self._streams.reading:  # a thread is still reading the current map
+        if self.is_streaming():     # a thread is still reading the current map
             raise StoreFull("cannot grow the store's map while a snapshot or backup is in progress")
         if self._fetching is not None:      # so is a fetch, but only briefly
             wait([self._fetching])
@@ -351,6 +351,7 @@ class LmdbStore:
                     full_state = Changes(self._all_keys, self.system_records)
                     self._mirror.write(self._meta, full_state, changes, meta)
                 if self._mirror is None or meta != self._meta or self.repacker:     # or else it is only for the mirror
+                    keep_sparse(self._environment, self._fd, used_bytes=self.used_bytes, free_bytes=free_bytes)
                     self._write(changes, meta)
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
@@ -391,7 +392,8 @@ class LmdbStore:
         transaction = self._environment.begin(write=True)
         try:
             if (repacker := self.repacker) is not None:
-                repacker.step(self._environment, transaction, [each for each in (self.data, extended) if each])
+                trees = [each for each in (self.data, extended) if each]
+                repacker.step(self._environment, transaction, trees, self.is_streaming)
             write_in_batches(KeyWriter(transaction, self.data, open_extended).write, changes.data(), urgent, flush)
             with transaction.cursor(self._sessions_db) as cursor:
                 write_in_batches(partial(write_entries, cursor), changes.system_records(), urgent, flush)
@@ -499,7 +501,7 @@ class LmdbStore:
         After an exception, the store is unusable.
         """
         copy = self._copy
-        is_read = self._views or self._streams.reading or self._snapshot_waiters or self._is_pinned
+        is_read = self._views or self.is_streaming() or self._is_pinned
         if copy is None or copy.failure or not copy.is_verified or is_read or self._checkpoints_running:
             return False
         self._replace_file(copy.replace_store)
@@ -584,6 +586,10 @@ class LmdbStore:
             self._snapshot = created
         for done in waiters:
             done(LmdbSnapshot(*created) if isinstance(created, tuple) else created, error)
+
+    def is_streaming(self) -> bool:
+        """Return whether a thread reads the whole store, for a backup or a snapshot."""
+        return self._streams.reading or bool(self._snapshot_waiters)
 
     @property
     def _is_pinned(self) -> bool:

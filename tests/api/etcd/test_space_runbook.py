@@ -5,15 +5,22 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
 import redis
 
+from fastkv.storage.lmdb.preallocation import is_sparse
+from fastkv.storage.lmdb.verify import read_metas
 from tests.api.etcd.migration import etcdctl, serving
 from tests.cli.in_process import run
-from tests.e2e.capacity import MIB, client, metric, mounted, problems
+from tests.e2e import redis_collections
+from tests.e2e.capacity import MIB, client, directory_bytes, fill_disk, metric, mounted, problems
 from tests.e2e.cluster import Cluster, eventually
+from tests.storage.postgres.nodes import storage
+from tests.storage.postgres.server import PASSWORD
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("etcdctl"), pytest.mark.timeout(600)]
 
@@ -24,9 +31,9 @@ ALERT_FREE_SHARE = 0.15
 
 
 @contextmanager
-def small_cluster(directory, count=1, kind="tmpfs", *, automatic=False):
+def small_cluster(directory, count=1, kind="tmpfs", *, automatic=False, settings=""):
     """Yield a cluster on small disks, and its etcd endpoints. Check its files afterwards."""
-    cluster = Cluster(directory, count, extra=SETTINGS % automatic)
+    cluster = Cluster(directory, count, extra=settings or SETTINGS % automatic)
     with ExitStack() as stack:
         for node in cluster:
             stack.enter_context(mounted(node.data_path, DISK_BYTES, kind))
@@ -55,6 +62,32 @@ def fill(cluster, key_of, value):
 
 def in_ten_ranges(number):
     return f"{number % 10}/{number:08}"
+
+
+def delete(connection, keys):
+    for start in range(0, len(keys), 1000):
+        assert connection.delete(*(batch := keys[start : start + 1000])) == len(batch)
+
+
+def leave_free(node, nbytes):
+    """Take the rest of the node's disk, as another program would."""
+    with (node.data_path / "other").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(node.data_path).free - nbytes)
+
+
+def spare_bytes(node):
+    """Return the size of the log, and of the space that is allocated for checkpoints."""
+    return sum(directory_bytes(node.data_path / name) for name in ("wal", "store")) - metric(node, "store_bytes")
+
+
+def last_transaction(node):
+    with (node.data_path / "store" / "data.mdb").open("rb") as file:
+        return max(meta.transaction for meta in read_metas(file.fileno(), DISK_BYTES, unconfirmed=True))
+
+
+def has_holes(node):
+    with (node.data_path / "store" / "data.mdb").open("rb") as file:
+        return is_sparse(file.fileno())
 
 
 def inspect_status(cluster):
@@ -103,14 +136,98 @@ def test_deletions_that_leave_some_keys_on_every_page(tmp_path, automatic):
     with small_cluster(tmp_path, automatic=automatic) as (cluster, urls), client(cluster.leader()) as connection:
         (node,) = cluster
         keys = fill(cluster, "{:08}".format, os.urandom(330))
-        deleted = [key for key in keys if key[-1] not in "036"]
-        for start in range(0, len(deleted), 1000):
-            connection.delete(*deleted[start : start + 1000])
+        delete(connection, deleted := [key for key in keys if key[-1] not in "036"])
         if automatic:
             eventually(lambda: free_share(node) > 0.4 and not problems(node), within_s=120, what="free space")
         finish_runbook(cluster, urls)
         assert metric(node, "store_bytes") < 1.3 * metric(node, "live_bytes")
         assert connection.dbsize() == len(keys) - len(deleted) + 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kind", "left_mib"), [("tmpfs", None), ("tmpfs", 24), ("ext4", 24)])
+def test_a_file_with_holes_shrinks_again(tmp_path, kind, left_mib):
+    """With `left_mib`, another program takes the released space, and then returns this much."""
+    value = os.urandom(740)
+    with small_cluster(tmp_path, 1, kind) as (cluster, urls), client(cluster.leader()) as connection:
+        (node,) = cluster
+        keys = fill(cluster, "{:08}".format, value)
+        delete(connection, keys[len(keys) * 2 // 3 :])
+        del keys[len(keys) * 2 // 3 :]
+        finish_runbook(cluster, urls)
+        assert has_holes(node)
+        if left_mib:
+            fill_disk(node.data_path / "other")
+            delete(connection, [keys.pop() for _ in range(1000)])
+            assert node.request("POST", "/defrag", timeout_s=120)[0] in (200, 507)
+            assert connection.get(keys[0]) == value
+            leave_free(node, left_mib * MIB)
+            eventually(lambda: node.request("DELETE", "/kv/resumed")[0] == 200, within_s=60, what="a deletion")
+        delete(connection, keys[::2])
+        finish_runbook(cluster, urls)
+        assert metric(node, "store_bytes") < 2 * metric(node, "live_bytes")
+        assert connection.dbsize() == len(keys[1::2]) + 1
+        assert set(connection.mget(keys[1::200])) == {value}
+
+
+def kill_while_defragmenting(node, is_due):
+    """Kill the node once `is_due()`, while a client writes and scans. Return the last count that was acknowledged."""
+    counts = []
+
+    def use():
+        with client(node) as connection, pytest.raises(redis.ConnectionError):  # noqa: PT012
+            while True:
+                counts.append(connection.incr("count"))
+                assert connection.scan(count=100)[1]
+
+    with ThreadPoolExecutor(2) as pool:
+        using = pool.submit(use)
+        try:
+            eventually(lambda: counts or using.done(), within_s=60, what="a write")
+            request = pool.submit(node.request, "POST", "/defrag", timeout_s=120)
+            while not is_due():     # without a pause, because punching takes only milliseconds
+                assert not request.done(), request.result()
+        finally:
+            node.kill()
+        using.result()
+    return counts[-1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["lmdb", "postgres"])
+def test_kills_while_repacking_and_punching_lose_nothing(tmp_path, request, monkeypatch, kind):
+    settings = "storage: {reserve_bytes: 16MiB, auto_defrag: false}"
+    if kind == "postgres":
+        server = request.getfixturevalue("server")
+        request.addfinalizer(lambda: server.execute("DROP SCHEMA IF EXISTS node_1 CASCADE"))
+        monkeypatch.setenv("KV_DB_PASSWORD", PASSWORD)
+        settings = storage(server, reserve_bytes="16MiB", auto_defrag=False)
+    items = {f"{number:08}" * (1 if number % 50 else 200): os.urandom(740) for number in range(60_000)}
+    keys = list(items)
+    with small_cluster(tmp_path, 1, "ext4", settings=settings + "\nhistory: {disk_bytes: 0}") as (cluster, _):
+        (node,) = cluster
+        with redis_collections.raw_redis(node, db=3) as call, client(node) as connection:
+            redis_collections.fill(call)
+            collections = redis_collections.contents(call)
+            for start in range(0, len(keys), 1000):
+                connection.mset({key: items[key] for key in keys[start : start + 1000]})
+            assert node.request("POST", "/defrag")[0] == 200
+            delete(connection, keys[1::5] + keys[3::5] + keys[4::5])
+        assert run("snapshot", "save", "-", "--endpoints", node.endpoint).exit_code == 0
+        leave_free(node, MIB)
+        eventually(lambda: spare_bytes(node) <= 16 * MIB, within_s=60, what="the node to return its spare space")
+        leave_free(node, 16 * MIB)      # too little for a copy
+        kept, first = keys[::5] + keys[2::5], last_transaction(node)
+        for is_due in (lambda: last_transaction(node) >= first + 6, lambda: has_holes(node)):
+            count = kill_while_defragmenting(node, is_due)
+            assert run("check", str(node.data_path), "--config", str(cluster.config)).exit_code == 0
+            cluster.start()
+            with redis_collections.raw_redis(node, db=3) as call, client(node) as connection:
+                assert int(connection.get("count")) in (count, count + 1)
+                assert all(value == items[key] for key, value in zip(kept, connection.mget(kept), strict=True))
+                assert (connection.dbsize(), redis_collections.contents(call)) == (len(kept) + 1, collections)
+        assert node.request("POST", "/defrag")[0] == 200
+        assert metric(node, "store_bytes") < 2 * metric(node, "live_bytes")
 
 
 def test_a_full_quota(tmp_path):

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import random
+import shutil
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from fastkv._core.internal_key import internal_key
-from fastkv.storage.lmdb import in_place
+from fastkv.storage.lmdb import in_place, preallocation
 from fastkv.storage.lmdb.disk_space import DiskSpace
-from tests.storage.stores import OpenStore
+from fastkv.storage.lmdb.verify import NO_LIMIT, read_metas, verify
+from tests.e2e.capacity import mounted
+from tests.e2e.cluster import eventually
+from tests.storage.snapshots import snapshot_of, whole
+from tests.storage.stores import Items, OpenStore, changes_of
+from tests.storage.streams import StreamClient, begin, take_all
 
 MIB = 1 << 20
 
@@ -74,3 +80,62 @@ def test_repacking_frees_pages_while_the_keys_change(tmp_path: Path, monkeypatch
         assert opened.store.used_bytes < before * 0.6
     with OpenStore(tmp_path / "store") as opened:
         assert opened.contents() == {key: record for key, record in state.items() if record}
+
+
+def test_the_states_of_both_meta_pages_are_intact_after_each_hole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    punch_hole, verified = preallocation.punch_hole, set()
+
+    def punch_and_verify(fd: int, offset: int, nbytes: int) -> None:
+        punch_hole(fd, offset, nbytes)
+        for meta in read_metas(fd, NO_LIMIT):
+            report = verify(opened.store.file, content_limit_bytes=NO_LIMIT, transaction=meta.transaction)
+            verified.add(report.meta.applied_index)
+
+    monkeypatch.setattr(preallocation, "punch_hole", punch_and_verify)
+    with OpenStore(tmp_path / "store") as opened:
+        for index in range(1, 10):
+            opened.store.repacker = in_place.Repacker()
+            opened.write(changes_of(index), index)
+            release(opened)
+    assert verified >= set(range(1, 10))
+
+
+def test_a_backup_and_a_snapshot_stay_intact_and_delay_no_checkpoint(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    items: Items = {b"%04d" % number: b"x" * 500 for number in range(5000)}     # more than a socket holds
+    with OpenStore(tmp_path / "store") as opened:
+        opened.write(items, 1)
+
+        def shrink() -> None:
+            for _ in range(3):      # repeating it saves no pages
+                opened.store.repacker = in_place.Repacker()
+                opened.write({items.popitem()[0]: None}, opened.store.meta.applied_index + 1)
+                release(opened)
+
+        backup, receiver = take_all(opened, begin(opened)), StreamClient(begin(opened))
+        with receiver.socket:
+            first = receiver.take(1)
+            shrink()
+            assert first + receiver.take(len(backup) - 1) == backup
+            opened.run_one()
+        eventually(lambda: not opened.store.is_streaming(), within_s=60, what="the end of the backup")
+        monkeypatch.setattr(opened.store, "_free_bytes", lambda: 0)     # so that it is read from the store's file
+        with closing(snapshot_of(opened)) as snapshot:
+            before = whole(snapshot)
+            shrink()
+            assert whole(snapshot) == before
+
+
+def test_checkpoints_continue_on_a_disk_that_has_no_room_for_the_holes(tmp_path: Path) -> None:
+    items: Items = {b"%d" % number: bytes(500_000) for number in range(40)}
+    with mounted(disk := tmp_path / "disk", 32 * MIB), OpenStore(disk / "store") as opened:
+        for index, changes in enumerate((items, dict.fromkeys(items), {}), 1):
+            opened.write(changes, index)
+        release(opened)
+        (disk / "other").write_bytes(bytes(shutil.disk_usage(disk).free - 4 * MIB))
+        for index in range(4, 30):
+            opened.write({b"key": bytes([index]) * 500_000}, index)
+        assert opened.contents() == {b"key": bytes([29]) * 500_000}
