@@ -28,7 +28,7 @@ GROWTH_SHARE = 4
 REPLY_COPIES = 8
 """A large value may take this multiple of its size until it is sent, as JSON does."""
 MIN_REPLY_SHARE = 1024
-"""This fraction of the budget may be read every CHECK_S in any case, so clients that do not read stop no others."""
+"""This fraction of the budget may be read per `check` in any case, so clients that do not read stop no others."""
 
 
 class Evictable(Protocol):
@@ -49,13 +49,14 @@ class ClientMemory:
         self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         self._next_check = self._next_sweep = 0.0
         self._sweep_at_bytes = 0
-        self._next_refill, self._reply_bytes_left = 0.0, 0
+        self._is_refill_due, self._reply_bytes_left = True, 0
         self._has_rlimit = has_rlimit()
         self.evicted = 0
         """The number of connections that were closed."""
 
     def check(self) -> None:
         """Close connections and release freed memory if the memory is short. Call it often."""
+        self._is_refill_due = True      # only now have the admitted replies been encoded, so that they can be measured
         began = time.monotonic()
         if began < self._next_check:
             return
@@ -72,11 +73,11 @@ class ClientMemory:
 
     def admit_reply(self, nbytes: int) -> bool:
         """Count a large reply, or return False if it must wait. Replies slow down as the memory fills up."""
-        if (now := time.monotonic()) >= self._next_refill:
+        if self._is_refill_due:
             room_bytes = (self._budget.pressure_bytes - self._used_bytes()) // REPLY_COPIES
             debt_bytes = max(0, -self._reply_bytes_left)
             self._reply_bytes_left = max(room_bytes, self._budget.share(1) // MIN_REPLY_SHARE) - debt_bytes
-            self._next_refill = now + CHECK_S
+            self._is_refill_due = False
         if self._reply_bytes_left <= 0:
             return False
         self._reply_bytes_left -= nbytes

@@ -5,9 +5,10 @@ from __future__ import annotations
 import base64
 import json
 import re
+import socket
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import grpc
@@ -17,7 +18,7 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.api.etcd.client import EtcdClient
 from tests.e2e.capacity import MIB, client, metric
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import Cluster, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -121,3 +122,35 @@ def test_reads_on_one_api(tmp_path, get):
 @pytest.mark.parametrize("node_count", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_writes_on_all_apis_and_nodes(tmp_path, node_count):
     check_within_budget(tmp_path, node_count, [put_grpc, put_gzip, put_http, put_redis, put_binary])
+
+
+def test_clients_that_stop_sending_block_no_others(tmp_path):
+    with running_cluster(tmp_path, 1, extra=SETTINGS) as cluster, ExitStack() as stack:
+        (node,) = cluster
+        beginnings = {
+            node.raft_port: b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n",
+            node.http_port: b"PUT /kv/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n",
+        }
+        for port, beginning in 2 * list(beginnings.items()):
+            stalled = stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_S))
+            stalled.sendall(beginning % len(VALUE) + VALUE[:-1])
+        for put in (put_redis, put_http, put_binary):
+            put(node, None)
+
+
+@pytest.mark.parametrize("consistency", [b"stale", pytest.param(b"linearizable", marks=pytest.mark.long)])
+def test_reads_that_arrive_in_the_same_iteration(tmp_path, consistency):
+    def response_bytes(connection):
+        with connection, connection.makefile("rb") as response:
+            return len(response.read())
+
+    with running_cluster(tmp_path, 1, extra=SETTINGS) as cluster, ThreadPoolExecutor(CLIENTS) as pool:
+        (node,) = cluster
+        put_redis(node, None)
+        connections = [socket.create_connection(("127.0.0.1", node.http_port), TIMEOUT_S) for _ in range(CLIENTS)]
+        assert metric(node, 'connections{kind="http"}') >= CLIENTS
+        with paused(node):
+            for connection in connections:
+                connection.sendall(b"GET /kv/k?consistency=%b HTTP/1.0\r\n\r\n" % consistency)
+        assert min(pool.map(response_bytes, connections)) > len(VALUE)
+        assert peak_bytes(node) < BUDGET_BYTES

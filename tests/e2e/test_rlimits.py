@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+import resource
+from contextlib import closing, contextmanager
 
 import pytest
 import redis
@@ -16,20 +17,43 @@ pytestmark = [pytest.mark.e2e, pytest.mark.needs("prlimit")]
 MEMBERS = 60_000
 
 
-@pytest.mark.parametrize("limit", [f"--data={256 * MIB}", pytest.param(f"--as={1024 * MIB}", marks=pytest.mark.long)])
-def test_large_commands_and_logins_fit_into_the_smallest_limit(tmp_path, limit):
-    (tmp_path / "admin").write_text("root:pass.word")
-    extra = f'auth: {{enabled: true, admin_file: "{tmp_path / "admin"}"}}\nlimits: {{request_duration_ms: 60000}}'
-    places = [part for i in range(MEMBERS) for part in (i % 170, i % 80, f"place:{i}")]
-    with closing(Cluster(tmp_path, 1, extra=extra)) as cluster:
+@contextmanager
+def limited_node(directory, limit):
+    """Run a node with authentication and the etcd port, which need the most threads and memory."""
+    (directory / "admin").write_text("root:pass.word")
+    limits = "limits: {request_duration_ms: 60000, request_timeout_ms: 60000}"
+    extra = f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n{limits}'
+    with closing(Cluster(directory, 1, extra=extra)) as cluster:
         (node,) = cluster
         node.start(wrap=("prlimit", f"--stack={8 * MIB}", limit), environment={"KV_ETCD_PORT": str(*free_ports(1))})
         eventually(lambda: "initial administrator" in node.log_text() or not node.running, within_s=60, what="a user")
         assert node.running, node.log_text()
-        with redis.Redis("127.0.0.1", node.raft_port, username="root", password="pass.word") as connection:
-            for number in range(3):
-                assert connection.geoadd(f"places:{number}", places) == MEMBERS
-                assert connection.set(f"large:{number}", bytes(7 * MIB))
-            with pytest.raises(redis.AuthenticationError, match="invalid username-password"):
-                connection.auth("wrong", "root")
+        yield node
         assert "Traceback" not in node.log_text()
+
+
+def connect(node):
+    return redis.Redis("127.0.0.1", node.raft_port, username="root", password="pass.word", socket_timeout=120)
+
+
+@pytest.mark.parametrize("limit", [f"--data={256 * MIB}", pytest.param(f"--as={1024 * MIB}", marks=pytest.mark.long)])
+def test_large_commands_and_logins_fit_into_the_smallest_limit(tmp_path, limit):
+    places = [part for i in range(MEMBERS) for part in (i % 170, i % 80, f"place:{i}")]
+    with limited_node(tmp_path, limit) as node, connect(node) as connection:
+        for number in range(3):
+            assert connection.geoadd(f"places:{number}", places) == MEMBERS
+            assert connection.set(f"large:{number}", bytes(7 * MIB))
+        with pytest.raises(redis.AuthenticationError, match="invalid username-password"):
+            connection.execute_command("AUTH", "root", "wrong")
+
+
+@pytest.mark.long
+def test_a_login_without_enough_memory_is_not_called_a_wrong_password(tmp_path):
+    with limited_node(tmp_path, f"--data={256 * MIB}") as node, connect(node) as connection:
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (100 * MIB, 256 * MIB))
+        with pytest.raises(redis.RedisError, match="try again"):
+            connection.ping()
+        eventually(lambda: "Argon2 is out of memory" in node.log_text(), within_s=60, what="a warning")
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (256 * MIB, 256 * MIB))
+        with connect(node) as second:
+            assert second.ping()

@@ -37,6 +37,7 @@ cdef class Ingress:
     cdef public uint16_t refuse_writes      # Status with which every write is rejected; OK to accept writes
     cdef public Py_ssize_t growth_limit_bytes   # writes that add data join only a smaller batch; 0 if the disk is full
     cdef public uint16_t refuse_reads       # like `refuse_writes`, for reads of any consistency
+    cdef public object postpone             # None, or as in `ReadBatch.serve`, for stale reads
     cdef public bint separates_keep_alives  # from other writes, which may wait for a long request
     cdef public uint32_t age_ms             # age of that state at age_measured_ns, or AGE_UNKNOWN
     cdef public int64_t age_measured_ns

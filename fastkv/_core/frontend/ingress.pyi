@@ -18,6 +18,7 @@ class Ingress:
     refuse_writes: int
     growth_limit_bytes: int
     refuse_reads: int
+    postpone: Callable[[int], ReadBatch | None] | None
     separates_keep_alives: bool
     age_ms: int
     age_measured_ns: int

@@ -21,7 +21,7 @@ from fastkv._core.codes cimport (
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.frontend.acl cimport Denial
 from fastkv._core.frontend.denials cimport command_denied, lease_denied
-from fastkv._core.frontend.read_batch cimport ReadBatch
+from fastkv._core.frontend.read_batch cimport LARGE_RECORD_BYTES, ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.internal_key cimport Key
@@ -361,6 +361,8 @@ cdef class Ingress:
         if not self.table.lookup(key, key_bytes, &record, &record_bytes):
             status = Status.KEY_NOT_FOUND
             record_bytes = 0
+        if record_bytes > LARGE_RECORD_BYTES and self.postpone and (later := self.postpone(record_bytes)) is not None:
+            return postpone_stale(self, later, sink, request_id, (<const char*>key)[:key_bytes])
         sink.write_reply(
             request_id, Opcode.GET, status, FrameFlag.STALE, sink.stats.counts.now_us,
             prefix, STALE_PREFIX_BYTES, record, visible_bytes(record, record_bytes))
@@ -536,6 +538,17 @@ cdef int read_stale(
         return defer_stale(ingress, sink, request_id, cold.args[0])
     finally:
         ingress.table.blocking = blocking
+
+
+cdef int postpone_stale(Ingress ingress, ReadBatch later, Sink sink, uint64_t request_id, bytes key) except -1:
+    def serve():
+        read_stale(ingress, sink, request_id, <const uint8_t*><char*>key, len(key))
+
+    def fail(status):
+        ingress.reject(sink, request_id, Opcode.GET, status)
+
+    later.tasks.append((serve, fail))
+    return ingress.wake()       # an idle node does not tick
 
 
 cdef int defer_stale(Ingress ingress, Sink sink, uint64_t request_id, bytes key) except -1:

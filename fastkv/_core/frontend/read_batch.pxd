@@ -6,6 +6,10 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.frontend.replies cimport Waiter, Waiters
 
 
+cdef enum:
+    LARGE_RECORD_BYTES = 64 << 10       # reading a larger one may be postponed
+
+
 cdef class ReadBatch:
     cdef WriteBuffer keys               # u16 length | key, one for each waiter
     cdef Waiters waiters

@@ -17,7 +17,6 @@ from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
     LEASE_OFFSET = 24                   # of the lease field in a record
-    LARGE_RECORD_BYTES = 64 << 10
 
 
 cdef class ReadBatch:

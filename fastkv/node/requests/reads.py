@@ -31,6 +31,8 @@ from fastkv.raft import LEADER, Raft
 
 MAX_COMMIT_POLLS = 3
 """Requests for the commit of the same entries. After these, a follower waits for the next heartbeat."""
+MAX_POSTPONED = 2048
+"""Each is tried again in every tick. Further reads that would have to wait for memory fail with OVERLOADED."""
 
 
 class _ReadIndexRequest:
@@ -75,7 +77,11 @@ class ReadPath:
         self._polled_index = self._polls = 0
         self._postponed: dict[int, ReadBatch] = {}
         """The confirmed reads that wait for memory, by their deadline."""
-        self._serving_deadline = 0
+        self._postponed_count = 0
+        self._excess = ReadBatch()
+        self._deadline = parameters.request_timeout_ticks
+        """Of the batch that is being served, or else of a read that arrives now."""
+        ingress.postpone = self._postpone
         self.admit_reply: Callable[[int], bool] = lambda nbytes: True
         """Counts a large reply, or returns False if it has to wait."""
 
@@ -157,8 +163,10 @@ class ReadPath:
         """Serve as much of a batch as possible. Return a `_confirmed` item for the rest, or None if it is done."""
         machine = self._machine
         can_expire = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
-        self._serving_deadline = deadline
-        if batch.serve(machine.table, self._time.now_ms if can_expire else 0, self._postpone):
+        arrival_deadline, self._deadline = self._deadline, deadline
+        is_done = batch.serve(machine.table, self._time.now_ms if can_expire else 0, self._ingress.postpone)
+        self._deadline = arrival_deadline
+        if is_done:
             return None
         if machine.table.fetch_queue:
             return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
@@ -167,12 +175,16 @@ class ReadPath:
     def _postpone(self, nbytes: int) -> ReadBatch | None:
         if self.admit_reply(nbytes):
             return None
-        return self._postponed.setdefault(self._serving_deadline, ReadBatch())
+        if self._postponed_count >= MAX_POSTPONED:
+            return self._excess
+        self._postponed_count += 1
+        return self._postponed.setdefault(self._deadline, ReadBatch())
 
     def _resume_postponed(self) -> None:
         if self._postponed:
             self._confirmed[:0] = [(0, batch, deadline, 0) for deadline, batch in self._postponed.items()]
-            self._postponed = {}
+            self._excess.fail(Status.OVERLOADED)
+            self._postponed, self._postponed_count, self._excess = {}, 0, ReadBatch()
             self._ingress.request_wake()
 
     def read_time(self) -> tuple[int, bool]:
@@ -205,6 +217,7 @@ class ReadPath:
                 self._fail(request, Status.NO_LEADER)
             elif (request.refused and has_leader) or now - request.sent_tick >= self._parameters.read_retry_ticks:
                 self._send_request(now)
+        self._deadline = now + self._parameters.request_timeout_ticks
         self._resume_postponed()
         for position in range(len(self._confirmed) - 1, -1, -1):
             _, batch, deadline, _ = self._confirmed[position]
