@@ -91,9 +91,11 @@ def test_lua_scripts_run(cluster: Composed) -> None:
 
 
 def test_commands_within_a_container(engine: Engine, cluster: Composed) -> None:
+    cluster.leader()
     inside = cluster.container("node-2")
     assert "node-3" in engine.docker("exec", inside, "fastkv", "member", "list")
-    assert engine.run("docker", "exec", inside, "fastkv-healthcheck", "/readyz").returncode == 0
+    probe = ("docker", "exec", inside, "fastkv-healthcheck", "/readyz")
+    eventually(lambda: engine.run(*probe, check=False).returncode == 0, within_s=WITHIN_S, what="node-2 is ready")
     refused = engine.run("docker", "exec", "--env", "KV_HTTP_PORT=1", inside, "fastkv-healthcheck", check=False)
     assert refused.returncode == 1
     neighbour = ("--env", "KV_HTTP_PORT=tcp://10.96.0.7:80")    # as a link or a Service called kv-http sets it
