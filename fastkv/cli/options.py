@@ -58,7 +58,7 @@ class Quantity(click.IntRange):
         return int(super().convert(_convert_unit(value, self._unit), param, ctx))
 
 
-def _convert_unit(value: object, unit: str) -> object:
+def _convert_unit(value: Any, unit: str) -> Any:
     """Rewrite a quantity as a plain number of `unit`. Return anything else unchanged, for click to check."""
     if not isinstance(value, str) or value.isdigit():
         return value

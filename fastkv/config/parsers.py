@@ -17,7 +17,7 @@ from typing import Any
 from fastkv.lookalikes import explain, find_invisible, find_lookalike
 from fastkv.redaction import HIDDEN, quote
 
-SIZES = {
+SIZES: dict[str, int] = {
     "b": 1,
     **{
         prefix + suffix: (1024 if "i" in suffix else 1000) ** power
