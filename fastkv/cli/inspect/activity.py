@@ -91,7 +91,8 @@ def clients(limit: int, endpoints: str, timeout_s: float, as_json: bool) -> None
     columns: Columns = {
         **CLIENT_COLUMNS, "AGE": _plain("age_s", " s"), "IDLE": _plain("idle_s", " s"),
         "BUFFERED": lambda row: format_size(row["buffered_bytes"]),
-        "MEMORY": lambda row: format_size(row.get("memory_bytes") or row["buffered_bytes"]), "COMMAND": _plain("command"),
+        "MEMORY": lambda row: format_size(row.get("memory_bytes") or row["buffered_bytes"]),
+        "COMMAND": _plain("command"),
     }  # fmt: skip
     _show({"do": "clients", "limit": limit}, "clients", columns, endpoints, timeout_s, as_json)
 

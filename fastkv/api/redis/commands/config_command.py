@@ -111,7 +111,7 @@ def _parse_live(name: str, text: str) -> object:
 
 
 def _parse_timeout(text: bytes) -> int:
-    seconds: int = parse_int64(text, str(_invalid("timeout", "argument couldn't be parsed into an integer")))
+    seconds = parse_int64(text, str(_invalid("timeout", "argument couldn't be parsed into an integer")))
     if not 0 <= seconds <= MAX_REDIS_TIMEOUT_S:
         raise _invalid("timeout", f"argument must be between 0 and {MAX_REDIS_TIMEOUT_S} inclusive")
     return seconds
