@@ -15,7 +15,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.redis.growth import DiskState, GrowthLimiter
 from fastkv.kv.state_machine import StateMachine
-from fastkv.kv.store import StoreFull, StoreUnavailable
+from fastkv.kv.store import DiskFull, StoreFull, StoreUnavailable
 from fastkv.node.cluster.gossip import Gossip
 from fastkv.node.cluster.hash_check import HashChecker
 from fastkv.node.replication.disk_budget import DiskBudget
@@ -95,7 +95,9 @@ class AdmissionControl:
         error = machine.checkpoint_error
         if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreUnavailable):
             self._log.shrink()
-        is_stuck = (machine.over_limit and store_full) or not self._log.has_space(MIN_LOG_BYTES)
+        # Deletions take little memory, so they could pile up into a checkpoint that never fits the disk.
+        outgrows_disk = isinstance(error, DiskFull) and machine.unstored_bytes > machine.table.disk_room_bytes
+        is_stuck = (machine.over_limit and store_full) or outgrows_disk or not self._log.has_space(MIN_LOG_BYTES)
         self._last_alarm = self._hash_checker.alarm
         ingress.refuse_reads = Status.CORRUPT_STATE if self._last_alarm else Status.OK
         if refuse := ingress.refuse_reads or (Status.NO_SPACE if is_stuck else Status.OK):

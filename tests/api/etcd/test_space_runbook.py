@@ -156,14 +156,19 @@ def test_a_file_with_holes_shrinks_again(tmp_path, kind, left_mib):
         del keys[len(keys) * 2 // 3 :]
         finish_runbook(cluster, urls)
         assert has_holes(node)
+        unwanted = keys[::2]
         if left_mib:
-            fill_disk(node.data_path / "other")
-            delete(connection, [keys.pop() for _ in range(1000)])
-            assert node.request("POST", "/defrag", timeout_s=120)[0] in (200, 507)
+            with pytest.raises(redis.ResponseError, match="MISCONF"):  # noqa: PT012
+                while unwanted:
+                    fill_disk(node.data_path / "other")
+                    delete(connection, unwanted[-200:])
+                    del unwanted[-200:]
             assert connection.get(keys[0]) == value
             leave_free(node, left_mib * MIB)
+            backup = ("snapshot", "save", "-", "--endpoints", node.endpoint)
+            eventually(lambda: run(*backup).exit_code == 0, within_s=60, what="a checkpoint")
             eventually(lambda: node.request("DELETE", "/kv/resumed")[0] == 200, within_s=60, what="a deletion")
-        delete(connection, keys[::2])
+        delete(connection, unwanted)
         finish_runbook(cluster, urls)
         assert metric(node, "store_bytes") < 2 * metric(node, "live_bytes")
         assert connection.dbsize() == len(keys[1::2]) + 1
