@@ -74,7 +74,8 @@ class ClientMemory:
     def admit_reply(self, nbytes: int) -> bool:
         """Count a large reply, or return False if it must wait. Replies slow down as the memory fills up."""
         if self._is_refill_due:
-            room_bytes = (self._budget.pressure_bytes - self._used_bytes()) // REPLY_COPIES
+            target_bytes = self._budget.pressure_bytes - self._budget.client_bytes      # well before any eviction
+            room_bytes = (target_bytes - self._used_bytes()) // REPLY_COPIES
             debt_bytes = max(0, -self._reply_bytes_left)
             self._reply_bytes_left = max(room_bytes, self._budget.share(1) // MIN_REPLY_SHARE) - debt_bytes
             self._is_refill_due = False
