@@ -21,7 +21,7 @@ cdef enum:
     STATUSES = 64           # statuses are below this; others are counted as the last one
 
 
-# The clock is cached in `now_us`: it is read once per event-loop iteration and once per batch of replies, never per
+# The clock is cached in `now_us`: it is read once per socket read and once per batch of replies, never per
 # operation. It has 32 bits, to fit in a `Waiter`, and so wraps every 71 minutes.
 cdef struct Counts:
     uint64_t[320][64] replies           # by opcode and status
