@@ -82,7 +82,11 @@ class CertificateAuthority:
         return self._issue(name, [], [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def path_of(self, name: str) -> Path:
-        """Return the path of the certificate for a name."""
+        """Return the path of an issued certificate. `name` may also be a relative path without `.crt`."""
+        path = self._directory / f"{name}.crt"
+        return path if path.exists() else self._new_path(name)
+
+    def _new_path(self, name: str) -> Path:
         return self._directory / f"{name.replace('/', '%2F')}.crt"
 
     def renew(self, name: str, days: int, *, if_needed: bool = False) -> bool:
@@ -126,7 +130,7 @@ class CertificateAuthority:
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self._key, hashes.SHA256())
-        path = self.path_of(name)
+        path = self._new_path(name)
         write_atomically(path.with_suffix(".key"), _key_pem(key), 0o600)
         write_atomically(path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
         return path
