@@ -13,10 +13,14 @@ from pathlib import Path
 
 import grpc
 import pytest
+import redis
 
 import fastkv
 from fastkv.chaos.ports import free_ports
+from fastkv.net.ca import CertificateAuthority
+from fastkv.net.certificates import WILDCARD_NODE
 from tests.api.etcd.client import EtcdClient
+from tests.e2e import tls
 from tests.e2e.capacity import MIB, client, metric
 from tests.e2e.cluster import Cluster, paused, running_cluster
 
@@ -27,6 +31,7 @@ SETTINGS = f"limits: {{memory_bytes: {BUDGET_BYTES}, request_timeout_ms: 60000, 
 CLIENTS = 80
 TIMEOUT_S = 300
 VALUE = b"v" * (7 * MIB)
+RAW = {"Content-Type": "application/octet-stream"}
 BASE64_VALUE = base64.b64encode(VALUE).decode()
 JSON_PUT = json.dumps({"key": "aw==", "value": BASE64_VALUE}).encode()
 
@@ -45,8 +50,9 @@ def put_gateway(node, etcd_url):
 
 
 def put_http(node, etcd_url):
-    url, headers = f"http://127.0.0.1:{node.http_port}/kv/k", {"Content-Type": "application/octet-stream"}
-    urllib.request.urlopen(urllib.request.Request(url, VALUE, headers, method="PUT"), timeout=TIMEOUT_S).close()
+    url = f"{'https' if node.tls else 'http'}://127.0.0.1:{node.http_port}/kv/k"
+    request = urllib.request.Request(url, VALUE, RAW, method="PUT")
+    urllib.request.urlopen(request, timeout=TIMEOUT_S, context=node.tls).close()
 
 
 def put_redis(node, etcd_url):
@@ -93,13 +99,15 @@ def peak_bytes(node):
     return (peak_kib - files_kib) << 10
 
 
-def check_within_budget(directory, node_count, requests):
-    with closing(Cluster(directory, node_count, extra=SETTINGS)) as cluster, ThreadPoolExecutor(CLIENTS) as pool:
+def check_within_budget(directory, node_count, requests, certs=None):
+    settings = tls.settings(certs, "") + SETTINGS if certs else SETTINGS
+    with closing(Cluster(directory, node_count, extra=settings)) as cluster, ThreadPoolExecutor(CLIENTS) as pool:
         targets = []
         for node, port in zip(cluster, free_ports(node_count), strict=True):
+            node.tls = certs and tls.context(certs)
             node.start(environment={"KV_ETCD_PORT": str(port)})
             targets.append((node, f"http://127.0.0.1:{port}"))
-        put_redis(cluster.leader(), None)
+        assert cluster.leader().request("PUT", "/kv/k", VALUE, RAW)[0] < 300
         calls = [pool.submit(requests[i % len(requests)], *targets[i % node_count]) for i in range(CLIENTS)]
         failures = [repr(error) for call in calls if (error := call.exception())]
         assert max(map(peak_bytes, cluster)) < BUDGET_BYTES
@@ -122,6 +130,28 @@ def test_reads_on_one_api(tmp_path, get):
 @pytest.mark.parametrize("node_count", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_writes_on_all_apis_and_nodes(tmp_path, node_count):
     check_within_budget(tmp_path, node_count, [put_grpc, put_gzip, put_http, put_redis, put_binary])
+
+
+@pytest.mark.long
+def test_writes_with_tls(tmp_path):
+    certs = tmp_path / "certs"
+    ca = certs / "ca.crt"
+    authority = CertificateAuthority.create(certs, "tests", days=1)
+    authority.node(f"test-{tmp_path.name}", WILDCARD_NODE, ["127.0.0.1"], days=1)
+
+    def over_grpc(node, etcd_url):
+        with EtcdClient(etcd_url, grpc.ssl_channel_credentials(ca.read_bytes())) as etcd:
+            etcd.stub("KV/Put")(etcd.request("KV/Put", key=b"k", value=VALUE), TIMEOUT_S)
+
+    def over_redis(node, etcd_url):
+        with redis.Redis("127.0.0.1", node.raft_port, ssl=True, ssl_ca_certs=ca, socket_timeout=TIMEOUT_S) as secure:
+            secure.set("k", VALUE)
+
+    def over_binary(node, etcd_url):
+        with fastkv.connect(node.endpoint, tls=node.tls, timeout=TIMEOUT_S) as kv:
+            kv.put("k", VALUE)
+
+    check_within_budget(tmp_path, 1, [over_grpc, over_redis, over_binary, put_http], certs)
 
 
 def test_clients_that_stop_sending_block_no_others(tmp_path):

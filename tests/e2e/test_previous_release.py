@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ from tests.e2e.leadership import transfer_leadership
 from tests.e2e.load import Writers
 from tests.e2e.redis_collections import fill, raw_redis
 from tests.e2e.versions import cluster_versions, until_agreed
+from tests.faults.stale_reads import StaleReadChecker
 from tests.fixtures import checkouts, features
 from tests.fixtures.release import SMALL, digest, unpack
 
@@ -209,6 +211,26 @@ def test_snapshots_and_large_values_pass_between_the_releases(
     for node in cluster:
         assert features.describe(node, release.version) == state
         features.check_deletions(node, deletions)
+
+
+def test_readiness_guides_an_upgrade_from_0_4_with_lease_reads(tmp_path: Path) -> None:
+    previous = checkouts.build("b2c1df73")
+    with closing(Cluster(tmp_path, 3, extra="raft: {reads: lease}\n")) as cluster:
+        for node in cluster:
+            checkouts.start(node, previous)
+        cluster.leader()
+        with StaleReadChecker(cluster) as reads, Writers(cluster.endpoints, count=2) as writers:
+            for node in cluster:
+                assert node.stop() == 0
+                writers.until(20)
+                node.start()
+                eventually(node.listens, within_s=WITHIN_S, what="the HTTP port")
+                eventually(lambda node=node: node.request("GET", "/readyz")[0] == 200, within_s=WITHIN_S, what="ready")
+                for leader in (node, list(cluster)[-1]):
+                    transfer_leadership(cluster, leader)
+                    reads.until(20)
+        assert (writers.failures, writers.lost(), reads.stale) == ([], [], [])
+        until_agreed(cluster)
 
 
 def test_release_0_2_reports_format_4_as_newer(tmp_path: Path) -> None:
