@@ -101,7 +101,7 @@ def handle_vote_request(raft: Raft, message: Message) -> None:
             # of waiting for a second timeout.
             raft.campaign()
         return
-    # A late reply may have told this node the candidate's term, just after it granted a lease in the previous one.
+    # A late reply may have given this node the candidate's term, just after it granted a lease in the previous one.
     free = raft.vote == message.frm or (raft.vote == raft.leader == "" and not _sticks_to_leader(raft, message))
     grant = free and up_to_date and raft.leader_state is None
     if grant:

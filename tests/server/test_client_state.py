@@ -210,6 +210,7 @@ def test_the_counted_memory_is_close_to_the_heap(probed: Probed, kind: str) -> N
     eventually(is_freed, within_s=PATIENCE_S, what=f"{kind} to be freed without a garbage collection")
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("holder", FIELDS)
 def test_a_new_field_is_counted(holder: type) -> None:
     (definition,) = ast.parse(inspect.getsource(holder)).body

@@ -68,4 +68,4 @@ def test_a_refused_watch_leaves_no_state() -> None:
     for number in range(3):
         watches.handle_request(connection, number, EVERYTHING, 0)
     assert client.answers == [(number, Status.NO_LEADER) for number in range(3)]
-    assert not watches._ends[connection]
+    assert not watches.memory_of(connection)
