@@ -178,12 +178,13 @@ def test_a_watch_is_counted_but_not_timed(node):
 def test_a_stream_that_waits_for_its_reader_is_counted_but_not_timed(node, clients):
     clients.binary.put_many({f"large/{n}": "v" * 4000 for n in range(5000)})       # more pages than the sockets hold
 
-    def is_stalled():
+    def has_unsent_page():
         return any(each["buffered_bytes"] > 256 << 10 for each in node.request("GET", "/cluster/clients")[1]["clients"])
 
     with published(node, "scan") as metrics, closing(HTTPConnection(HOST, node.http_port, timeout=60)) as connection:
         connection.request("GET", "/kv?prefix=large/", headers={"Accept": "application/x-ndjson"})
-        eventually(is_stalled, within_s=20, what="a stalled stream")
+        # A page is also unsent just before it is written, but the sockets are full after a few of those.
+        eventually(lambda: all(has_unsent_page() for _ in range(20)), within_s=60, what="a stalled stream")
         connection.getresponse().read()
     assert (metrics.counted, metrics.timed) == (1, 0)
 

@@ -10,6 +10,8 @@ from urllib.request import Request, urlopen
 import pytest
 import redis
 from click.testing import CliRunner
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import fastkv
 from fastkv.api.etcd import auth, errors
@@ -40,7 +42,8 @@ def nodes(tmp_path_factory):
 
 
 def redis_client(nodes, name, password):
-    return redis.Redis(HOST, nodes.ports[0][0], ssl=True, ssl_ca_certs=nodes.ca, username=name, password=password)
+    options = {"ssl": True, "ssl_ca_certs": nodes.ca, "socket_timeout": TIMEOUT_S, "retry": Retry(NoBackoff(), 0)}
+    return redis.Redis(HOST, nodes.ports[0][0], username=name, password=password, **options)
 
 
 def http_user(nodes, credentials):
