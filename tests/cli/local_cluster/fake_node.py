@@ -1,4 +1,4 @@
-"""A fake `fastkv serve`: a real process on a node's ports that serves only GET /cluster/status.
+"""A fake `fastkv serve`: a real process on a node's ports that serves only GET /health and /cluster/status.
 
 `FAKE_NODES` selects how nodes misbehave, as in `node-2=exit:3,node-3=stubborn`:
 
@@ -63,7 +63,8 @@ def main() -> None:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            body = json.dumps(status_of(config, leader)).encode()
+            health = {"leader": leader, "checks": {"caught_up": leader is not None}, "problems": []}
+            body = json.dumps(health if self.path == "/health" else status_of(config, leader)).encode()
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
