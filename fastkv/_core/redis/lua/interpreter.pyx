@@ -60,7 +60,7 @@ cdef void interrupt(Vm* vm, object error) noexcept:
 
 
 cdef void on_tick(Vm* vm) noexcept with gil:
-    """Check the script's time, which may pause it. Work that goes on after the script has ended only pauses."""
+    """Check the script's time, which may pause it. Work that continues after the script has ended only pauses."""
     cdef Pages meter = (<Interpreter>vm.owner).meter
     cdef Keyspace table = (<Workspace>meter).table if isinstance(meter, Workspace) else None
     try:
