@@ -10,8 +10,8 @@
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
 #                       the executed README and quick start, and samples of crash points and boundary arguments.
 #                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
-#                       3.5 from Debian 13 and Kubernetes with micromamba into ~/.cache/fastkv, unless etcd is on PATH
-#                       and FASTKV_KUBERNETES_BIN is a directory with Kubernetes' programs
+#                       3.5 from Debian 13, and Redis 7.4 and Kubernetes with micromamba, into ~/.cache/fastkv, unless
+#                       they are on PATH or FASTKV_KUBERNETES_BIN is a directory with Kubernetes' programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
 set -euo pipefail
@@ -130,9 +130,12 @@ provide_program() {
 }
 
 PATH=$PATH:$cache/bin
-! selected integration || provide_program helm kubernetes-helm=4
+if selected integration; then
+    provide_program helm kubernetes-helm=4
+    provide_program redis-server-7.4 redis-server=7.4 redis-server
+fi
 if selected long; then
-    # Redis 7.0 is the reference, except for the TTLs of hash fields, of which these two each have their own form.
+    # Redis 7.4 is the reference, except for newer commands, and for these two servers' own forms of stored data.
     provide_program redis-server-8.8 redis-server=8.8 redis-server
     provide_program valkey-server-9.1 valkey-server=9.1 valkey-server
     provide_program weed seaweedfs

@@ -59,11 +59,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if compiled.IN_USE and item.get_closest_marker("interpreted"):
         pytest.skip("it replaces a part of what is compiled: FASTKV_INTERPRETED=1")
-    for marker in item.iter_markers("needs"):
-        if shutil.which(marker.args[0]) is None:
+    for program in (program for marker in item.iter_markers("needs") for program in marker.args):
+        if shutil.which(program) is None:
             # A tier must not pass without its tests.
             report = pytest.fail if item.config.getoption("tier") else pytest.skip
-            report(f"{marker.args[0]} is not installed: scripts/test.sh --integration installs or names it")
+            report(f"{program} is not installed: scripts/test.sh --integration installs or names it")
 
 
 @pytest.fixture(scope="session", autouse=True)

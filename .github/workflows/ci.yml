@@ -57,7 +57,7 @@ jobs:
         with:
           fetch-depth: 0 # the tests build earlier releases from the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # the runner's user owns the checkout
-      - uses: mamba-org/setup-micromamba@v2 # the script installs Kubernetes with it
+      - uses: mamba-org/setup-micromamba@v2 # the script installs Kubernetes and Redis 7.4 with it
         with:
           init-shell: none
       - if: github.event_name == 'pull_request'

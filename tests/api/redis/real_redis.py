@@ -1,4 +1,4 @@
-"""A real Redis 7.0 process for comparison. It listens on a Unix socket and persists nothing."""
+"""A real Redis process for comparison. It listens on a Unix socket and persists nothing."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-installed = pytest.mark.needs("redis-server")
+REFERENCE = "redis-server-7.4"
+"""The release whose replies a node gives."""
+installed = pytest.mark.needs(REFERENCE, "redis-server")
 
 REDIS_8, VALKEY_9 = "redis-server-8.8", "valkey-server-9.1"
 NEWER_SERVERS = [pytest.param(name, marks=[pytest.mark.long, pytest.mark.needs(name)]) for name in (REDIS_8, VALKEY_9)]
@@ -19,7 +21,7 @@ class RealRedis:
     """Starts Redis, sends commands to it and returns the raw replies."""
 
     def __init__(
-        self, directory: Path, databases: int = 1, options: Sequence[str] = (), program: str = "redis-server"
+        self, directory: Path, databases: int = 1, options: Sequence[str] = (), program: str = REFERENCE
     ) -> None:
         self.directory = directory
         path = directory / "redis.sock"
@@ -78,6 +80,11 @@ class RealRedis:
             connection.close()
         self._process.kill()        # it has nothing to save, and may be busy
         self._process.communicate(timeout=30)
+
+
+def redis_7_0(directory: Path, databases: int = 1, options: Sequence[str] = ()) -> RealRedis:
+    """Start Debian 12's Redis, which is the oldest release that data can move both from and to."""
+    return RealRedis(directory, databases, options, "redis-server")
 
 
 def request(arguments: tuple[bytes, ...]) -> bytes:

@@ -1,4 +1,4 @@
-"""Random commands get the same answers, to the byte, as from a real Redis 7.0."""
+"""Random commands get the same answers, to the byte, as from a real Redis 7.4."""
 
 from __future__ import annotations
 

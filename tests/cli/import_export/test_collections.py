@@ -25,7 +25,7 @@ from fastkv.config import Limits
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import installed, redis_7_0
 from tests.e2e.cluster import Cluster, Node, running_cluster
 from tests.e2e.redis_collections import contents, fill, raw_redis
 from tests.fixtures.features import wait_for_version
@@ -84,7 +84,7 @@ def test_an_export_is_imported_whole_and_only_once(node: Node, call: Any) -> Non
 @installed
 @pytest.mark.parametrize("source", ["unix://{}/redis.sock", "{}/dump.rdb"])
 def test_collections_are_imported_from_redis(node: Node, call: Any, tmp_path: Path, source: str) -> None:
-    with closing(RealRedis(tmp_path)), raw_redis(f"unix://{tmp_path}/redis.sock") as real:
+    with closing(redis_7_0(tmp_path)), raw_redis(f"unix://{tmp_path}/redis.sock") as real:
         real("CONFIG", "SET", "list-compress-depth", 1, "list-max-listpack-size", 100)
         fill(real)
         real("SAVE")

@@ -18,7 +18,7 @@ from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.client import AsyncClient, connect
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
 from tests.cli.in_process import run
 from tests.e2e.cluster import Node, eventually, running_cluster
 from tests.e2e.redis_collections import raw_redis
@@ -49,7 +49,7 @@ def node(own_node: Node) -> Node:
 
 @pytest.fixture
 def redis(tmp_path: Path) -> Iterator[RealRedis]:
-    with closing(RealRedis(tmp_path, databases=len(DATABASES))) as started:
+    with closing(redis_7_0(tmp_path, databases=len(DATABASES))) as started:
         yield started
 
 
@@ -85,7 +85,7 @@ def put(node: Node, *names: str) -> None:
 
 def test_append_only_files_are_refused_and_the_remedy_works(tmp_path: Path, node: Node) -> None:
     (data := tmp_path / "data").mkdir()
-    with closing(RealRedis(data, options=["--appendonly", "yes", "--appendfsync", "always"])) as redis:
+    with closing(redis_7_0(data, options=["--appendonly", "yes", "--appendfsync", "always"])) as redis:
         send(redis, "set balance 100", "save", "bgrewriteaof")
         eventually(lambda: b"aof_rewrite_in_progress:0" in redis(b"info"), within_s=60, what="the rewrite")
         send(redis, "set balance 5")
@@ -106,7 +106,7 @@ def test_append_only_files_are_refused_and_the_remedy_works(tmp_path: Path, node
     assert "may lack the latest writes" in load(node, data / "dump.rdb").stderr
     with connect(node.endpoint) as kv:
         assert kv.get("balance").value == b"100"
-        with closing(RealRedis(shutil.copytree(data, tmp_path / "copy"), options=["--appendonly", "yes"])) as redis:
+        with closing(redis_7_0(shutil.copytree(data, tmp_path / "copy"), options=["--appendonly", "yes"])) as redis:
             result = load(node, source_of(redis, "rdb"))
         assert (result.exit_code, result.stderr, kv.get("balance").value) == (0, "", b"5")
 
@@ -135,16 +135,16 @@ def test_a_user_who_may_not_list_libraries_is_warned(redis: RealRedis, node: Nod
 
 
 def test_a_server_without_functions_has_no_libraries(tmp_path: Path) -> None:
-    with closing(RealRedis(tmp_path, options=["--rename-command", "FUNCTION", "hidden"])):
+    with closing(redis_7_0(tmp_path, options=["--rename-command", "FUNCTION", "hidden"])):
         assert RedisSource(f"unix://{tmp_path}/redis.sock", 30).libraries() == []
 
 
 def test_a_restart_of_redis_fails_the_import(tmp_path: Path) -> None:
-    with closing(RealRedis(tmp_path)) as redis:
+    with closing(redis_7_0(tmp_path)) as redis:
         send(redis, "set k v", "save")
         entries = RedisSource(source_of(redis, "url"), 30).entries([0])
         next(entries)
-    with closing(RealRedis(tmp_path)), pytest.raises(BadImportError, match="restarted or failed over"):
+    with closing(redis_7_0(tmp_path)), pytest.raises(BadImportError, match="restarted or failed over"):
         next(entries)
 
 

@@ -14,7 +14,7 @@ from fastkv.cli import cli
 from fastkv.client import Client, Item, SyncScan
 from fastkv.errors import Compacted
 from fastkv.testing import TemporaryCluster
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import installed, redis_7_0
 from tests.e2e.cluster import running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli-databases")]
@@ -163,7 +163,7 @@ def test_entries_of_missing_or_invalid_databases_are_refused(cluster: TemporaryC
 def test_the_databases_of_redis_are_kept_apart(cluster: TemporaryCluster, tmp_path: Path) -> None:
     stored = {0: {b"a": b"0"}, 2: {LONG: b"2"}}
     url = f"unix://{tmp_path}/redis.sock"
-    with closing(RealRedis(tmp_path, databases=3)) as redis:
+    with closing(redis_7_0(tmp_path, databases=3)) as redis:
         redis(b"set", b"a", b"0")
         redis(b"select", b"2")
         redis(b"set", LONG, b"2")

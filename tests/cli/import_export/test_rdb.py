@@ -16,7 +16,7 @@ from redis import ResponseError
 from fastkv.cli.import_export.collection_reader import CollectionReader, ReplyError
 from fastkv.cli.import_export.rdb import read_rdb
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import RealRedis, installed, redis_7_0
 from tests.e2e.cluster import eventually
 from tests.e2e.redis_collections import raw_redis
 
@@ -27,7 +27,7 @@ LONG = "x" * 10_000
 
 @pytest.fixture
 def redis(tmp_path: Path) -> Iterator[RealRedis]:
-    with closing(RealRedis(tmp_path, databases=2)) as started:
+    with closing(redis_7_0(tmp_path, databases=2)) as started:
         yield started
 
 
@@ -126,7 +126,7 @@ def test_older_encodings_are_read_as_redis_reads_them(tmp_path: Path, name: str)
     data = file_with(OLD_RECORDS[name])
     (tmp_path / "dump.rdb").write_bytes(data)
     entry = read(data)[0][b"k"]
-    with closing(RealRedis(tmp_path)) as redis, raw_redis(f"unix://{tmp_path}/redis.sock") as execute:
+    with closing(redis_7_0(tmp_path)) as redis, raw_redis(f"unix://{tmp_path}/redis.sock") as execute:
 
         def call(*words):
             try:

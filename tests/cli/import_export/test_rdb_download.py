@@ -23,7 +23,7 @@ from fastkv.cli import cli
 from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
-from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, installed, request
+from tests.api.redis.real_redis import NEWER_SERVERS, REDIS_8, RealRedis, installed, redis_7_0, request
 from tests.cli.import_export.command import fastkv as fastkv_command
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.redis_collections import DEADLINE_MS, contents, fill, raw_redis
@@ -264,7 +264,7 @@ def test_abandoned_transfers_count_as_backups_until_they_close(call: Any, follow
 
 def test_a_replica_gets_an_error_and_no_data(call: Any, follower: Node, tmp_path: Path) -> None:
     call("SET", "key", "value")
-    with closing(RealRedis(tmp_path)) as replica:
+    with closing(redis_7_0(tmp_path)) as replica:
         replica(b"replicaof", b"127.0.0.1", b"%d" % follower.raft_port)
         replica.wait_for_log("aborted replication with an error: ERR fastkv does not support Redis replicas")
         assert b"master_link_status:down" in replica(b"info", b"replication")

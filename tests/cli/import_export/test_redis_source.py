@@ -10,7 +10,7 @@ import pytest
 from fastkv.chaos.ports import free_ports
 from fastkv.client import connect
 from fastkv.net.ca import CertificateAuthority
-from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.real_redis import installed, redis_7_0
 from tests.cli.import_export.command import fastkv
 from tests.cli.import_export.following import running_redis
 from tests.cli.in_process import run
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.e2e, installed]
 
 
 def test_keys_keep_their_ttl(tmp_path) -> None:
-    redis = RealRedis(tmp_path)
+    redis = redis_7_0(tmp_path)
     address = f"unix://{tmp_path}/redis.sock"
     try:
         with running_cluster(tmp_path, 1) as cluster:
@@ -47,7 +47,7 @@ def test_keys_keep_their_ttl(tmp_path) -> None:
 
 def test_an_rdb_file_from_redis_cli_needs_no_redis(tmp_path) -> None:
     file = tmp_path / "fetched.rdb"
-    with closing(RealRedis(tmp_path)) as redis:
+    with closing(redis_7_0(tmp_path)) as redis:
         redis(b"config", b"set", b"repl-diskless-sync-delay", b"0")
         redis(b"mset", b"k", b"v" * 100, b"", b"fastkv has no such key")
         redis(b"set", b"session", b"s", b"ex", b"1000")
@@ -66,7 +66,7 @@ def test_an_rdb_file_from_redis_cli_needs_no_redis(tmp_path) -> None:
 
 def test_a_repeated_import_takes_over_changed_ttls(tmp_path, one_node: str) -> None:
     command = ("import", f"unix://{tmp_path}/redis.sock", "--endpoints", one_node)
-    with closing(RealRedis(tmp_path, databases=2)) as redis, connect(one_node) as kv:
+    with closing(redis_7_0(tmp_path, databases=2)) as redis, connect(one_node) as kv:
         for key in (b"again/longer", b"again/shorter", b"again/persisted"):
             redis(b"set", key, b"v", b"ex", b"5000")
         redis(b"set", b"again/expiring", b"v")
@@ -87,7 +87,7 @@ def test_a_redis_cluster_is_refused_unless_imported_shard_by_shard(tmp_path, one
         for number in range(3):
             (directory := tmp_path / str(number)).mkdir()
             listens = ["--bind", "127.0.0.1", "--port", ports[number], "--cluster-port", ports[3 + number]]
-            shard = stack.enter_context(closing(RealRedis(directory, options=[*listens, "--cluster-enabled", "yes"])))
+            shard = stack.enter_context(closing(redis_7_0(directory, options=[*listens, "--cluster-enabled", "yes"])))
             slots = (b"%d" % (number * 5462), b"%d" % min(number * 5462 + 5461, 16383))
             assert shard(b"cluster", b"addslotsrange", *slots) == b"+OK\r\n"
             assert shard(b"cluster", b"meet", b"127.0.0.1", ports[0].encode(), ports[3].encode()) == b"+OK\r\n"
@@ -112,7 +112,7 @@ def test_a_redis_cluster_is_refused_unless_imported_shard_by_shard(tmp_path, one
 
 def test_a_replica_without_its_primary_is_refused(tmp_path, one_node: str) -> None:
     (port,) = free_ports(1)
-    with closing(RealRedis(tmp_path, options=["--replicaof", "127.0.0.1", str(port)])):
+    with closing(redis_7_0(tmp_path, options=["--replicaof", "127.0.0.1", str(port)])):
         result = run("import", f"unix://{tmp_path}/redis.sock", "--endpoints", one_node)
     assert (result.exit_code, "a replica that is not in sync" in result.stderr) == (1, True)
 

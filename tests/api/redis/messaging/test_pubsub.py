@@ -1,4 +1,4 @@
-"""Messages and notices reach who listens, in the words of a real Redis 7.0."""
+"""Messages and notices reach who listens, in the words of a real Redis 7.4."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shard channels behave as in Redis 7.0, and are separate from ordinary channels."""
+"""Shard channels behave as in Redis 7.4, and are separate from ordinary channels."""
 
 from __future__ import annotations
 
