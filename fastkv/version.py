@@ -10,3 +10,6 @@ PROTOCOL_VERSION = 9
 """The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
 """The oldest supported protocol version, which is that of release 0.1.0."""
+
+REDIS_VERSION = "7.4.7"
+"""The release of Redis whose commands, replies and errors a node has. Clients use it to detect features."""

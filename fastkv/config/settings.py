@@ -17,7 +17,7 @@ from fastkv.config.fields import OFF, integer, optional_path, setting
 from fastkv.config.parsers import Rule, clean_text, read_host, read_verbatim
 from fastkv.lookalikes import find_lookalike
 from fastkv.rdb.target import normalize_target
-from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
+from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, REDIS_VERSION
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -205,6 +205,16 @@ class ServerSettings:
             "The read consistency of Redis clients until they send READONLY or READWRITE. A stale read is served from "
             "this node's state and may miss writes from other connections.",
             choices=("linearizable", "stale"),
+        ),
+    )
+    redis_version: str = setting(
+        REDIS_VERSION,
+        Rule(
+            str,
+            "The version of Redis that INFO, HELLO and scripts report; 7.4 and 7.0 are short for the two. Some "
+            "libraries choose their commands by it. The node's commands and replies are the same with either.",
+            choices=(REDIS_VERSION, "7.0.15"),
+            aliases={"7.4": REDIS_VERSION, "7.0": "7.0.15"},
         ),
     )
     redis_rdb_target: str = setting(

@@ -13,6 +13,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv._core.redis.commands.dump import set_dump_target
 from fastkv._core.redis.dispatcher import Mode
+from fastkv._core.redis.lua.interpreter import set_redis_version
 from fastkv._core.redis.redis_connection import RedisConnection
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
@@ -80,6 +81,7 @@ class RedisServer:
         backups: BackupServer | None = None,
     ) -> None:
         set_dump_target(parse_target(config.server.redis_rdb_target))
+        set_redis_version(config.server.redis_version)
         self._config = config
         self.receive_budget = ReceiveBudget.of(config.limits)
         """Shared with the other protocols that authenticate a client before it may send a large request."""

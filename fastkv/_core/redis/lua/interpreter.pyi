@@ -1,4 +1,6 @@
 from typing import final
 
+def set_redis_version(text: str) -> None: ...
+
 @final
 class Interpreter: ...

@@ -50,6 +50,13 @@ cdef frozenset CONNECTION_COMMANDS = frozenset(b"""
     acl auth bgrewriteaof bgsave client cluster config debug discard exec hello latency monitor multi psubscribe
     punsubscribe quit replicaof reset role save script shutdown slaveof ssubscribe subscribe sunsubscribe unsubscribe
     slowlog unwatch wait watch command info pubsub""".split())
+cdef int[3] version
+
+
+def set_redis_version(str text not None):
+    """Set `redis.REDIS_VERSION`, such as 7.4.7, for the interpreters that this process creates from now on."""
+    version[0], version[1], version[2] = map(int, text.split("."))
+
 
 # -- Python work; nothing here may raise a Lua error -------------------------------------------------------------------
 
@@ -354,8 +361,8 @@ cdef void open_redis(State L) noexcept nogil:
     define_number(L, "REPL_SLAVE", 2)
     define_number(L, "REPL_REPLICA", 2)
     define_number(L, "REPL_ALL", 3)
-    define_number(L, "REDIS_VERSION_NUM", 0x07000F)
-    lua.pushstring(L, "7.0.15")
+    define_number(L, "REDIS_VERSION_NUM", version[0] << 16 | version[1] << 8 | version[2])
+    lua.pushfstring(L, "%d.%d.%d", version[0], version[1], version[2])
     lua.setfield(L, -2, "REDIS_VERSION")
     lua.pushvalue(L, -1)
     lua.setfield(L, GLOBALS, "server")      # Valkey's name

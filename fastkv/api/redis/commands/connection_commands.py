@@ -17,8 +17,6 @@ from fastkv.service.authentication import RETRYABLE_FAILURES
 from fastkv.service.principal import ANONYMOUS
 from fastkv.wire.credentials import encode_plain
 
-REDIS_VERSION = "7.0.15"
-"""The Redis version whose commands, replies and errors are emulated. Clients use it to detect features."""
 DEFAULT_USER = b"default"
 """The user name that Redis clients send when they have only a password."""
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
@@ -93,7 +91,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.protocol = protocol
     return {
         b"server": b"redis",
-        b"version": REDIS_VERSION.encode(),
+        b"version": session.service.config.server.redis_version.encode(),
         b"proto": protocol,
         b"id": session.id,
         b"mode": session.server_mode.encode(),

@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping, Sequence
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary
-from fastkv.api.redis.commands.connection_commands import REDIS_VERSION
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
@@ -31,7 +30,7 @@ def _server(session: Session) -> Fields:
     uptime_s = int(time.monotonic() - session.clients.started_at)
     system = os.uname()
     return {
-        "redis_version": REDIS_VERSION,
+        "redis_version": session.service.config.server.redis_version,
         "redis_mode": session.server_mode,
         "fastkv_version": __version__,
         "fastkv_node": session.service.config.node_id,

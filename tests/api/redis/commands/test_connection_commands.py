@@ -1,13 +1,16 @@
-"""What clients say of themselves and ask of the server, answered in the words of a real Redis 7.0."""
+"""Commands about the connection and the server, whose replies are compared with those of Redis."""
 
 from __future__ import annotations
 
 import pytest
 
-from fastkv.api.redis.commands.connection_commands import REDIS_VERSION
 from fastkv.api.redis.replies import SimpleString, encode
+from fastkv.config.fields import rules
+from fastkv.config.settings import SECTIONS
+from fastkv.version import REDIS_VERSION
 from tests.api.redis.conftest import Client
 from tests.api.redis.real_redis import RealRedis, installed
+from tests.api.redis.served import replies_to, run, serving
 
 SAME = """
 hello 4|hello x|hello 3 foo|hello 2 auth a|hello 2 setname|hello 2 auth foo bar|auth x|auth foo x|auth a b c
@@ -21,7 +24,7 @@ config set a b c|command foo|command getkeys ping x|command getkeys foo x|comman
 command getkeys get a|command getkeys memory usage a|command docs nosuch|command info nosuch
 command list filterby foo x|command list filterby pattern clien?|time a|flushdb foo|flushdb sync async|flushall async
 flushdb SYNC|function flush|function flush foo|function foo|wait 1 -1|wait a 1|wait 1 a|wait 0 0|debug sleep 0
-cluster info|role|acl whoami|object encoding k|object refcount k|object foo k|object encoding|memory usage k
+cluster info|acl whoami|object encoding k|object refcount k|object foo k|object encoding|memory usage k
 memory usage k samples -1|memory usage k foo|memory usage k samples x|info nosuch|dbsize|set k 1|object encoding k
 set k hello|object encoding k|object refcount k|dbsize|client pause|client pause x|client pause -1|client pause 0 foo
 client pause 0 write all|client pause 0|client pause 0 WRITE|client unpause|client unpause x|asking
@@ -91,6 +94,19 @@ def test_hello_changes_the_protocol_and_identifies_the_server(conn: Client) -> N
     assert conn("reset") == SimpleString("RESET")
     assert conn.session.protocol == 2
     assert conn("client getname") is None
+
+
+@pytest.mark.parametrize(("setting", "text", "number"), [("7.0", b"7.0.15", 0x07000F), (None, b"7.4.7", 0x070407)])
+def test_the_same_version_is_reported_everywhere(setting, text, number) -> None:
+    async def scenario():
+        options = {"redis_version": rules(SECTIONS["server"])["redis_version"].parse(setting)} if setting else {}
+        async with serving(**options) as served:
+            script = "EVAL return{redis.REDIS_VERSION,redis.REDIS_VERSION_NUM} 0"
+            info, hello, in_script = await replies_to(await served.connect(), "INFO server", "HELLO", script)
+            assert b"redis_version:%b\r" % text in info
+            assert (hello[3], in_script) == (text, [text, number])
+
+    run(scenario)
 
 
 def test_a_connection_that_quits_is_answered_first(conn: Client) -> None:

@@ -60,7 +60,6 @@ return redis.sha1hex()
 return redis.log(redis.LOG_WARNING, 'x')
 return redis.log('x')
 return redis.log(9, 'x')
-return redis.REDIS_VERSION
 return redis.replicate_commands()
 return redis.setresp(3)
 return
@@ -136,7 +135,7 @@ redis.setresp(4)
 redis.setresp()
 return {{double = 3.5}, {double = 1/0}, {double = 1}, {big_number = '12\n3'}, {map = {a = {1}}}, {set = {a = 1}}}
 return {{verbatim_string = {format = 'md', string = 'a\nb'}}, {verbatim_string = {format = 'txt'}, 5}, {map = 1}}
-return {redis.set_repl(redis.REPL_ALL), redis.breakpoint(), redis.REDIS_VERSION_NUM}
+return {redis.set_repl(redis.REPL_ALL), redis.breakpoint()}
 redis.set_repl(9)
 return redis.acl_check_cmd('set', 'a', 1)
 return redis.acl_check_cmd('nope')
