@@ -193,7 +193,8 @@ class Node:
             raft, self.ingress, engine.limiter, machine, log,
             budget=self.disk_budget, writes=self._writes, hash_checker=self._hash_checker, gossip=self._gossip,
         )  # fmt: skip
-        self._recent_reads = RecentReads(raft, machine, transport, parameters.recency_bytes)
+        self._recent_reads = RecentReads(raft, machine, transport, parameters)
+        engine.set_revision_clock(self._recent_reads.seconds_since)
         self.idle = IdleTracker(
             parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installer,
             self._eligibility, self.commands,

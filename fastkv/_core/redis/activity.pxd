@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
-from fastkv._core.frontend.request_metrics cimport SlowFilter
+from fastkv._core.frontend.request_metrics cimport OPCODES, SlowFilter
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
 
@@ -21,6 +21,8 @@ cdef class Activity:
     cdef readonly uint64_t misses
     cdef readonly uint64_t input_bytes
     cdef readonly uint64_t output_bytes
+    cdef readonly uint64_t[OPCODES] script_calls    # the commands of scripts, by `Command.metric`
+    cdef readonly uint64_t[OPCODES] script_failures
     cdef readonly dict errors       # the number of error replies by their first word
     cdef readonly SlowFilter slow   # `on_slow(client's label, database, words, microseconds)`
     cdef public object on_script_command    # None, or called with the database and the words

@@ -15,6 +15,8 @@ class Activity:
     misses: int
     input_bytes: int
     output_bytes: int
+    script_calls: list[int]
+    script_failures: list[int]
     errors: dict[bytes, int]
     slow: SlowFilter
     on_script_command: Callable[[int, list[bytes]], object] | None

@@ -26,6 +26,9 @@ cpdef enum CommandTrait:
     POPS_RIGHT = 0x200
     POPS_MEMBERS = 0x400
     POPS_ELEMENTS = 0x300
+    # Whether it counts as a use of its keys, for LRU eviction. For other commands, CLIENT NO-TOUCH decides.
+    NEVER_TOUCHES = 0x4000
+    ALWAYS_TOUCHES = 0x8000
 
 
 # Besides a position, where the timeout of a command that may block can be.
@@ -66,6 +69,7 @@ cdef class Shared:
     cdef object count_subscribers   # returns how many subscribers a channel has on this node
     cdef object cursors             # the `ScanCursors`
     cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
+    cdef object seconds_since       # returns the age of a revision, for OBJECT IDLETIME; or None
 
 
 @cython.final
@@ -80,6 +84,7 @@ cdef class Context:
     cdef bint read_only             # writes raise ReplyError
     cdef bint has_collections       # the cluster's protocol version allows collections
     cdef bint may_block             # False in a transaction or script, where blocking commands return immediately
+    cdef bint no_touch              # the client has sent CLIENT NO-TOUCH ON
     cdef int access                 # the KeyAccess that `get` and `inspect` require; from the command's traits
     cdef Shared shared
     cdef bint counts_reads          # the command only reads, so `inspect` counts hits and misses

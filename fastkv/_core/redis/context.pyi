@@ -20,6 +20,8 @@ class CommandTrait(IntEnum):
     POPS_RIGHT = 0x200
     POPS_MEMBERS = 0x400
     POPS_ELEMENTS = 0x300
+    NEVER_TOUCHES = 0x4000
+    ALWAYS_TOUCHES = 0x8000
 
 @final
 class Command:

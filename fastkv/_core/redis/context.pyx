@@ -231,6 +231,8 @@ cdef class Context:
         cdef uint8_t db = self.db
         self.command, self.counts_reads = command, not command.traits & WRITES
         self.access = KeyAccess.WRITES if command.traits & WRITE_ONLY else KeyAccess.READS
+        self.workspace.no_touch = (
+            not command.traits & ALWAYS_TOUCHES if self.no_touch else command.traits & (NEVER_TOUCHES | SCANS))
         self.workspace.spend(4 + arguments.count)
         try:
             command.handler(self, arguments)

@@ -22,5 +22,8 @@ class Dispatcher(BaseConnection):
     wrote: bool
     used_db: bool
     finds_elements: bool
+    no_touch: bool
+    @property
+    def queue_size(self) -> tuple[int, int]: ...
     @property
     def is_queueing(self) -> bool: ...

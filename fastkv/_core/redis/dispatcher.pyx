@@ -34,8 +34,8 @@ from fastkv._core.redis.pipeline cimport (
     WOULD_BLOCK,
 )
 from fastkv._core.redis.requests cimport (
-    CommandBatch, ENCODED_REPLY, RECORD_COMMAND, RECORD_TRANSACTION, borrow_arguments, read_arguments, write_arguments,
-    write_borrowed,
+    CommandBatch, ENCODED_REPLY, NO_TOUCH, RECORD_COMMAND, RECORD_TRANSACTION, borrow_arguments, read_arguments,
+    write_arguments, write_borrowed,
 )
 from fastkv._core.redis.slices cimport borrow, is_option
 
@@ -50,6 +50,7 @@ cdef enum:
 
 load()
 cdef Command PUBLISH = find_command(b"publish", 7), SELECT = find_command(b"select", 6), PING = find_command(b"ping", 4)
+cdef Command OBJECT = find_command(b"object", 6)
 cdef Arguments PLACEHOLDER = Arguments([b"ping"])
 
 
@@ -63,6 +64,20 @@ cdef class Dispatcher(BaseConnection):
     def is_queueing(self):
         """Whether the client has begun a transaction of which the owner does not know."""
         return self.queue.is_open
+
+    @property
+    def queue_size(self):
+        """The number of commands in that transaction, and their bytes."""
+        return self.queue.count, self.queued_commands.length
+
+    @property
+    def no_touch(self):
+        """Whether the client's reads do not count for LRU eviction."""
+        return self.client.flags & NO_TOUCH != 0
+
+    @no_touch.setter
+    def no_touch(self, bint is_on):
+        self.client.flags = self.client.flags & ~<int>NO_TOUCH | (<int>NO_TOUCH if is_on else 0)
 
     cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *:
         cdef Key name = arguments.at(0)
@@ -131,7 +146,7 @@ cdef class Dispatcher(BaseConnection):
         if request.ticket and status == Status.OUTCOME_UNKNOWN:
             self.owner.pops.give_back(request.ticket)
         if status == Status.PERMISSION_DENIED:
-            self.owner.denied(self.session, text)
+            self.owner.denied(self.session, text, request.metric)
         cdef bytes error = encode_error(self, status, text, request.kind == TRANSACTION)
         self.reply_first(borrow(error))
         return finish_oldest(self, status)
@@ -211,6 +226,8 @@ cdef Verdict send_command(
 ) except *:
     cdef bint writes = command.traits & WRITES != 0 or kind == MIGHT_BLOCK
     cdef CommandBatch stale = None
+    if command is OBJECT and is_option(arguments.at(1), "idletime"):    # only the leader knows the reads of all nodes
+        writes = self.commands.engine.workspace.table.recency.is_tracked[self.client.db]
     if may_publish(command.traits) and self.route == BY_LINKS:
         return AFTER_MESSAGES
     if not has_room(self, writes, nbytes):
@@ -260,6 +277,8 @@ cdef Verdict try_blocking(
 
 cdef Verdict run_locally(Dispatcher self, Command command, Arguments arguments) except *:
     cdef Engine engine = self.commands.reader
+    if not self.activity.slow.threshold_us and self.pipeline.stage == EMPTY:
+        return FOR_OWNER            # it times the command for the slow log
     if not engine.execute_local(&self.client, command, arguments):
         return FOR_OWNER
     if command is SELECT:

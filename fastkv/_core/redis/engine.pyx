@@ -20,7 +20,7 @@ from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, label_of, peek_argument,
+    Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, label_of, peek_argument,
     read_count, read_kind, skip_request,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, skip
@@ -128,6 +128,10 @@ cdef class Engine:
         """Set the function that returns the cluster time in microseconds, for TIME."""
         self.context.shared.clock = clock
 
+    def set_revision_clock(self, seconds_since):
+        """Set the function that returns the age of a revision in seconds, for OBJECT IDLETIME."""
+        self.context.shared.seconds_since = seconds_since
+
     def run_local(self, list arguments not None, uint8_t db):
         """Execute a LOCAL command. Return its RESP, and the database that is selected afterwards."""
         cdef Client client = Client(0, NULL, 0, db, 2, 0)
@@ -190,7 +194,7 @@ cdef class Engine:
         cdef Context c = self.context
         cdef Key grants = Key(client.grants, client.grants_len)
         c.db, c.may_block, c.blocked = client.db, client.flags & (MAY_BLOCK | RESUMES) != 0, None
-        self.reply.protocol = client.protocol
+        self.reply.protocol, c.no_touch = client.protocol, client.flags & NO_TOUCH
         if not grants.nbytes:
             c.grants = None
         elif c.grants is None or not are_equal(grants, borrow(self.last_grants)):
@@ -285,6 +289,7 @@ cdef class Engine:
         cdef Py_ssize_t i
         cdef Value value
         borrow_arguments(cursor, self.arguments)
+        workspace.no_touch = True
         cdef dict missing = {} if self.arguments.count else None
         for i in range(self.arguments.count):
             watch = self.arguments.at(i)

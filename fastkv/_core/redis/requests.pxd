@@ -22,6 +22,7 @@ cpdef enum ClientFlag:
     MAY_BLOCK = 0x01                # only for a batch of one command
     RESUMES = 0x02                  # the client sends the rest again if the engine stops it; see `pipeline.pyx`
     LABELLED = 0x04                 # the record ends with a label; protocol version 9
+    NO_TOUCH = 0x08                 # CLIENT NO-TOUCH; a leader of release 0.4.0 ignores it
 
 
 # The connection that sent the requests that follow.

@@ -8,6 +8,7 @@ class ClientFlag(IntEnum):
     MAY_BLOCK = 0x01
     RESUMES = 0x02
     LABELLED = 0x04
+    NO_TOUCH = 0x08
 
 class Member: ...
 

@@ -82,6 +82,7 @@ cdef class Workspace(Pages):
     cdef list ready                 # those of them that were changed; the owner empties it
     cdef WriteBuffer effects        # the entry so far
     cdef bint uses_time
+    cdef bint no_touch              # `find` does not count as a use of the key, for LRU eviction
     cdef bint has_found_pages       # `find` has returned a collection with pages; the engine resets it
     cdef Py_ssize_t charged_work    # the part of `work` that the table has counted
     cdef double began_s             # when the request first checked its time, or 0

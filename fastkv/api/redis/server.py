@@ -274,7 +274,7 @@ class RedisServer:
             session.log_if_denied(error)
             return encode(error, 2)
 
-    def denied(self, session: Session, text: bytes) -> None:
+    def denied(self, session: Session, text: bytes, metric: int) -> None:
         """Record that the engine has denied a command."""
         session.log_if_denied(error_for_status(Status.PERMISSION_DENIED, text))
 

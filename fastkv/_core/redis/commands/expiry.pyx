@@ -10,7 +10,7 @@ from fastkv._core.lease_field cimport TTL_FLAG
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, NEVER_TOUCHES, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_DEL, EVENT_EXPIRE, EVENT_PERSIST
@@ -177,7 +177,10 @@ commands.add(pexpire, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIRE key millisecond
 commands.add(expireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "EXPIREAT key unix-seconds [NX|XX|GT|LT].")
 commands.add(pexpireat, -3, WRITES | WRITE_ONLY, ONE_KEY, "PEXPIREAT key unix-milliseconds [NX|XX|GT|LT].")
 commands.add(persist, 2, WRITES | WRITE_ONLY, ONE_KEY, "PERSIST key: remove the expiry. Return 1 if the key had one.")
-commands.add(ttl, 2, 0, ONE_KEY, "TTL key: return the seconds until the key expires.")
-commands.add(pttl, 2, 0, ONE_KEY, "PTTL key: return the milliseconds until the key expires.")
-commands.add(expiretime, 2, 0, ONE_KEY, "EXPIRETIME key: return the deadline in seconds since the Unix epoch.")
-commands.add(pexpiretime, 2, 0, ONE_KEY, "PEXPIRETIME key: return the deadline in milliseconds since the Unix epoch.")
+commands.add(ttl, 2, NEVER_TOUCHES, ONE_KEY, "TTL key: return the seconds until the key expires.")
+commands.add(pttl, 2, NEVER_TOUCHES, ONE_KEY, "PTTL key: return the milliseconds until the key expires.")
+commands.add(
+    expiretime, 2, NEVER_TOUCHES, ONE_KEY, "EXPIRETIME key: return the deadline in seconds since the Unix epoch.")
+commands.add(
+    pexpiretime, 2, NEVER_TOUCHES, ONE_KEY,
+    "PEXPIRETIME key: return the deadline in milliseconds since the Unix epoch.")

@@ -12,7 +12,7 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer
 from fastkv._core.redis.collection cimport Collection, copy_collection, open_collection
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport ALWAYS_TOUCHES, Context, NEVER_TOUCHES, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (
@@ -151,9 +151,10 @@ cdef int copy(Context c, Arguments arguments) except -1:
 cdef CommandGroup commands = CommandGroup("generic")
 commands.add(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "DEL key …: delete keys and return how many existed.")
 commands.add(delete, -2, WRITES | WRITE_ONLY, ALL_KEYS, "UNLINK key …: the same as DEL.")
-commands.add(exists, -2, 0, ALL_KEYS, "EXISTS key …: count the keys that exist. A repeated key counts each time.")
-commands.add(exists, -2, 0, ALL_KEYS, "TOUCH key …: the same as EXISTS.")
-commands.add(type_of, 2, 0, ONE_KEY, "TYPE key.")
+commands.add(
+    exists, -2, NEVER_TOUCHES, ALL_KEYS, "EXISTS key …: count the keys that exist. A repeated key counts each time.")
+commands.add(exists, -2, ALWAYS_TOUCHES, ALL_KEYS, "TOUCH key …: mark keys as used, and count those that exist.")
+commands.add(type_of, 2, NEVER_TOUCHES, ONE_KEY, "TYPE key.")
 commands.add(rename, 3, WRITES, TWO_KEYS, "RENAME key newkey: rename a key, keeping its expiry.")
 commands.add(
     renamenx, 3, WRITES, TWO_KEYS, "RENAMENX key newkey: rename a key and return 1, or return 0 if newkey exists.")

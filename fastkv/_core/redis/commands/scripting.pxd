@@ -25,7 +25,8 @@ cdef class Script:
 @cython.final
 cdef class Scripts:
     cdef object cached              # the least recently used first
-    cdef Py_ssize_t nbytes
+    cdef readonly Py_ssize_t nbytes
+    cdef readonly Py_ssize_t evicted
     cdef public Py_ssize_t budget_bytes     # its share of the memory budget, which may be below MAX_SCRIPT_BYTES
     cdef Interpreter interpreter    # None until it is needed, and while a script is using it
 

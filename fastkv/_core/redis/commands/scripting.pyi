@@ -4,11 +4,15 @@ MAX_SCRIPTS: int
 MAX_SCRIPT_BYTES: int
 NO_KEYS: tuple[int, int, int]
 
+def declares_no_writes(source: bytes) -> bool: ...
+
 @final
 class Script: ...
 
 @final
 class Scripts:
+    nbytes: int
+    evicted: int
     budget_bytes: int
     def __len__(self) -> int: ...
     def add(self, source: bytes) -> bytes: ...

@@ -49,6 +49,18 @@ cdef class Script:
         return 0
 
 
+def declares_no_writes(bytes source not None):
+    """Return whether a script has a valid shebang with the flag no-writes."""
+    cdef Script script = Script.__new__(Script)
+    script.source = source
+    try:
+        if source.startswith(b"#!"):
+            script.parse_shebang()
+    except ReplyError:
+        return False
+    return script.no_writes
+
+
 @cython.final
 cdef class Scripts:
     """The scripts that a node has received, by their SHA-1 in lower-case hexadecimal."""
@@ -107,6 +119,7 @@ cdef class Scripts:
         self.nbytes += len(script.source)
         while len(self.cached) > MAX_SCRIPTS or self.nbytes > min(MAX_SCRIPT_BYTES, self.budget_bytes):
             self.nbytes -= len((<Script>self.cached.popitem(last=False)[1]).source)
+            self.evicted += 1
         return script.name
 
     cdef Interpreter take_interpreter(self):

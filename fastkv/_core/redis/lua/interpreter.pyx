@@ -47,9 +47,10 @@ cdef const char* LIBRARY_LOADER = <bytes>LOADER
 cdef tuple LOG_LEVELS = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
 # Commands of Redis that concern a connection or the server, and which the engine therefore does not have.
 cdef frozenset CONNECTION_COMMANDS = frozenset(b"""
-    acl auth bgrewriteaof bgsave client cluster config debug discard exec hello latency monitor multi psubscribe
-    punsubscribe quit replicaof reset role save script shutdown slaveof ssubscribe subscribe sunsubscribe unsubscribe
-    slowlog unwatch wait watch command info pubsub""".split())
+    acl asking auth bgrewriteaof bgsave client cluster command config debug discard exec failover hello info lastsave
+    latency migrate module monitor multi psubscribe psync pubsub punsubscribe quit readonly readwrite replconf replicaof
+    reset role save script sentinel shutdown slaveof slowlog ssubscribe subscribe sunsubscribe swapdb sync unsubscribe
+    unwatch wait waitaof""".split())
 cdef int[3] version
 
 
@@ -129,7 +130,9 @@ cdef const char* execute_command(State L, Run* run, size_t* nbytes) noexcept wit
         if c.shared.activity.on_script_command is not None:
             c.note_called(arguments)
         c.reply.protocol = run.script_protocol
-        c.run_nested(command, arguments)
+        if not c.run_nested(command, arguments):
+            c.shared.activity.script_failures[command.metric] += 1
+        c.shared.activity.script_calls[command.metric] += 1
         nbytes[0], c.reply.length = c.reply.length - start, start
         return <const char*>c.reply.data + start
     except BaseException as error:
