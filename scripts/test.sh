@@ -10,8 +10,8 @@
 #   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
 #                       the executed README and quick start, and samples of crash points and boundary arguments.
 #                       Installs missing programs as root on Debian or Ubuntu, and otherwise names them. Installs etcd
-#                       3.5 from Debian 13, and Redis 7.4 and Kubernetes with micromamba, into ~/.cache/fastkv, unless
-#                       they are on PATH or FASTKV_KUBERNETES_BIN is a directory with Kubernetes' programs
+#                       3.5 and Redis clients from Debian 13, and Redis 7.4 and Kubernetes with micromamba, into
+#                       ~/.cache/fastkv, unless they are on PATH or FASTKV_KUBERNETES_BIN has Kubernetes' programs
 #   --integration-only  only what --integration adds
 #   --all               everything, including the debug build, packaging, Docker, fault sweeps and the benchmarks' tests
 set -euo pipefail
@@ -65,10 +65,13 @@ if selected integration; then
     need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
     need pgbouncer PgBouncer test -x /usr/sbin/pgbouncer
     need "nodejs npm" "Node.js and npm" command -v npm
+    need "php-cli php-redis" "PHP with phpredis" php --ri redis
+    need ruby Ruby command -v ruby
     need "chromium fonts-dejavu-core" "Chromium and a font" command -v chromium
     need systemd systemd-analyze command -v systemd-analyze
     need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
 fi
+! selected long || need golang-go Go command -v go
 ! selected long || need ruby-sidekiq Sidekiq command -v sidekiq
 ! selected long || need prometheus-redis-exporter redis_exporter command -v prometheus-redis-exporter
 if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests are skipped
@@ -84,23 +87,38 @@ etcd_cache=$cache/etcd-3.5
 kubernetes_version=1.34
 kubernetes_cache=$cache/kubernetes-$kubernetes_version
 
-# etcd 3.5 is the reference. Debian 13 is the first release to have it, and its programs also run on older ones.
-provide_etcd() {
-    local lists=$etcd_cache/apt mirror package
-    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$etcd_cache/sources.list" -o Dir::Etc::SourceParts=/dev/null
+# from_debian_13 PREFIX PACKAGE...: unpack packages that also run on older releases, without their dependencies.
+from_debian_13() {
+    local lists=$cache/debian-13 mirror package
+    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$lists.list" -o Dir::Etc::SourceParts=/dev/null
         -o "Dir::State::Lists=$lists" -o "Dir::Cache=$lists" -o Acquire::Languages=none -o "APT::Sandbox::User=$(id -un)")
-    ! command -v etcdutl >/dev/null || [[ $(etcd --version 2>/dev/null) != *' 3.5.'* ]] || return 0
-    [[ ! -x $etcd_cache/usr/bin/etcd ]] || return 0
     # shellcheck disable=SC2016  # apt expands this
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 2>/dev/null | sed -n 1p) || true
-    [[ -n $mirror ]] || die "missing: etcd, etcdctl and etcdutl 3.5. Put them on PATH"
-    say "installing etcd 3.5 from Debian 13 into $etcd_cache"
-    mkdir -p "$lists/partial"
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$etcd_cache/sources.list"
-    (cd "$lists" && "${apt[@]}" update && "${apt[@]}" download etcd-client etcd-server) >&2 ||
-        die "cannot download etcd 3.5; put etcd, etcdctl and etcdutl on PATH"
-    for package in "$lists"/etcd-*.deb; do dpkg-deb --extract "$package" "$etcd_cache"; done
-    rm -rf "$lists"
+    [[ -n $mirror ]] || die "missing: ${*:2} of Debian 13. Unpack them into $1, or see CONTRIBUTING.md#test-tiers"
+    say "installing ${*:2} from Debian 13 into $1"
+    rm -rf "$1" "$1.partial" # an interrupted installation
+    mkdir -p "$lists/partial" "$1.partial"
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$lists.list"
+    (cd "$1.partial" && "${apt[@]}" update && "${apt[@]}" download "${@:2}") >&2 ||
+        die "cannot download ${*:2}; see CONTRIBUTING.md#test-tiers"
+    for package in "$1.partial"/*.deb; do dpkg-deb --extract "$package" "$1.partial"; done
+    rm "$1.partial"/*.deb
+    mv "$1.partial" "$1"
+}
+
+# etcd 3.5 is the reference, and Debian 13 is the first release to have it.
+provide_etcd() {
+    ! command -v etcdutl >/dev/null || [[ $(etcd --version 2>/dev/null) != *' 3.5.'* ]] || return 0
+    [[ -x $etcd_cache/usr/bin/etcd ]] || from_debian_13 "$etcd_cache" etcd-client etcd-server
+}
+
+# The sources of the Go, PHP and Ruby libraries that tests/redis/clients/ runs.
+provide_redis_clients() {
+    local package packages=(golang-github-{fzambia-sentinel,gomodule-redigo}-dev php-predis ruby-connection-pool
+        ruby-redis{,-client,-cluster-client,-clustering})
+    for package in "${packages[@]}"; do
+        [[ -d $cache/redis-clients/usr/share/doc/$package ]] || from_debian_13 "$cache/redis-clients" "${packages[@]}"
+    done
 }
 
 # from_conda PREFIX PACKAGE...: install programs that Debian lacks.
@@ -145,6 +163,7 @@ if selected long; then
     provide_program actionlint actionlint
     provide_program newest-python python=3.14 python3
 fi
+! selected integration || provide_redis_clients
 ! selected integration || provide_etcd
 [[ ! -x $etcd_cache/usr/bin/etcd ]] || PATH=$etcd_cache/usr/bin:$PATH
 ! selected integration || provide_kubernetes
