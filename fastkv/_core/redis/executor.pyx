@@ -303,8 +303,7 @@ cdef class Executor:
     cdef int wake(self, bytes key) except -1:
         """Queue the jobs that the first key in `ready` may satisfy, and remove it from there.
 
-        Of those that pop, only the first is queued, which keeps a push O(1). The key is then considered again;
-        until then it is first in `ready`, which tells the command where to pop (`pops.pyx`).
+        Of those that pop, only the first is queued, which keeps a push O(1). The key is then considered again.
         """
         cdef Job job
         self.workspace.begin_request()

@@ -16,7 +16,7 @@ cdef struct Keys:
 
 # Parse the number of keys or the COUNT of LMPOP or ZMPOP. Raises ReplyError with `message` unless it is positive.
 cdef int64_t to_positive(Key text, bytes message) except -1
-# Return the collection at the first of `keys` that exists, or None. A woken command gets the one that woke it.
+# Return the collection at the first of `keys` that exists, or None.
 cdef Collection open_first(Context c, Arguments arguments, Keys keys, uint8_t key_type)
 # Block until one of the keys has this type, or reply with the null array if the command cannot wait.
 cdef int block_pop(Context c, Arguments arguments, Keys keys, uint8_t key_type, int64_t timeout_ms) except -1

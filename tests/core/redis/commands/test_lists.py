@@ -101,23 +101,10 @@ def test_a_waiter_pops_once_from_several_keys(redis):
     assert [texts(redis("lrange", name, 0, -1)) for name in "ab"] == ["2", "3"]
 
 
-def test_a_waiter_pops_from_the_key_that_woke_it(redis):
-    waiters = block(redis, "blpop a 0", "blpop a b 0")
+def test_a_waiter_that_pops_from_another_key_leaves_the_element_to_the_next(redis):
+    waiters = block(redis, "blpop a 0", "blpop a b 0", "blpop b 0")
     redis.multi("rpush b 1", "rpush a 2")
-    assert replies(waiters) == ["a 2", "b 1"]
-
-
-def test_a_waiter_pops_from_the_sorted_set_that_woke_it(redis):
-    waiters = block(redis, "bzpopmin a 0", "bzpopmin a b 0")
-    redis.multi("zadd b 1 x", "zadd a 2 y")
-    assert replies(waiters) == ["a y 2", "b x 1"]
-
-
-def test_a_waiter_ignores_keys_that_get_another_type(redis):
-    waiters = block(redis, "blpop a b 0")
-    redis("sadd a 1")
-    redis("rpush b 2")
-    assert replies(waiters) == ["b 2"]
+    assert replies(waiters) == [None, "a 2", "b 1"]
 
 
 def test_a_chain_of_moves_passes_an_element_on(redis):
