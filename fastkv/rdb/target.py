@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 AUTO = "auto"
 OLDEST = (7, 0)
+ACTIVE_TIMES_SINCE = (7, 2)
 FIELD_TTLS_SINCE = {"redis": (7, 4), "valkey": (9, 0)}
 SHORT_SIZES_SINCE = {"redis": (8, 8), "valkey": (9, 1)}
 _TARGET = re.compile(
@@ -28,6 +29,11 @@ class Target(NamedTuple):
     def is_valkey(self) -> bool:
         """Whether the TTLs of hash fields have Valkey's form."""
         return self.server == "valkey"
+
+    @property
+    def has_active_times(self) -> bool:
+        """Whether the consumers of its streams have an active time."""
+        return self.version >= ACTIVE_TIMES_SINCE
 
     @property
     def has_field_ttls(self) -> bool:

@@ -7,7 +7,8 @@
 | zset | `member, score` |
 | stream | `"entry", ID, field, value, …`; then `"state", last ID, entries added, highest deleted ID`; then for each \
 group `"group", name, last delivered ID, entries read`, and for each of its consumers `"consumer", group, name, time \
-last seen` and any number of `"pending", group, consumer, ID, delivery time, delivery count` |
+last seen, time last active or -1` and any number of `"pending", group, consumer, ID, delivery time, \
+delivery count` |
 
 The decoders raise one of INVALID_DATA, or the cursor's errors. They do not detect duplicate elements.
 """
@@ -229,10 +230,8 @@ def _stream_group(version: int, cursor: Cursor) -> Iterator[Row]:
     if len(pending) != count:
         raise ValueError("an entry is pending twice")
     for _ in range(cursor.length()):
-        consumer = cursor.string()
-        yield b"consumer", group, consumer, b"%d" % cursor.number(8)
-        if version >= 3:
-            cursor.read(8)      # when it was last active
+        consumer, seen_ms = cursor.string(), b"%d" % cursor.number(8)
+        yield b"consumer", group, consumer, seen_ms, _integer(cursor.read(8), 0, 8) if version >= 3 else seen_ms
         for _ in range(cursor.length()):
             if (entry_id := _raw_id(cursor)) not in pending:
                 raise ValueError("a consumer has an entry that is not pending")

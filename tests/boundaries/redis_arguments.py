@@ -35,7 +35,7 @@ PLAUSIBLE = {
     "name": ["get", "client|id", "maxmemory", "notify-keyspace-events", "fastkv"],
     "command": ["eval", "xread", "sort", "zunionstore", "mset", "lmpop", "blmpop", "xreadgroup", "object", "streams"],
     "longitude": [0, 13.4, -180, 180], "latitude": [0, 52.5, -85.05112878, 85.05112878], "unit": ["m", "km"],
-    "radius": [0, 1, 20_000], "width": [0, 1, 40_000], "height": [0, 1, 40_000],
+    "numids": [1, 1, 2], "radius": [0, 1, 20_000], "width": [0, 1, 40_000], "height": [0, 1, 40_000],
     "filter": ["id", "addr", "laddr", "type", "user", "skipme", "maxage"],
     "channel": ["news", "__keyspace@0__:s", "__keyevent@0__:set", f"__keyspace@{2**64}__:*", "__keyspace@"],
 }  # fmt: skip

@@ -13,6 +13,8 @@ from tests.e2e.cluster import Node
 DEADLINE_MS = 4_000_000_000_000
 CELLS = [b"", b"\xff\0\r\n", "Zürich".encode(), b"x" * 70, b"y" * 5000, b"007"]
 CELLS += [b"%d" % (sign << bits) for sign in (1, -1) for bits in (0, 7, 12, 15, 23, 31, 62)]
+OWN_FIELDS = (b"radix", b"idmp", b"pids", b"iids")
+"""The prefixes of the fields of XINFO STREAM that differ between servers."""
 
 
 @contextmanager
@@ -82,4 +84,5 @@ def _elements(call: Any, kind: bytes, key: bytes) -> Any:
     for group in groups:
         group[b"consumers"] = [_pairs(consumer)[b"name"] for consumer in group[b"consumers"]]
         group[b"pending"] = [(entry_id, name, count) for entry_id, name, _, count in group[b"pending"]]
-    return {name: value for name, value in info.items() if not name.startswith(b"radix")}, groups
+        group.pop(b"nacked-count", None)
+    return {name: value for name, value in info.items() if not name.startswith(OWN_FIELDS)}, groups

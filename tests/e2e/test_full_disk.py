@@ -121,6 +121,8 @@ def test_every_api_can_delete_on_a_full_disk(tmp_path: Path) -> None:
             assert connection.eval("return redis.call('del', KEYS[1])", 1, "script") == 1
             assert connection.xreadgroup("workers", "me", {"events": ">"})
             assert connection.xack("events", "workers", entry) == 1
+            assert not connection.xreadgroup("workers", "new", {"events": ">"}, block=1)
+            assert connection.execute_command("XDELEX", "events", "ACKED", "IDS", 1, entry) == [1]
             assert connection.pexpire("expiring", 1)
             eventually(lambda: not kv.get("expiring"), within_s=60, what="the expiry")
             assert connection.lpop("queue") == JOB

@@ -19,7 +19,7 @@ from tests.e2e.load import Writers
 from tests.e2e.redis_collections import fill, raw_redis
 from tests.e2e.versions import cluster_versions, until_agreed
 from tests.faults.stale_reads import StaleReadChecker
-from tests.fixtures import checkouts, features
+from tests.fixtures import checkouts, features, redis_state
 from tests.fixtures.release import SMALL, digest, unpack
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group("releases")]
@@ -230,6 +230,27 @@ def test_readiness_guides_an_upgrade_from_0_4_with_lease_reads(tmp_path: Path) -
                     transfer_leadership(cluster, leader)
                     reads.until(20)
         assert (writers.failures, writers.lost(), reads.stale) == ([], [], [])
+        until_agreed(cluster)
+
+
+def test_release_0_4_reads_and_writes_consumers_with_an_active_time(tmp_path: Path) -> None:
+    previous = checkouts.build("b2c1df73")
+    with closing(Cluster(tmp_path, 2)) as cluster:
+        old, new = cluster
+        checkouts.start(old, previous)
+        new.start()
+        features.wait_for_version(cluster.leader(), 9)
+        with raw_redis(old) as old_call, raw_redis(new) as call:
+            transfer_leadership(cluster, new)
+            redis_state.fill_stream(call)
+            assert old_call("XREADGROUP", "GROUP", "g", "blocked", "BLOCK", 1, "STREAMS", "stream", ">") is None
+            consumers = [each[1:4:2] for each in old_call("XINFO", "CONSUMERS", "stream", "g")]
+            assert consumers == [[b"blocked", 0], [b"busy", 1], [b"idle", 0]]
+            assert old_call("DUMP", "stream") == call("DUMP", "stream")
+            transfer_leadership(cluster, old)
+            assert call("XGROUP", "DELCONSUMER", "stream", "g", "blocked") == 0
+            assert call("XCLAIM", "stream", "g", "busy", 0, 1, "JUSTID") == [b"1-0"]
+            redis_state.check_stream(call)
         until_agreed(cluster)
 
 

@@ -4,7 +4,8 @@ It writes version 10, that of Redis 7.0, which all later releases of Redis and V
 sorted sets have the plain encodings, a count followed by the elements, so a collection of any size can be streamed.
 A stream exists only as a sequence of *nodes*. Each is a listpack of a few entries, whose IDs are relative to the first.
 
-The TTLs of hash fields need a later version, of which Redis 7.4 and Valkey 9 each have their own.
+The TTLs of hash fields need a later version, of which Redis 7.4 and Valkey 9 each have their own. The active times
+of consumers need version 11, so they are written only for a target that has them.
 
 Listpacks have two forms. They differ for an *unportable* cell, of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes, whose
 size takes one byte less since Redis 8.8 and Valkey 9.1. A server loads the wrong form, and aborts when it reads the
@@ -41,9 +42,11 @@ cdef enum:
     UNKNOWN_CELL_COUNT = 0xFFFF
     SAME_FIELDS = 2                 # a flag of a stream entry
     VERSION = 10
+    ACTIVE_TIMES_VERSION = 11
     FIELD_TTL_VERSION = 12
     SHORT_SIZES_VERSION = 14
     VALKEY_VERSION = 80
+    STREAM_WITH_ACTIVE_TIMES = 21
     VALKEY_EXPIRING_HASH = 22
     EXPIRING_HASH = 24
     LIBRARY = 245
@@ -94,6 +97,7 @@ cdef class RdbWriter:
     cdef int db
     cdef bint for_valkey                # where the two differ
     cdef bint has_short_sizes           # the form of listpacks
+    cdef bint has_active_times
     cdef int64_t lag_ms                 # added to each deadline
     cdef readonly Py_ssize_t unportable     # the cells so far that differ between the two forms
 
@@ -101,13 +105,15 @@ cdef class RdbWriter:
         self.write, self.pages, self.out, self.db = write, pages, WriteBuffer(), -1
         self.for_valkey, self.lag_ms = target is not None and target.is_valkey, lag_ms
         self.has_short_sizes = target is None or target.has_short_sizes
+        self.has_active_times = target is not None and target.has_active_times
 
     cdef int version_for(self, bint has_field_ttls, bint is_unportable) noexcept:
+        cdef int lowest = ACTIVE_TIMES_VERSION if self.has_active_times else VERSION
         if self.for_valkey:
-            return VALKEY_VERSION if has_field_ttls else VERSION
+            return VALKEY_VERSION if has_field_ttls else lowest
         if is_unportable and self.has_short_sizes:
             return SHORT_SIZES_VERSION
-        return FIELD_TTL_VERSION if has_field_ttls else VERSION
+        return FIELD_TTL_VERSION if has_field_ttls else lowest
 
     def write_payload(self, uint8_t key_type, bytes data not None):
         """Write the reply of DUMP for a string or the head of a collection."""
@@ -200,6 +206,8 @@ cdef int put_string(WriteBuffer out, Key text) except -1:
 cdef uint8_t record_kind(RdbWriter writer, uint8_t key_type, bytes data) except? 0:
     if first_field_deadline(key_type, borrow(data)):
         return VALKEY_EXPIRING_HASH if writer.for_valkey else EXPIRING_HASH
+    if key_type == KeyType.TYPE_STREAM and writer.has_active_times:
+        return STREAM_WITH_ACTIVE_TIMES
     return RECORD_KINDS[key_type]
 
 
@@ -445,6 +453,8 @@ cdef int write_consumer(RdbWriter writer, Group group, Consumer consumer) except
     cdef Key owned
     put_string(writer.out, borrow(consumer.name))
     writer.out.put_u64(<uint64_t>consumer.seen_ms)
+    if writer.has_active_times:
+        writer.out.put_u64(<uint64_t>consumer.active_ms)
     put_length(writer.out, span.stop - span.start)
     for position in range(span.start, span.stop):
         path = advance(group.owned, path, position)

@@ -10,7 +10,7 @@ from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t, uint6
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY
+from fastkv._core.codes cimport KeyType, MAX_KEYS_PER_ENTRY
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, store_u32, store_u64
 from fastkv._core.fiber cimport cpu_time as fiber_cpu_time
 from fastkv._core.internal_key cimport Key, key_bytes
@@ -21,7 +21,7 @@ from fastkv._core.redis.changes cimport (
     Change, Changes, DELETED, EDITED, UNKNOWN, WRITTEN, data_of, key_of, new_change, prefetch_ahead,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, nothing
-from fastkv._core.state.changes.key_events cimport EVENT_EXPIRED
+from fastkv._core.state.changes.key_events cimport EVENT_EXPIRED, EVENT_XGROUP_CREATECONSUMER
 from fastkv._core.state.effects cimport (
     EFFECTS_HEADER_BYTES, EFFECT_DELETE, EFFECT_EVENT, EFFECT_EXPIRE, EFFECT_PUBLISH, EFFECT_WRITE, ENDS_REVISION,
     Effect, IS_PATCH, at_least, begin_effect, end_effect, read_effect,
@@ -373,6 +373,8 @@ cdef class Workspace(Pages):
         cdef Effect event
         cursor_init(&events, self.events.data, self.events.length)
         cdef bint has_event = read_effect(&events, &event)
+        # Polls, deliveries and acknowledgements change a stream, but give its blocked readers nothing new.
+        cdef bint wakes_streams = has_event and (event.event != EVENT_XGROUP_CREATECONSUMER or cursor_left(&events) > 0)
         for i in range(self.changes.request_count()):
             change = self.changes.of_request()[i]
             if is_large:
@@ -380,7 +382,8 @@ cdef class Workspace(Pages):
             if not is_user_key(change):
                 prepare_effect(self, change)
                 continue
-            signal(self, key_of(change))
+            if wakes_streams or change.key_type != KeyType.TYPE_STREAM:
+                signal(self, key_of(change))
             # The only event of most requests is stored with its write, which saves a copy of the key.
             if has_event and not cursor_left(&events) and are_equal(event.key, key_of(change)):
                 last, has_event = self.log_change(self.effects, change, event.event), False

@@ -74,9 +74,7 @@ def test_the_fast_path_equals_the_session(seed, monkeypatch):
     run(scenario)
 
 
-@pytest.mark.parametrize(
-    "poll", ["RPOP q", "XREADGROUP GROUP g me STREAMS s >", "EVAL return(redis.call('zpopmin','z')) 0", "SET s v NX"]
-)
+@pytest.mark.parametrize("poll", ["RPOP q", "XACK s g 1", "EVAL return(redis.call('zpopmin','z')) 0", "SET s v NX"])
 def test_a_poll_needs_no_entry(poll):
     async def scenario():
         replies, _, entries = await execute([[poll], [poll] * 3])

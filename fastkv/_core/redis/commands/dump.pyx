@@ -141,7 +141,7 @@ cdef int fill_stream(Context c, Stream stream, rows) except -1:
             require(stream.find_group(row[1]) is None)
             group = stream.create_group(row[1], to_id(row[2]), to_int64(row[3]))
         elif tag == b"consumer":
-            consumer = add_consumer(group, row[2], to_int64(row[3]))
+            consumer = add_consumer(group, row[2], to_int64(row[3]), to_int64(row[4]))
             require(consumer is not None)
         elif tag == b"pending":
             pending = new_pending(to_id(row[3]))

@@ -191,30 +191,30 @@ cdef int delete_consumer(Context c, Group group, bytes name) except -1:
 # -- delivery ----------------------------------------------------------------------------------------------------------
 
 cdef Group open_for_reading(Context c, ReadRequest request, Key key):
-    cdef Stream stream = request.open(c, key)
+    cdef Stream stream = open_stream(c, key)
     cdef Group group = None if stream is None else stream.find_group(request.group)
-    if group is not None:
-        c.writable(key)             # refuse now, not when an entry arrives
-        return group
-    if not request.is_retry:
+    if group is None:
         raise ReplyError(
             b"NOGROUP No such key '%b' or consumer group '%b' in XREADGROUP with GROUP option"
             % (key_bytes(key), request.group))
-    if stream is None:
-        raise ReplyError(b"UNBLOCKED the stream key no longer exists")
-    raise ReplyError(b"NOGROUP the consumer group this client was blocked on no longer exists")
+    c.writable(key)                 # refuse now, not when an entry arrives
+    return group
 
 
 cdef int deliver_new(Context c, ReadRequest request, Group group) except -1:
-    """Deliver the entries after the group's last ID. If there are none, write nothing: that would wake this command."""
+    """Deliver the entries after the group's last ID."""
     cdef Span span = group.stream.span_after(group.last_id, request.count)
     cdef Py_ssize_t position
     cdef Consumer consumer
     cdef Pending pending
     cdef list item
-    if not size(span):
+    if request.is_retry and not size(span):     # otherwise each new entry would rewrite all waiting consumers
         return 0
     consumer = group.touch_consumer(request.consumer)
+    if not size(span):
+        return 0
+    if not request.no_ack:
+        group.mark_active(consumer)
     request.begin_stream(c.reply, group.stream.collection.key)
     c.reply.array(size(span))
     for position in range(span.start, span.stop):
@@ -264,13 +264,13 @@ cdef int xreadgroup(Context c, Arguments arguments) except -1:
         group = groups.get(key)
         if group is None:
             group = groups[key] = open_for_reading(c, request, borrow(key))
-        if text == b"$":
+        if text in (b"$", b"+"):
             raise ReplyError(
-                b"ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this "
-                b"consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return "
-                b"an empty result set.")
+                b"ERR The %b ID is meaningless in the context of XREADGROUP: you want to read the history of this "
+                b"consumer by specifying a proper ID, or use the > ID to get new messages. The %b ID would just return "
+                b"an empty result set." % (text, text))
         entry_id = MAX_ID if text == b">" else to_id(text)
-        c.workspace.spend(2)
+        c.workspace.spend(6)
         if entry_id == MAX_ID:
             deliver_new(c, request, group)
         else:
@@ -412,7 +412,7 @@ cdef int xclaim(Context c, Arguments arguments) except -1:
     cdef Group group = open_group(c, arguments)
     cdef Claim claim = Claim(0, c.workspace.now_ms, -1, False, False)
     cdef Py_ssize_t i, claimed = 0, reply_start = c.reply.length
-    cdef Consumer consumer = None
+    cdef Consumer consumer
     cdef bytes entry_id, last_id
     cdef Pending pending
     cdef list ids = []
@@ -427,6 +427,7 @@ cdef int xclaim(Context c, Arguments arguments) except -1:
     if last_id > group.last_id:
         group.last_id = last_id
         group.store()
+    consumer = group.touch_consumer(arguments[3])
     for entry_id in ids:
         c.workspace.spend(2)
         if group.stream.entries.find(entry_id) < 0:
@@ -437,10 +438,10 @@ cdef int xclaim(Context c, Arguments arguments) except -1:
             pending = new_pending(entry_id)
         elif pending is None or elapsed_ms(c, pending.delivered_ms) < claim.min_idle_ms:
             continue
-        if consumer is None:
-            consumer = group.touch_consumer(arguments[3])
         transfer(c, claim, group, pending, consumer)
         claimed += 1
+    if claimed:
+        group.mark_active(consumer)
     save_changes(group.stream)
     return finish_array(c.reply, reply_start, claimed)
 
@@ -471,7 +472,7 @@ cdef int xautoclaim(Context c, Arguments arguments) except -1:
     cdef Group group = open_group(c, arguments)
     cdef Span span = group.pending_span(None, start)
     cdef Py_ssize_t header, claimed = 0, reply_start = c.reply.length
-    cdef Consumer consumer = None
+    cdef Consumer consumer = group.touch_consumer(arguments[3])
     cdef Pending pending
     cdef list deleted = []
     while size(span) and attempts and claimed + len(deleted) < count:
@@ -480,10 +481,10 @@ cdef int xautoclaim(Context c, Arguments arguments) except -1:
         if group.stream.entries.find(pending.entry_id) < 0:
             deleted.append(pending.entry_id)
         elif elapsed_ms(c, pending.delivered_ms) >= claim.min_idle_ms:
-            if consumer is None:
-                consumer = group.touch_consumer(arguments[3])
             transfer(c, claim, group, pending, consumer)
             claimed += 1
+    if claimed:
+        group.mark_active(consumer)
     header = c.reply.length
     c.reply.array(3)
     write_id(c.reply, group.pending.key_at(span.start) if size(span) else MIN_ID)
@@ -529,9 +530,10 @@ cdef int list_consumers(Context c, Group group) except -1:
     c.reply.array(size(span))
     for position in range(span.start, span.stop):
         consumer = group.consumer_at(position)
-        begin_named_map(c.reply, 3, consumer.name)
+        begin_named_map(c.reply, 4, consumer.name)
         write_integer_field(c.reply, b"pending", size(group.pending_span(consumer)))
         write_integer_field(c.reply, b"idle", elapsed_ms(c, consumer.seen_ms))
+        write_integer_field(c.reply, b"inactive", -1 if consumer.active_ms < 0 else elapsed_ms(c, consumer.active_ms))
     return 0
 
 
@@ -580,8 +582,9 @@ cdef int write_full_group(Reply reply, Group group, int64_t count) except -1:
     reply.array(size(span))
     for position in range(span.start, span.stop):
         consumer = group.consumer_at(position)
-        begin_named_map(reply, 4, consumer.name)
+        begin_named_map(reply, 5, consumer.name)
         write_integer_field(reply, b"seen-time", consumer.seen_ms)
+        write_integer_field(reply, b"active-time", consumer.active_ms)
         write_pending_fields(reply, group, consumer, count)
     return 0
 

@@ -14,6 +14,7 @@ from fastkv._core.redis.tree cimport Tree
 cdef enum:
     ID_BYTES = 16
     UNKNOWN = -1                    # a number of entries that deletions have made unknown
+    NEVER = -1                      # the active time of a consumer that has received nothing
     NODE_ENTRIES = 100              # Redis' default `stream-node-max-entries`
 
 
@@ -80,6 +81,8 @@ cdef class Stream:
     cdef Span span_after(self, bytes entry_id, int64_t count) except *
     # Write an array of entries.
     cdef int write_entries(self, Span span, bint reverse=*) except -1
+    # Delete an entry as XDEL does, and return whether it existed.
+    cdef bint delete_entry(self, bytes entry_id) except -1
     # Return whether XDEL may have deleted an entry at or after an ID.
     cdef bint has_gap_from(self, bytes entry_id) except -1
     # Return how many entries have ever been added up to an ID, or UNKNOWN.
@@ -97,7 +100,8 @@ cdef class Stream:
 cdef class Consumer:
     cdef bytes name
     cdef bytes number
-    cdef int64_t seen_ms
+    cdef int64_t seen_ms            # when it last tried to read or claim
+    cdef int64_t active_ms          # when it last received a new or claimed entry, or NEVER
 
 
 # An entry that has been delivered but not acknowledged.
@@ -133,8 +137,10 @@ cdef class Group:
     cdef Consumer consumer_at(self, Py_ssize_t position)
     # Return a consumer, or None.
     cdef Consumer find_consumer(self, bytes name)
-    # Record that a consumer was seen now, and create it if necessary.
+    # Record that a consumer was seen now, unless it was a moment ago. Create it if necessary.
     cdef Consumer touch_consumer(self, bytes name)
+    # Record that a consumer has received entries now.
+    cdef int mark_active(self, Consumer consumer) except -1
     # Delete a consumer with its pending entries, and return their number.
     cdef Py_ssize_t delete_consumer(self, Consumer consumer) except -1
 
@@ -149,12 +155,24 @@ cdef class Group:
     cdef bint acknowledge(self, bytes entry_id) except -1
 
 
+@cython.final
+cdef class References:
+    cdef Stream stream
+    cdef bytes numbers              # of all groups, joined
+    cdef bytes delivered_id         # up to which all groups have read
+
+    # Return whether every group has read and acknowledged an entry.
+    cdef bint is_acknowledged(self, bytes entry_id) except -1
+    # Delete an entry from the pending entries of all groups.
+    cdef int delete(self, bytes entry_id) except -1
+
+
 # Return the stream at a key. If it is missing, return None, or with `create` an empty stream that is not saved yet.
 cdef Stream open_stream(Context c, Key key, bint create=*)
 cdef Pending new_pending(bytes entry_id)
 # Return the stream in an open collection. `c` may be None if it is only read.
 cdef Stream as_stream(Context c, Collection collection)
 # Add a consumer without an event. Return None if the group already has one of that name.
-cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms)
+cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms, int64_t active_ms)
 # Return the flat fields and values of a stored entry.
 cdef list unpack_fields(bytes packed)

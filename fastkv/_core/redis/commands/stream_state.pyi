@@ -14,10 +14,15 @@ class Pending: ...
 @final
 class Group: ...
 
+@final
+class References:
+    def __init__(self, stream: Stream) -> None: ...
+
 @type_check_only
 class ConsumerDescription(TypedDict):
     name: bytes
     seen_ms: int
+    active_ms: int
 
 @type_check_only
 class PendingDescription(TypedDict):

@@ -7,9 +7,11 @@ numbered, which keeps their names out of the keys of pending entries.
 |---|---|---|
 | 0 | ID | the number of fields and values, then each with its length; these numbers are varints |
 | 1 | `g`, name | a group: its number, last delivered ID, entries read |
-| 1 | `c`, group number, name | a consumer: its number, when it was last seen |
+| 1 | `c`, group number, name | a consumer: its number, when it was last seen, when it was last active |
 | 2 | group number, ID | a pending entry: delivery time, delivery count, consumer number, consumer name |
 | 3 | group number, consumer number, ID | empty; the index of tree 2 by consumer |
+
+Release 0.4 ignores a consumer's active time, and omits it when it writes. The time last seen then stands for both.
 """
 
 cimport cython
@@ -40,6 +42,7 @@ cdef enum:
     MAX_ID_TEXT_BYTES = 127
     PRINTED_ID_BYTES = 48
     ENTRIES_PER_READ = 32
+    SEEN_RESOLUTION_MS = 100        # so that a consumer that polls in a loop does not commit each time
 
 MIN_ID = bytes(ID_BYTES)
 MAX_ID = b"\xff" * ID_BYTES
@@ -316,16 +319,20 @@ cdef class Stream:
             self.c.workspace.spend(count + (reply.length - before) // 128)
         return 0
 
-    cdef bint has_gap_from(self, bytes entry_id) except -1:
-        if not self.entries.count or self.max_deleted_id() == MIN_ID:
+    cdef bint delete_entry(self, bytes entry_id) except -1:
+        if not self.entries.discard(borrow(entry_id)):
             return False
-        return entry_id <= self.max_deleted_id() and self.first_id() <= self.max_deleted_id()
+        self.max_deleted = decode_id(max(self.max_deleted_id(), entry_id))
+        return True
+
+    cdef bint has_gap_from(self, bytes entry_id) except -1:
+        return self.entries.count > 0 and self.max_deleted_id() != MIN_ID and entry_id <= self.max_deleted_id()
 
     cdef int64_t count_added_until(self, bytes entry_id) except? -1:
         cdef bytes first_id
         if not self.entries_added:
             return 0
-        if entry_id > self.last_id():
+        if entry_id > self.last_id() or self.entries.count and MIN_ID < entry_id < self.max_deleted_id():
             return UNKNOWN
         if entry_id == self.last_id() or not self.entries.count:
             return <int64_t>self.entries_added
@@ -387,14 +394,25 @@ cdef Group open_group(Stream stream, bytes name, bytes value):
 cdef Consumer decode_consumer(bytes name, bytes value):
     cdef Consumer consumer = Consumer.__new__(Consumer)
     consumer.name, consumer.number = name, value[:NUMBER_BYTES]
-    consumer.seen_ms = <int64_t>number_at(value, NUMBER_BYTES)
+    consumer.seen_ms = consumer.active_ms = <int64_t>number_at(value, NUMBER_BYTES)
+    if len(value) > 2 * NUMBER_BYTES:
+        consumer.active_ms = <int64_t>number_at(value, 2 * NUMBER_BYTES)
     return consumer
 
 
-cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms):
-    cdef bytes value = group.stream.new_number() + pack_number(seen_ms)
+cdef bint store_consumer(Group group, Consumer consumer) except -1:
+    """Write a consumer, and return whether its name is new."""
+    cdef bytes value = consumer.number + pack_number(consumer.seen_ms) + pack_number(consumer.active_ms)
+    group.stream.groups_changed = True
+    return group.names.put(b"c" + group.number + consumer.name, value) is None
+
+
+cdef Consumer add_consumer(Group group, bytes name, int64_t seen_ms, int64_t active_ms):
+    cdef Consumer consumer = Consumer.__new__(Consumer)
     group.stream.c.check_length(len(name))
-    return decode_consumer(name, value) if group.names.put(b"c" + group.number + name, value) is None else None
+    consumer.name, consumer.number = name, group.stream.new_number()
+    consumer.seen_ms, consumer.active_ms = seen_ms, active_ms
+    return consumer if store_consumer(group, consumer) else None
 
 
 cdef Pending new_pending(bytes entry_id):
@@ -408,6 +426,15 @@ cdef Pending decode_pending(bytes entry_id, bytes value):
     pending.delivered_ms, pending.deliveries = <int64_t>number_at(value, 0), <int64_t>number_at(value, 8)
     pending.consumer_name = value[24:]
     return pending
+
+
+cdef bint delete_pending(Stream stream, bytes group_number, bytes entry_id) except -1:
+    cdef bytes value = stream.collection.tree(2).pop(group_number + entry_id)
+    if value is None:
+        return False
+    stream.collection.tree(3).pop(group_number + value[16:24] + entry_id)
+    stream.groups_changed = True
+    return True
 
 
 cdef Span numbered_span(Tree tree, bytes prefix, bytes number) except *:
@@ -434,7 +461,8 @@ cdef class Group:
         return 0
 
     cdef int advance(self, bytes entry_id) except -1:
-        if self.entries_read != UNKNOWN and not self.stream.has_gap_from(entry_id):
+        cdef bint may_skip = self.last_id < self.stream.first_id() or self.stream.has_gap_from(self.last_id)
+        if self.entries_read != UNKNOWN and not may_skip:
             self.entries_read = <int64_t>(<uint64_t>self.entries_read + 1)
         elif self.stream.entries_added:
             self.entries_read = self.stream.count_added_until(entry_id)
@@ -443,7 +471,10 @@ cdef class Group:
 
     cdef bint count_lag(self, int64_t* lag) except -1:
         cdef int64_t read = self.entries_read
-        if not self.stream.entries_added or read == UNKNOWN or self.stream.has_gap_from(self.last_id):
+        if not self.stream.entries.count or max(self.last_id, self.stream.max_deleted_id()) < self.stream.first_id():
+            lag[0] = self.stream.entries.count
+            return True
+        if read == UNKNOWN or self.stream.has_gap_from(self.last_id):
             read = self.stream.count_added_until(self.last_id)
         lag[0] = <int64_t>(self.stream.entries_added - <uint64_t>read)
         return read != UNKNOWN
@@ -461,16 +492,19 @@ cdef class Group:
 
     cdef Consumer touch_consumer(self, bytes name):
         cdef Context c = self.stream.c
-        cdef bytes key = b"c" + self.number + name
-        cdef bytes value = self.names.get(key)
-        if value is None:
-            c.check_length(len(name))
+        cdef int64_t now_ms = c.workspace.now_ms
+        cdef Consumer consumer = self.find_consumer(name)
+        if consumer is None:
             c.notify(self.stream.collection.key, EVENT_XGROUP_CREATECONSUMER)
-            value = self.stream.new_number()
-        value = value[:NUMBER_BYTES] + pack_number(c.workspace.now_ms)
-        self.names.put(key, value)
-        self.stream.groups_changed = True
-        return decode_consumer(name, value)
+            return add_consumer(self, name, now_ms, NEVER)
+        if not now_ms - SEEN_RESOLUTION_MS < consumer.seen_ms <= now_ms:
+            consumer.seen_ms = now_ms
+            store_consumer(self, consumer)
+        return consumer
+
+    cdef int mark_active(self, Consumer consumer) except -1:
+        consumer.seen_ms = consumer.active_ms = self.stream.c.workspace.now_ms
+        return store_consumer(self, consumer)
 
     cdef Py_ssize_t delete_consumer(self, Consumer consumer) except -1:
         cdef Span span = self.pending_span(consumer)
@@ -509,12 +543,42 @@ cdef class Group:
         return 0
 
     cdef bint acknowledge(self, bytes entry_id) except -1:
-        cdef bytes value = self.pending.pop(self.number + entry_id)
-        if value is None:
+        return delete_pending(self.stream, self.number, entry_id)
+
+
+@cython.final
+@cython.no_gc
+cdef class References:
+    """The entries that the groups of a stream still refer to."""
+
+    def __init__(self, Stream stream not None):
+        cdef Span span = stream.group_span()
+        cdef bytearray numbers = bytearray()
+        cdef Py_ssize_t position
+        cdef Group group
+        self.stream, self.delivered_id = stream, MAX_ID
+        for position in range(span.start, span.stop):
+            group = stream.group_at(position)
+            numbers += group.number
+            self.delivered_id = min(self.delivered_id, group.last_id)
+        self.numbers = bytes(numbers)
+
+    cdef bint is_acknowledged(self, bytes entry_id) except -1:
+        cdef Py_ssize_t at
+        if entry_id > self.delivered_id:
             return False
-        self.owned.pop(self.number + value[16:24] + entry_id)
-        self.stream.groups_changed = True
+        for at in range(0, len(self.numbers), NUMBER_BYTES):
+            self.stream.c.workspace.spend(2)
+            if self.stream.collection.tree(2).find(self.numbers[at:at + NUMBER_BYTES] + entry_id) >= 0:
+                return False
         return True
+
+    cdef int delete(self, bytes entry_id) except -1:
+        cdef Py_ssize_t at
+        for at in range(0, len(self.numbers), NUMBER_BYTES):
+            self.stream.c.workspace.spend(2)
+            delete_pending(self.stream, self.numbers[at:at + NUMBER_BYTES], entry_id)
+        return 0
 
 
 # -- reading a stream outside the engine -------------------------------------------------------------------------------
@@ -545,7 +609,8 @@ def describe_stream(bytes head not None, pages, bint with_entries=True):
     for key, value in names:
         if key.startswith(b"c"):
             consumer = decode_consumer(key[1 + NUMBER_BYTES:], value)
-            groups[key[1:1 + NUMBER_BYTES]]["consumers"].append({"name": consumer.name, "seen_ms": consumer.seen_ms})
+            groups[key[1:1 + NUMBER_BYTES]]["consumers"].append(
+                {"name": consumer.name, "seen_ms": consumer.seen_ms, "active_ms": consumer.active_ms})
     for key, value in read_tree(head, pages, 2):
         pending = decode_pending(key[NUMBER_BYTES:], value)
         groups[key[:NUMBER_BYTES]]["pending"].append({

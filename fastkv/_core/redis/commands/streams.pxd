@@ -5,7 +5,6 @@ from libc.stdint cimport int64_t, uint8_t
 
 from fastkv._core.internal_key cimport Key
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.commands.stream_state cimport Stream
 from fastkv._core.redis.context cimport Context
 from fastkv._core.redis.reply cimport Reply
 
@@ -24,8 +23,6 @@ cdef class ReadRequest:
     cdef Py_ssize_t reply_start
     cdef Py_ssize_t served          # the number of streams in the reply
 
-    # Return a stream, or None. A retry also returns None for a key of another type.
-    cdef Stream open(self, Context c, Key key)
     # Write what precedes the entries of a stream.
     cdef int begin_stream(self, Reply reply, Key key) except -1
     # Complete the reply, or block until a key has `key_type`.

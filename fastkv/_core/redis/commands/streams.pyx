@@ -1,4 +1,4 @@
-"""Stream commands, except those of consumer groups."""
+"""The commands that add, delete and read the entries of a stream. See also stream_groups.pyx."""
 
 cimport cython
 from libc.stdint cimport UINT64_MAX, int64_t, uint64_t, uint8_t
@@ -10,13 +10,13 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer, to_timeout_ms, wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.stream_state cimport (
-    ID_BYTES, Id, MIN_ID, NODE_ENTRIES, Span, Stream, decode_id, encode_id, find_span, format_id, open_stream,
-    pack_fields, store_id, to_end, to_id, to_start, write_numbers,
+    Group, ID_BYTES, Id, MIN_ID, NODE_ENTRIES, References, Span, Stream, after, decode_id, encode_id, find_span,
+    format_id, open_stream, pack_fields, store_id, to_end, to_id, to_start, write_numbers,
 )
 from fastkv._core.redis.context cimport AFTER_BLOCK, Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.pops cimport to_positive
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.slices cimport are_equal, borrow, is_option, is_word
-from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_XADD, EVENT_XDEL, EVENT_XSETID, EVENT_XTRIM
 
 from fastkv._core.redis.errors import NO_SUCH_KEY, SYNTAX, ReplyError
@@ -24,9 +24,21 @@ from fastkv._core.redis.key_specs import ONE_KEY, StreamKeys
 
 cdef enum:
     DEFAULT_TRIM_LIMIT = 100 * NODE_ENTRIES
-    DEFAULT_BLOCKED_COUNT = 1000
 
-# An option that is added to a read when it blocks. A client that sends it only changes the errors of its own command.
+# What a deletion does about the groups that have not acknowledged an entry.
+cdef enum Policy:
+    NO_POLICY
+    KEEPREF                         # it stays pending; this is the default
+    DELREF                          # it stops being pending
+    ACKED                           # it is not deleted
+
+# The reply of XDELEX and XACKDEL for each ID.
+cdef enum:
+    NOT_FOUND = -1
+    DELETED = 1
+    STILL_NEEDED = 2
+
+# An option that is added to a read when it blocks. A client that sends it only keeps its consumer from being seen.
 cdef bytes RETRY = b"\0retry"
 
 
@@ -43,10 +55,17 @@ cdef class AddOptions:
     cdef int64_t max_length
     cdef bytes min_id               # None for MAXLEN
     cdef int64_t limit              # 0 is unlimited
+    cdef Policy policy
     cdef bint must_exist
     cdef bytes entry_id             # None for `*`
     cdef bint any_sequence          # the ID ends with `-*`
     cdef Py_ssize_t first_field
+
+
+cdef Policy to_policy(Key word) noexcept:
+    if is_option(word, "keepref"):
+        return KEEPREF
+    return DELREF if is_option(word, "delref") else ACKED if is_option(word, "acked") else NO_POLICY
 
 
 cdef Py_ssize_t parse_threshold(AddOptions options, Arguments arguments, Py_ssize_t i) except -1:
@@ -84,6 +103,8 @@ cdef AddOptions parse_add(Arguments arguments, bint adds):
             options.limit, has_limit = to_integer(arguments.at(i)), True
             if options.limit < 0:
                 raise ReplyError(b"ERR The LIMIT argument must be >= 0.")
+        elif options.policy == NO_POLICY and to_policy(word) != NO_POLICY:
+            options.policy = to_policy(word)
         elif not adds:
             raise ReplyError(SYNTAX)
         elif is_option(word, "nomkstream"):
@@ -106,18 +127,49 @@ cdef AddOptions parse_add(Arguments arguments, bint adds):
     return options
 
 
+cdef Py_ssize_t trim_acknowledged(Stream stream, Py_ssize_t stop, Py_ssize_t count) except -1:
+    """Delete the first `count` entries before a position that all groups have acknowledged, and return their number."""
+    cdef References references = References(stream)
+    cdef Py_ssize_t kept = 0, run, deleted = 0
+    stop = min(stop, stream.entries.lower_bound(after(references.delivered_id)))
+    while deleted < count and kept + deleted < stop:
+        run = 0
+        while deleted + run < min(count, stop - kept) and references.is_acknowledged(stream.entries.key_at(kept + run)):
+            run += 1
+        if run:
+            stream.entries.delete_range(kept, kept + run)
+        kept, deleted = kept + 1, deleted + run
+    return deleted
+
+
+cdef int delete_references(Stream stream, Py_ssize_t count) except -1:
+    """Delete the first `count` entries from the pending entries of all groups."""
+    cdef References references = References(stream)
+    cdef Py_ssize_t position
+    for position in range(count):
+        references.delete(stream.entries.key_at(position))
+    return 0
+
+
 cdef Py_ssize_t trim(Context c, Stream stream, AddOptions options) except -1:
-    """Delete the oldest entries, and return their number. With `~`, stop where one of Redis' nodes would end."""
-    cdef Py_ssize_t count, length = stream.entries.count
-    count = length - options.max_length if options.min_id is None else stream.entries.lower_bound(options.min_id)
+    """Delete the oldest entries, and return their number. With `~` and KEEPREF, stop where a node of Redis ends."""
+    cdef Py_ssize_t length = stream.entries.count
+    cdef Py_ssize_t stop = length if options.min_id is None else stream.entries.lower_bound(options.min_id)
+    cdef Py_ssize_t count = stop - options.max_length
     if options.limit:
         count = min(count, options.limit)
-    if options.approximate and 0 < count < length:
+    if options.approximate and options.policy <= KEEPREF and 0 < count < length:
         count -= <Py_ssize_t>((stream.entries_added - length + count) % NODE_ENTRIES)
     if count <= 0:
         return 0
-    stream.entries.delete_range(0, count)
-    c.notify(stream.collection.key, EVENT_XTRIM)
+    if options.policy == DELREF:
+        delete_references(stream, count)
+    if options.policy == ACKED:
+        count = trim_acknowledged(stream, stop, count)
+    else:
+        stream.entries.delete_range(0, count)
+    if count:
+        c.notify(stream.collection.key, EVENT_XTRIM)
     return count
 
 
@@ -171,19 +223,73 @@ cdef int xtrim(Context c, Arguments arguments) except -1:
 cdef int xdel(Context c, Arguments arguments) except -1:
     cdef Stream stream = open_stream(c, arguments.at(1))
     cdef Py_ssize_t i, deleted = 0
-    cdef bytes entry_id
     if stream is None:
         return c.reply.integer(0)
     for i in range(2, arguments.count):
-        entry_id = to_id(arguments[i])
         c.workspace.spend(2)
-        if stream.entries.pop(entry_id) is not None:
-            stream.max_deleted = decode_id(max(stream.max_deleted_id(), entry_id))
-            deleted += 1
+        deleted += stream.delete_entry(to_id(arguments[i]))
     if deleted:
         c.notify(arguments.at(1), EVENT_XDEL)
         stream.save()
     return c.reply.integer(deleted)
+
+
+cdef Span parse_deletion(Arguments arguments, Py_ssize_t i, Policy* policy) except *:
+    """Parse the options of XDELEX or XACKDEL, which start at `i`, and return the indexes of the IDs."""
+    cdef Span ids = Span(0, 0)
+    cdef int64_t count
+    while i < arguments.count:
+        if policy[0] == NO_POLICY and to_policy(arguments.at(i)) != NO_POLICY:
+            policy[0] = to_policy(arguments.at(i))
+            i += 1
+        elif i + 1 < arguments.count and is_option(arguments.at(i), "ids"):
+            count = to_positive(arguments.at(i + 1), b"ERR Number of IDs must be a positive integer")
+            if count > arguments.count - i - 2:
+                raise ReplyError(b"ERR The `numids` parameter must match the number of arguments")
+            ids = Span(i + 2, i + 2 + count)
+            i = ids.stop
+        else:
+            raise ReplyError(SYNTAX)
+    return ids
+
+
+cdef int delete_by_policy(Context c, Arguments arguments, bint acknowledges) except -1:
+    """Execute XDELEX or XACKDEL. The latter finds exactly the entries that are pending, even if they are deleted."""
+    cdef Stream stream = open_stream(c, arguments.at(1))
+    cdef Policy policy = NO_POLICY
+    cdef Span ids = parse_deletion(arguments, 2 + acknowledges, &policy)
+    cdef Group group = stream.find_group(arguments[2]) if acknowledges and stream is not None else None
+    cdef Py_ssize_t _, i
+    cdef bytes entry_id
+    c.reply.array(ids.stop - ids.start)
+    if stream is None or acknowledges and group is None:
+        for _ in range(ids.start, ids.stop):
+            c.reply.integer(NOT_FOUND)
+        return 0
+    cdef References references = References(stream) if policy > KEEPREF else None
+    cdef Py_ssize_t length = stream.entries.count
+    for i in range(ids.start, ids.stop):
+        entry_id = to_id(arguments[i])
+        c.workspace.spend(2)
+        if acknowledges and not group.acknowledge(entry_id):
+            c.reply.integer(NOT_FOUND)
+        elif policy == ACKED and not references.is_acknowledged(entry_id):
+            c.reply.integer(STILL_NEEDED)
+        else:
+            if policy == DELREF:
+                references.delete(entry_id)
+            c.reply.integer(DELETED if stream.delete_entry(entry_id) or acknowledges else NOT_FOUND)
+    if stream.entries.count < length:
+        c.notify(arguments.at(1), EVENT_XDEL)
+    return stream.save() if stream.entries.count < length or stream.groups_changed else 0
+
+
+cdef int xdelex(Context c, Arguments arguments) except -1:
+    return delete_by_policy(c, arguments, False)
+
+
+cdef int xackdel(Context c, Arguments arguments) except -1:
+    return delete_by_policy(c, arguments, True)
 
 
 cdef int xsetid(Context c, Arguments arguments) except -1:
@@ -205,6 +311,8 @@ cdef int xsetid(Context c, Arguments arguments) except -1:
     stream = open_stream(c, arguments.at(1))
     if stream is None:
         raise ReplyError(NO_SUCH_KEY)
+    if last_id < stream.max_deleted_id():
+        raise ReplyError(b"ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if stream.entries.count and last_id < stream.entries.key_at(stream.entries.count - 1):
         raise ReplyError(b"ERR The ID specified in XSETID is smaller than the target stream top item")
     if 0 <= entries_added < stream.entries.count:
@@ -269,11 +377,6 @@ cdef int move_header(Reply reply, Py_ssize_t start, Py_ssize_t header) except -1
 cdef class ReadRequest:
     """An XREAD or XREADGROUP command, and the progress of its reply."""
 
-    cdef Stream open(self, Context c, Key key):
-        cdef Value value = c.inspect(key) if self.is_retry else None
-        c.workspace.spend(4)
-        return None if value is not None and value.key_type != KeyType.TYPE_STREAM else open_stream(c, key)
-
     cdef int begin_stream(self, Reply reply, Key key) except -1:
         self.served += 1
         if reply.protocol == 2:
@@ -311,8 +414,6 @@ cdef ReadRequest parse_read(Context c, Arguments arguments, bint for_group):
         if left and is_option(word, "streams"):
             break
         if left and is_option(word, "block"):
-            if not c.may_block and c.in_script:
-                raise ReplyError(b"ERR %b command is not allowed with BLOCK option from scripts" % arguments[0])
             request.timeout_ms = to_timeout_ms(c, arguments.at(i), False)
             i += 1
         elif left and is_option(word, "count"):
@@ -332,9 +433,9 @@ cdef ReadRequest parse_read(Context c, Arguments arguments, bint for_group):
         else:
             raise ReplyError(SYNTAX)
     if left % 2:
-        raise ReplyError(b"ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
-    if request.is_retry and not request.count:
-        request.count = DEFAULT_BLOCKED_COUNT
+        raise ReplyError(
+            b"ERR Unbalanced '%b' list of streams: for each stream key an ID or '%b' must be specified."
+            % (c.command.name, b">" if for_group else b"$"))
     request.keys, request.ids = arguments[i:i + left // 2], arguments[i + left // 2:]
     return request
 
@@ -347,7 +448,8 @@ cdef int xread(Context c, Arguments arguments) except -1:
     cdef Span span
     for i in range(len(request.keys)):
         key, text = request.keys[i], request.ids[i]
-        stream = request.open(c, borrow(key))
+        c.workspace.spend(4)
+        stream = open_stream(c, borrow(key))
         if text == b"$":            # a retry must wait for the same entries
             request.ids[i] = format_id(MIN_ID if stream is None else stream.last_id())
             continue
@@ -355,21 +457,31 @@ cdef int xread(Context c, Arguments arguments) except -1:
             raise ReplyError(
                 b"ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> "
                 b"option.")
-        entry_id = to_id(text)
-        if stream is not None:
+        entry_id = None if text == b"+" else to_id(text)
+        if stream is None:
+            continue
+        if entry_id is None:
+            span = Span(max(stream.entries.count - 1, 0), stream.entries.count)
+        else:
             span = stream.span_after(entry_id, request.count)
-            if span.start < span.stop:
-                request.begin_stream(c.reply, borrow(key))
-                stream.write_entries(span)
+        if span.start < span.stop:
+            request.begin_stream(c.reply, borrow(key))
+            stream.write_entries(span)
     return request.finish(c, KeyType.TYPE_STREAM)
 
 
 cdef CommandGroup commands = CommandGroup("stream")
 commands.add(
     xadd, -5, WRITES | WRITE_ONLY, ONE_KEY,
-    "XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...].")
-commands.add(xtrim, -4, WRITES | WRITE_ONLY, ONE_KEY, "XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count].")
+    "XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value "
+    "[field value ...].")
+commands.add(
+    xtrim, -4, WRITES | WRITE_ONLY, ONE_KEY,
+    "XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED].")
 commands.add(xdel, -3, WRITES | WRITE_ONLY, ONE_KEY, "XDEL key id [id ...].")
+commands.add(xdelex, -5, WRITES | WRITE_ONLY, ONE_KEY, "XDELEX key [KEEPREF|DELREF|ACKED] IDS numids id [id ...].")
+commands.add(
+    xackdel, -6, WRITES | WRITE_ONLY, ONE_KEY, "XACKDEL key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...].")
 commands.add(xsetid, -3, WRITES | WRITE_ONLY, ONE_KEY, "XSETID key id [ENTRIESADDED count] [MAXDELETEDID id].")
 commands.add(xlen, 2, 0, ONE_KEY, "XLEN key.")
 commands.add(forward_range, -4, 0, ONE_KEY, "XRANGE key start end [COUNT count].")

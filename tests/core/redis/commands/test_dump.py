@@ -152,7 +152,7 @@ def group_times(call):
 @installed
 @pytest.mark.parametrize("direction", ["from Redis", "to Redis"])
 def test_a_payload_has_the_whole_value(comparison, direction, request):
-    set_dump_target(parse_target("redis-7.0"))
+    set_dump_target(parse_target("redis-7.4"))
     request.addfinalizer(lambda: set_dump_target(None))
     servers = [caller_of(comparison.redis), caller_of(comparison.local)]
     source, target = servers if direction == "from Redis" else reversed(servers)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
+from contextlib import closing
 
 import pytest
 
@@ -12,7 +13,8 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.redis.commands.stream_state import describe_stream, read_entries
 from fastkv._core.redis.workspace import Workspace
 from fastkv.service.principal import Caller
-from tests.core.redis.differential import Comparison, Parsed, installed, kind_only, parse
+from tests.api.redis.real_redis import REDIS_8, RealRedis
+from tests.core.redis.differential import DATABASES, Comparison, Parsed, installed, kind_only, parse
 from tests.core.redis.local import LocalEngine, words
 from tests.seeds import seeds
 
@@ -23,6 +25,8 @@ ODD_IDS = [
 ]  # fmt: skip
 ODD_WORDS = ["count", "limit", "maxlen", "~", "-1", "x", "0", "noack", "streams", "full", "idle", "entriesread"]
 UNSTABLE_FIELDS = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
+ACTIVE_TIMES = {b"inactive", b"active-time"}
+POLICIES = ["keepref", "DELREF", "acked", "ACKED"]
 
 
 def plain(reply):
@@ -39,6 +43,8 @@ def without_times(reply: Parsed):
     for index, element in enumerate(reply.value[:-1]):
         if element.kind == b"$" and element.value in UNSTABLE_FIELDS:
             elements[index + 1] = None
+        elif element.kind == b"$" and element.value in ACTIVE_TIMES:
+            elements[index + 1] = reply.value[index + 1].value == b"-1"
     if b"".join(element.kind for element in reply.value) in (b"$$::", b"$::"):      # a pending entry
         elements[-2] = None
     return reply.kind, elements
@@ -121,7 +127,7 @@ class Commands:
         return [*options, "STREAMS", *keys, *(self.rng.choice([usual_id, usual_id, self.id()]) for _ in keys)]
 
     def read(self):
-        return ["xread", *self.streams("$")]
+        return ["xread", *self.streams(self.rng.choice("$+"))]
 
     def read_group(self):
         no_ack = ["noack"] * (self.rng.random() < 0.2)
@@ -174,6 +180,44 @@ def test_commands_match_redis(compare, seed):
     compare(Commands(random.Random(seed), large=seed % 2), seed, count=1500, normalise=NORMALISE, events=True)
 
 
+class Deletions(Commands):
+    """Generates the deletions of Redis 8.2, and the commands that prepare them and show their effects."""
+
+    def __init__(self, rng):
+        super().__init__(rng, large=False)
+        self.kinds = [self.add, self.delete, self.read_group] * 4 + [self.group, self.shrink, self.ack, self.info] * 2
+
+    def threshold(self):
+        return [*self.maybe(self.rng.choice(POLICIES)), *super().threshold(), *["acked"] * (self.rng.random() < 0.2)]
+
+    def delete(self):
+        rng, ids = self.rng, self.ids()
+        options = [self.maybe(rng.choice(POLICIES)), ["ids", len(ids), *ids]]
+        rng.shuffle(options)
+        return [*rng.choice([["xdelex", self.key()], ["xackdel", self.key(), self.name()]]), *options[0], *options[1]]
+
+    def group(self):
+        forms = [["create", self.key(), self.name(), "$"], ["destroy", self.key(), self.name()]]
+        return ["xgroup", *self.rng.choices(forms, [4, 1])[0]]
+
+    def info(self):
+        key = self.key()
+        return self.rng.choice([["xinfo", "groups", key], ["xpending", key, self.name()], ["xrange", key, "-", "+"]])
+
+
+@pytest.mark.long
+@pytest.mark.needs(REDIS_8)
+@pytest.mark.parametrize("seed", seeds(8))
+def test_deletions_match_redis_8(tmp_path_factory, seed):
+    # ACKED stops at the end of a node in Redis, so each stream gets only one.
+    one_node = ["--stream-node-max-entries", "0", "--stream-node-max-bytes", "0"]
+    with closing(RealRedis(tmp_path_factory.mktemp("redis"), DATABASES, one_node, REDIS_8)) as redis:
+        comparison = Comparison(redis, seed, NORMALISE)
+        comparison.compare_events()
+        comparison.run(Deletions(random.Random(seed)), 1500)
+        comparison.finish()
+
+
 @installed
 def test_approximate_trimming_and_the_highest_ids_match_redis(real_redis):
     comparison = Comparison(real_redis, 0, NORMALISE)
@@ -213,7 +257,6 @@ def test_every_blocked_reader_gets_the_entries_added_after_it_blocked(local):
     local("xadd s 1 f old")
     readers = [blocked(local, "xread block 0 streams other s $ $") for _ in range(2)]
     later = blocked(local, "xread block 0 streams s 5")
-    local("set other text")
     local.multi("xadd s 2 f new", "xadd s 3 f newer")
     expected = [[b"s", [[b"2-0", [b"f", b"new"]], [b"3-0", [b"f", b"newer"]]]]]
     assert [plain(reader.reply) for reader in readers] == [expected, expected]
@@ -229,21 +272,79 @@ def test_blocked_consumers_get_one_entry_each_in_arrival_order(local):
     assert [entry[:2] for entry in plain(local("xpending s g - + 9"))] == [[b"1-0", b"c"], [b"2-0", b"b"]]
 
 
-@pytest.mark.parametrize(
-    ("change", "error"),
-    [("del s", b"-UNBLOCKED "), ("set s text", b"-UNBLOCKED "), ("xgroup destroy s g", b"-NOGROUP the consumer group")],
-)
-def test_a_blocked_consumer_fails_when_its_group_is_gone(local, change, error):
+def test_a_poll_creates_its_consumer_and_records_it_ten_times_a_second(local):
+    def times():
+        return plain(local("xinfo consumers s g"))[0][5::2]
+
     local("xgroup create s g $ mkstream")
-    reader = blocked(local, "xreadgroup group g c block 0 streams s >")
-    local(change)
-    assert reader.reply.startswith(error)
+    blocked(local, "xreadgroup group g c block 0 streams s >")
+    local.now_ms += 500
+    assert times() == [b"500", b"-1"]
+    local("xadd s 1 f v")
+    unchanged = local.table.state_hash
+    local.now_ms += 99
+    local.multi("xreadgroup group g c streams s >", "xautoclaim s g c 1000 0", "xclaim s g c 1000 1")
+    assert local.table.state_hash == unchanged
+    local.now_ms += 1
+    local("xreadgroup group g c streams s >")
+    assert times() == [b"0", b"100"]
+
+
+@pytest.mark.parametrize("name", ["waiting", "new"])
+def test_a_poll_does_not_retry_the_blocked_consumers(local, name):
+    local("xgroup create s g $ mkstream")
+    blocked(local, "xread block 0 streams s $")
+    blocked(local, "xreadgroup group g waiting block 0 streams s >")
+    local.now_ms += 500
+    before = local.engine.activity.hits     # a retry of XREAD counts as one
+    blocked(local, f"xreadgroup group g {name} block 0 streams s >")
+    assert local.engine.activity.hits == before
+    local("xadd s 1 f v")
+    assert local.engine.activity.hits > before
+
+
+def test_a_read_in_a_script_does_not_block(local):
+    assert local("eval", "return redis.call('xread', 'block', 0, 'streams', 's', '$')", 0) == b"$-1\r\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "reply", "entries", "pending_in_g", "pending_in_h"),
+    [
+        ("xdelex s ids 2 1 9", "1 -1", "2345", "13", "1"),
+        ("xdelex s delref ids 1 1", "1", "2345", "3", ""),
+        ("xdelex s acked ids 3 1 2 5", "2 1 2", "1345", "13", "1"),
+        ("xackdel s g keepref ids 2 1 2", "1 -1", "2345", "3", "1"),
+        ("xackdel s g delref ids 1 1", "1", "2345", "3", ""),
+        ("xackdel s g acked ids 2 1 3", "2 1", "1245", "", "1"),
+        ("xackdel s missing ids 1 1", "-1", "12345", "13", "1"),
+        ("xtrim s maxlen 3 keepref", "2", "345", "13", "1"),
+        ("xtrim s maxlen ~ 3 delref", "2", "345", "3", ""),
+        ("xtrim s maxlen 0 acked", "2", "135", "13", "1"),
+        ("xtrim s maxlen ~ 0 limit 1 acked", "1", "1345", "13", "1"),
+        ("xadd s acked minid 4 6 f v", "6-0", "13456", "13", "1"),
+    ],
+)
+def test_deletion_policies(local, *, command, reply, entries, pending_in_g, pending_in_h):
+    local.multi(*(f"xadd s {ms} f v" for ms in range(1, 6)), "xgroup create s g 0", "xgroup create s h 0")
+    local.multi("xreadgroup group g c streams s >", "xreadgroup group h c count 4 streams s >")
+    local.multi("xack s g 2 4 5", "xack s h 2 3 4")
+    assert plain(local(command)) in (reply.encode(), reply.encode().split())
+    lists = local.multi("xrange s - +", "xpending s g - + 9", "xpending s h - + 9 c")
+    assert ["".join(chr(row[0][0]) for row in plain(each)) for each in lists] == [entries, pending_in_g, pending_in_h]
+
+
+def test_trimming_keeps_the_pending_entries_of_a_long_stream(local):
+    local.multi(*(f"xadd s {ms} f v" for ms in range(1, 2001)), "xgroup create s g 0")
+    local("xreadgroup group g c streams s >")
+    local("xack", "s", "g", *(ms for ms in range(1, 2001) if ms % 700))
+    assert local("xtrim s maxlen 3 acked") == b":1997\r\n"
+    assert [entry[0] for entry in plain(local("xrange s - +"))] == [b"700-0", b"1400-0", b"2000-0"]
 
 
 def test_idle_time_starts_at_the_last_delivery(local):
     local.multi("xadd s 1 f v", "xgroup create s g 0", "xreadgroup group g c streams s >")
     local.now_ms += 100
-    assert plain(local("xinfo consumers s g")) == [[b"name", b"c", b"pending", b"1", b"idle", b"100"]]
+    assert plain(local("xinfo consumers s g")) == [words(["name c pending 1 idle 100 inactive 100"])]
     assert plain(local("xclaim s g d 101 1 justid")) == []
     assert plain(local("xclaim s g d 100 1 idle 30 justid")) == [b"1-0"]
     assert plain(local("xpending s g idle 30 - + 1")) == [[b"1-0", b"d", b"30", b"1"]]
@@ -273,6 +374,7 @@ def test_fields_and_names_are_limited_like_values():
     [
         ("xadd {} * f v", "bw"), ("xack {} g 1", "bw"), ("xgroup create {} h 0", "bw"), ("xread streams {} 0", "br"),
         ("xinfo stream {}", "br"), ("xreadgroup group g c block 0 streams {} >", "b"), ("xclaim {} g c 0 1 force", "b"),
+        ("xdelex {} ids 1 1", "bw"), ("xackdel {} g ids 1 1", "bw"),
     ],
 )  # fmt: skip
 def test_permissions(local, command, allowed_keys):
@@ -302,7 +404,7 @@ def test_a_stream_is_described_outside_the_engine(local):
     local.multi(*(f"xadd s {ms} f {ms}" for ms in range(1, 301)))
     local.multi("xgroup create s g 0", "xgroup create s h 7", "xreadgroup group g c count 1 streams s >", "xdel s 300")
     head, pages = stored(local, b"s")
-    consumers = [{"name": b"c", "seen_ms": local.now_ms}]
+    consumers = [{"name": b"c", "seen_ms": local.now_ms, "active_ms": local.now_ms}]
     pending = [{"id": b"1-0", "consumer": b"c", "delivered_ms": local.now_ms, "deliveries": 1}]
     assert describe_stream(head, pages) == {
         "last_id": b"300-0", "max_deleted_id": b"300-0", "entries_added": 300,
