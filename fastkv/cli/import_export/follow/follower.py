@@ -102,6 +102,8 @@ class Follower:
                 change = stream.translator.translate(command, offset)
             except Unsupported as cause:
                 self._stop_at((stream.translator.selected_db, command), cause)
+            if change.warning:
+                self._progress.warn(change.warning)
             if change.flushes:
                 # The position moves only after the last deletion, so a restart repeats nothing but the flush.
                 self._commit(stream, len(pending))

@@ -30,6 +30,10 @@ TIME_OPTIONS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b
 """The unit in milliseconds, and whether the time is relative. Only Redis before 7.0 replicates relative times."""
 EXPIRE_COMMANDS = {b"EXPIRE": b"EX", b"PEXPIRE": b"PX", b"EXPIREAT": b"EXAT", b"PEXPIREAT": b"PXAT"}
 ZADD_OPTIONS = {b"NX", b"XX", b"GT", b"LT", b"CH"}
+ACKED_TRIM = (
+    "Redis trims a stream with ACKED, and does not replicate which entries that deletes: "
+    "fastkv may keep more or fewer of those that all groups have acknowledged"
+)
 FIXED_WORDS = {
     **dict.fromkeys((b"DEL", b"UNLINK", b"MSET"), 1),
     **dict.fromkeys(b"LPUSH LPUSHX RPUSH RPUSHX SADD SREM HSET HMSET HDEL ZADD ZREM XDEL PFADD".split(), 2),
@@ -52,6 +56,7 @@ class Change(NamedTuple):
     """None if `flushes` applies to all databases that the follower writes."""
     function: Sequence[bytes] = ()
     """The arguments of a FUNCTION command."""
+    warning: str = ""
 
     @property
     def has_effect(self) -> bool:
@@ -72,6 +77,7 @@ class Translator:
         name = command[0] = command[0].upper()
         db = self._target_of(self.selected_db)
         writes: list[Write] = []
+        warning = ""
         if name == b"SELECT":
             self.selected_db = int(command[1])
         elif name in (b"MULTI", b"EXEC"):
@@ -90,7 +96,9 @@ class Translator:
         elif db is not None and name not in IGNORED:
             for rewritten in REWRITES[name](command) if name in REWRITES else [command]:
                 writes += [(db, rewritten)] if len(rewritten) <= MAX_WORDS else [(db, c) for c in _split(rewritten)]
-        return Change(writes, offset, self.selected_db, self._in_transaction)
+            if name in (b"XADD", b"XTRIM") and b"ACKED" in (options := _trim_options(command)):
+                warning = ACKED_TRIM if options.keys() & {b"MAXLEN", b"MINID"} else ""
+        return Change(writes, offset, self.selected_db, self._in_transaction, warning=warning)
 
     def _target_of(self, db: int) -> int | None:
         """Return where the keys of a database of Redis go, or None if it is not followed."""
@@ -130,16 +138,18 @@ def _deadline(option: bytes, number: bytes, hold: Callable[[int], bytes] = held)
 
 
 def _expiry_options(options: Sequence[bytes]) -> Sequence[bytes]:
-    """Return the options of SET that concern the expiry, with a held deadline."""
-    words = iter(options)
-    for word in words:
-        if (option := word.upper()) in TIME_OPTIONS:
-            return b"PXAT", _deadline(option, next(words))
-        if option == b"KEEPTTL":
-            return (option,)
-        if option.startswith(b"IF"):        # IFEQ and its relatives, whose value may look like an option
-            next(words)
-    return ()
+    """Return the last option of SET that concerns the expiry, with a held deadline."""
+    words = (word.upper() for word in options)
+    found: Sequence[bytes] = ()
+    for option in words:
+        if option in TIME_OPTIONS:
+            found = b"PXAT", _deadline(option, next(words))
+        elif option == b"KEEPTTL":
+            found = (option,)
+        # Skip the value of IFEQ or a relative. If that is `get`, Redis may have removed it along with the option GET.
+        elif option.startswith(b"IF") and next(words, None) == b"KEEPTTL":
+            raise Unsupported(f"{option.decode()} KEEPTTL is ambiguous, because Redis omits a compared value of 'get'")
+    return found
 
 
 def _set(command: list[bytes]) -> Commands:
@@ -199,20 +209,45 @@ def _on_fields(command: list[bytes]) -> Commands:
     return commands
 
 
-def _without_limit(command: list[bytes]) -> Commands:
-    """Drop LIMIT from XADD or XTRIM. Redis makes the threshold exact, after which only a replica accepts LIMIT."""
+def _trim_options(command: list[bytes]) -> dict[bytes, list[slice]]:
+    """Return where each option of XADD or XTRIM is, with its values."""
+    found: dict[bytes, list[slice]] = {}
     at = 2
     while at < len(command):
         option = command[at].upper()
-        if option == b"LIMIT":
-            del command[at : at + 2]
-        elif option in (b"MAXLEN", b"MINID"):
-            at += 3 if command[at + 1] in (b"=", b"~") else 2
-        elif option == b"NOMKSTREAM":
-            at += 1
+        if option in (b"MAXLEN", b"MINID", b"LIMIT"):
+            width = 3 if command[at + 1] in (b"=", b"~") else 2
+        elif option in (b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED"):
+            width = 1
+        elif option.isalpha():      # such as IDMP, with which Redis also replicates the duplicates that it has dropped
+            raise Unsupported(f"fastkv does not support the option {option.decode()}")
         else:
             break
+        found.setdefault(option, []).append(slice(at, at + width))
+        at += width
+    return found
+
+
+def _without_limit(command: list[bytes]) -> Commands:
+    """Drop LIMIT from XADD or XTRIM. Redis makes the threshold exact, after which only a replica accepts LIMIT."""
+    for words in reversed(_trim_options(command).get(b"LIMIT", ())):
+        del command[words]
     return [command]
+
+
+def _delete_entries(command: list[bytes]) -> Commands:
+    """Split XDELEX or XACKDEL, whose option may precede or follow IDS."""
+    at = 2 if command[0] == b"XDELEX" else 3
+    head, ids = command[:at], []
+    while at < len(command):
+        if command[at].upper() == b"IDS":
+            ids = command[at + 2 : at + 2 + int(command[at + 1])]
+            at += 2 + len(ids)
+        else:
+            head.append(command[at])
+            at += 1
+    parts = (ids[start : start + PART_WORDS] for start in range(0, len(ids), PART_WORDS))
+    return [(*head, b"IDS", b"%d" % len(part), *part) for part in parts]
 
 
 def _xclaim(command: list[bytes]) -> Commands:
@@ -244,5 +279,7 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     **dict.fromkeys((b"HSETEX", b"HGETEX", b"HPERSIST", *(b"H" + name for name in EXPIRE_COMMANDS)), _on_fields),
     b"XADD": _without_limit,
     b"XTRIM": _without_limit,
+    b"XDELEX": _delete_entries,
+    b"XACKDEL": _delete_entries,
     b"XCLAIM": _xclaim,
 }

@@ -30,6 +30,10 @@ def translate(text: str) -> str:
         ("RESTORE k 7 payload ABSTTL FREQ 1", f"RESTORE k {HOLD_MS + 7} payload REPLACE ABSTTL"),
         ("RESTORE k 0 payload", "RESTORE k 0 payload REPLACE ABSTTL"),
         ("HGETDEL k FIELDS 2 a b", "HDEL k a b"),
+        ("SET k v IFEQ", "SET k v"),
+        ("MSETEX 1 a 1 EX 9 PXAT 7", f"SET a 1 PXAT {HOLD_MS + 7}"),
+        ("XADD s KEEPREF MAXLEN = 3 LIMIT 5 4-0 LIMIT v", "XADD s KEEPREF MAXLEN = 3 4-0 LIMIT v"),
+        ("XACKDEL s ids ids 2 1 2 acked", "XACKDEL s ids acked IDS 2 1 2"),
         ("SCRIPT LOAD return", ""),
     ],
 )
@@ -42,6 +46,8 @@ def test_rewrites(command: str, expected: str, monkeypatch: pytest.MonkeyPatch) 
     ("command", "cause"),
     [
         ("EVAL return 0", "lua-replicate-commands"),
+        ("SET k v IFEQ KEEPTTL", "ambiguous"),
+        ("XADD s ACKED IDMP producer 1 * f v", "IDMP"),
         pytest.param("SUNIONSTORE" + " k" * 7000, "over 7,000 arguments", id="long"),
     ],
 )
