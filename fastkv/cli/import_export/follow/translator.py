@@ -30,9 +30,9 @@ TIME_OPTIONS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b
 """The unit in milliseconds, and whether the time is relative. Only Redis before 7.0 replicates relative times."""
 EXPIRE_COMMANDS = {b"EXPIRE": b"EX", b"PEXPIRE": b"PX", b"EXPIREAT": b"EXAT", b"PEXPIREAT": b"PXAT"}
 ZADD_OPTIONS = {b"NX", b"XX", b"GT", b"LT", b"CH"}
-ACKED_TRIM = (
-    "Redis trims a stream with ACKED, and does not replicate which entries that deletes: "
-    "fastkv may keep more or fewer of those that all groups have acknowledged"
+INEXACT_TRIM = (
+    "Redis does not replicate exactly which entries XADD and XTRIM delete with ACKED, or with MINID ~ and DELREF: "
+    "fastkv may keep entries that Redis has trimmed, or trim more of those that all groups have acknowledged"
 )
 FIXED_WORDS = {
     **dict.fromkeys((b"DEL", b"UNLINK", b"MSET"), 1),
@@ -96,8 +96,8 @@ class Translator:
         elif db is not None and name not in IGNORED:
             for rewritten in REWRITES[name](command) if name in REWRITES else [command]:
                 writes += [(db, rewritten)] if len(rewritten) <= MAX_WORDS else [(db, c) for c in _split(rewritten)]
-            if name in (b"XADD", b"XTRIM") and b"ACKED" in (options := _trim_options(command)):
-                warning = ACKED_TRIM if options.keys() & {b"MAXLEN", b"MINID"} else ""
+            if name in (b"XADD", b"XTRIM") and _is_inexact(command):
+                warning = INEXACT_TRIM
         return Change(writes, offset, self.selected_db, self._in_transaction, warning=warning)
 
     def _target_of(self, db: int) -> int | None:
@@ -228,6 +228,14 @@ def _trim_options(command: list[bytes]) -> dict[bytes, list[slice]]:
     return found
 
 
+def _is_inexact(command: list[bytes]) -> bool:
+    """Return whether the result of XADD or XTRIM in Redis may have depended on the boundaries of its nodes."""
+    options = _trim_options(command)
+    if b"DELREF" in options:        # Redis replaces ~ with =, and the ID with that of its first node
+        return any(b"=" in command[words] for words in options.get(b"MINID", ()))
+    return b"ACKED" in options and (b"MAXLEN" in options or b"MINID" in options)
+
+
 def _without_limit(command: list[bytes]) -> Commands:
     """Drop LIMIT from XADD or XTRIM. Redis makes the threshold exact, after which only a replica accepts LIMIT."""
     for words in reversed(_trim_options(command).get(b"LIMIT", ())):
@@ -272,6 +280,7 @@ REWRITES: dict[bytes, Callable[[list[bytes]], Commands]] = {
     b"PSETEX": _setex,
     b"MSETEX": _msetex,
     b"MSETNX": lambda command: [(b"MSET", *command[1:])],
+    **dict.fromkeys((b"DELEX", b"DELIFEQ"), lambda command: [(b"DEL", command[1])]),
     **dict.fromkeys(EXPIRE_COMMANDS, _expire),
     b"RESTORE": _restore,
     b"RESTORE-ASKING": _restore,

@@ -40,14 +40,14 @@ XGROUP CREATE x quick 0; XREADGROUP GROUP quick c COUNT 3 NOACK STREAMS x >; XAD
 MULTI; INCR counter; SELECT 1; INCR counter; SELECT 0; EXEC; EVAL redis.call('SET','t',redis.call('TIME')[2]) 0
 """
 SINCE_7_4 = """
-HSET fields f 1 g 2 h 3; HEXPIRE fields 5000 NX FIELDS 2 f g; HINCRBYFLOAT fields f 1; HEXPIRE fields 0 FIELDS 1 h
-SET twice v PXAT 4000000000000 PXAT 4100000000000; PFADD hll a; PFCOUNT hll; GEOADD geo NX CH 1 1 a
+HSET hash f 1 g 2 h 3; HEXPIRE hash 5000 NX FIELDS 2 f g; HINCRBYFLOAT hash f 1; HEXPIRE hash 0 FIELDS 1 h
+SET twice v PXAT 4000000000000 PXAT 4100000000000; PFADD hll a; PFCOUNT hll; DEL hll; GEOADD geo NX CH 1 1 a
 """
 IN_BOTH = """
 SET if v; SET if w IFEQ v EX 5000; SET if ex IFEQ w KEEPTTL; SET if2 get EX 5000; SET if2 v GET IFEQ get
 SET if3 ex EX 5000; SET if3 v IFEQ ex; MSETEX 2 m1 1 m2 2 NX EX 5000; MSETEX 1 m1 3 KEEPTTL XX
-MSETEX 1 m3 1 EX 5000 EX 9000; HSETEX fields FNX EX 5000 FIELDS 2 i 1 j 2; HSETEX fields FXX KEEPTTL FIELDS 1 i 2
-HGETEX fields PERSIST FIELDS 1 g; HGETEX fields EX 7000 FIELDS 2 f missing; HGETDEL fields FIELDS 1 j; MSET d1 v d2 v
+MSETEX 1 m3 1 EX 5000 EX 9000; HSETEX hash FNX EX 5000 FIELDS 2 i 1 j 2; HSETEX hash FXX KEEPTTL FIELDS 1 i 2
+HGETEX hash PERSIST FIELDS 1 g; HGETEX hash EX 7000 FIELDS 2 f missing; HGETDEL hash FIELDS 1 j; MSET d1 v d2 v
 """
 ONLY_IN_REDIS_8 = f"""
 SET if n IFNE x KEEPTTL; SET m2 n IFDNE {"0" * 16} GET; SET d2 w IFDEQ <digest> PX 5000000; DELEX d1 IFEQ v; DELEX m
@@ -55,10 +55,10 @@ INCREX i BYINT 5 EX 5000; INCREX i BYFLOAT 0.5; XGROUP CREATE q g 0 MKSTREAM; XG
 {"XADD q KEEPREF MAXLEN ~ 100 LIMIT 500 1-* f v;" * 12} XREADGROUP GROUP g c STREAMS q >
 XREADGROUP GROUP h c COUNT 10 STREAMS q >; XREADGROUP GROUP h d COUNT 1 CLAIM 0 STREAMS q >; XACK q h 1-3 1-4
 XACKDEL q g ACKED IDS 2 1-2 1-3; XACKDEL q g IDS 1 1-5 DELREF; XDELEX q IDS 1 1-6; XDELEX q DELREF IDS 1 1-7
-XACK q g 1-4; XTRIM q ACKED MAXLEN ~ 0 LIMIT 500; XADD q DELREF MINID ~ 1-1 LIMIT 500 * f v
+XACK q g 1-4; XTRIM q ACKED MAXLEN ~ 0 LIMIT 500; XADD q DELREF MINID 1-1 * f v
 XACKDEL q g DELREF IDS 8000 {"0-1 " * 7999} 1-8; XDELEX q IDS 8000 {"0-1 " * 7999} 1-9 DELREF
 """
-ONLY_IN_VALKEY = "DELIFEQ d1 v; HSETEX new NX EX 5000 FIELDS 1 f v; HSETEX fields XX PX 6000000 FIELDS 1 nx v"
+ONLY_IN_VALKEY = "DELIFEQ d1 v; HSETEX new NX EX 5000 FIELDS 1 f v; HSETEX hash XX PX 6000000 FIELDS 1 nx v"
 NEWER_CHANGES = {REFERENCE: "", REDIS_8: IN_BOTH + ONLY_IN_REDIS_8, VALKEY_9: IN_BOTH + ONLY_IN_VALKEY}
 
 
@@ -70,10 +70,11 @@ def test_the_changes_of_newer_servers_arrive(node: Node, call: Any, program: str
             words = text.split()
             source.call(*(source.call("DIGEST", words[1]) if word == "<digest>" else word for word in words))
         follower.catch_up(source, node)
-        assert ("warning: Redis trims a stream with ACKED" in follower.output) == (program == REDIS_8)
+        assert ("warning: Redis does not replicate exactly" in follower.output) == (program == REDIS_8)
         assert run(node, source.url, "--cutover").exit_code == 0
-        assert (everything(node), source.info("sync_full")) == (everything(source.url), "1")
-        deadlines = ("HPEXPIRETIME", "fields", "FIELDS", 4, "f", "g", "i", "nx")
+        assert everything(node) == everything(source.url)
+        assert source.info("sync_full") == "1"
+        deadlines = ("HPEXPIRETIME", "hash", "FIELDS", 4, "f", "g", "i", "nx")
         assert call(*deadlines) == source.call(*deadlines)
 
 

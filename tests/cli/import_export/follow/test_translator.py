@@ -54,3 +54,12 @@ def test_rewrites(command: str, expected: str, monkeypatch: pytest.MonkeyPatch) 
 def test_unsupported_commands(command: str, cause: str) -> None:
     with pytest.raises(Unsupported, match=cause):
         translate(command)
+
+
+@pytest.mark.parametrize(
+    ("options", "warns"),
+    [("MAXLEN 5 acked", True), ("DELREF MINID = 1", True), ("DELREF MINID 1", False), ("ACKED", False), ("", False)],
+)
+def test_a_trim_that_redis_replicates_inexactly_has_a_warning(options: str, warns: bool) -> None:
+    change = Translator(DatabaseChoice(), 0).translate(f"XADD s {options} 1-1 ACKED MAXLEN".encode().split(), 0)
+    assert bool(change.warning) == warns
