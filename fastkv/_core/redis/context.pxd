@@ -67,6 +67,7 @@ cdef class Shared:
     cdef object scripts             # the script cache
     cdef Activity activity
     cdef object count_subscribers   # returns how many subscribers a channel has on this node
+    cdef object on_footprint        # receives the revision and the `Footprint` of a request that is not logged
     cdef object cursors             # the `ScanCursors`
     cdef object clock               # returns the microseconds for TIME; if None, the workspace's time is used
     cdef object seconds_since       # returns the age of a revision, for OBJECT IDLETIME; or None
@@ -90,6 +91,8 @@ cdef class Context:
     cdef bint counts_reads          # the command only reads, so `inspect` counts hits and misses
     cdef list called                # for MONITOR: (database, words) of what the request's scripts have called; or None
     cdef bint in_script             # the current command comes from a script
+    cdef bint is_nested             # it is part of a transaction or script
+    cdef object footprint           # the request's `Footprint`, or None
     cdef uint64_t random_state
     cdef tuple blocked              # set by `block`: (internal keys, KeyType, timeout in ms, arguments)
     cdef KeyBuffer key_buffer

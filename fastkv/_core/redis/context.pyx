@@ -87,6 +87,15 @@ cdef int queue_cold_keys(Context c, Command command, Arguments arguments) except
     return 0
 
 
+cdef int track_declared_keys(Context c, Command command, Arguments arguments) except -1:
+    """Add a script's declared keys to those that it has read, because a client caches its result under these."""
+    for key in command.keys.find(arguments[:]) or ():
+        c.workspace.spend(4)
+        if len(key) <= MAX_KEY_BYTES:
+            c.footprint.add_read(c.db, key)
+    return 0
+
+
 cdef inline int check_value(Context c, uint8_t key_type, Key data) except -1:
     if not key_type:
         return c.check_length(data.nbytes)
@@ -128,6 +137,8 @@ cdef class Context:
             self.shared.activity.misses += value is None
             if self.workspace.table.read_keys is not None and key.nbytes:
                 self.workspace.table.read_keys.add(internal(self, key))
+            if self.footprint is not None:
+                self.footprint.add_read(self.db, key_bytes(key))
         return value
 
     cdef Value inspect_typed(self, Key key, uint8_t key_type):
@@ -147,6 +158,8 @@ cdef class Context:
             raise ReplyError(b"ERR Write commands are not allowed from read-only scripts.")
         if not key.nbytes:
             raise invalid_key(0)
+        if self.footprint is not None:
+            self.footprint.add_write(self.db, key_bytes(key))
         return self.authorize(key, KeyAccess.WRITES)
 
     cdef int put(self, Key key, uint8_t key_type, Key data, uint64_t lease) except -1:
@@ -244,11 +257,13 @@ cdef class Context:
         except WouldBlock:
             queue_cold_keys(self, command, arguments)
             raise
+        if self.footprint is not None and command.traits & RUNS_SCRIPT and self.footprint.has_reads:
+            track_declared_keys(self, command, arguments)
         return True
 
     cdef bint run_nested(self, Command command, Arguments arguments) except -1:
         cdef bint succeeded
-        self.may_block = False
+        self.may_block, self.is_nested = False, True
         succeeded = self.run(command, arguments)
         self.workspace.finish_command()
         return succeeded

@@ -34,8 +34,8 @@ from fastkv._core.redis.pipeline cimport (
     WOULD_BLOCK,
 )
 from fastkv._core.redis.requests cimport (
-    CommandBatch, ENCODED_REPLY, NO_TOUCH, RECORD_COMMAND, RECORD_TRANSACTION, borrow_arguments, read_arguments,
-    write_arguments, write_borrowed,
+    CommandBatch, ENCODED_REPLY, NO_TOUCH, RECORD_COMMAND, RECORD_TRANSACTION, TRACKED, TRACKS_READS, borrow_arguments,
+    read_arguments, write_arguments, write_borrowed,
 )
 from fastkv._core.redis.slices cimport borrow, is_option
 
@@ -78,6 +78,11 @@ cdef class Dispatcher(BaseConnection):
     @no_touch.setter
     def no_touch(self, bint is_on):
         self.client.flags = self.client.flags & ~<int>NO_TOUCH | (<int>NO_TOUCH if is_on else 0)
+
+    def set_tracking(self, uint64_t tracker_id, uint8_t flags):
+        """Send further requests with this client ID, unless it is 0, and with these `ClientFlag`s for tracking."""
+        self.client.client_id = tracker_id or self.client.client_id
+        self.client.flags = self.client.flags & ~<int>(TRACKED | TRACKS_READS) | flags
 
     cdef Verdict dispatch(self, Arguments arguments, Py_ssize_t nbytes, bint is_last) except *:
         cdef Key name = arguments.at(0)

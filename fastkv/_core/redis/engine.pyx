@@ -13,28 +13,31 @@ from fastkv._core.limits cimport Limit, allowed
 from fastkv._core.record cimport record_type, record_value
 from fastkv._core.redis.activity cimport SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES, abbreviate
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.changes cimport Change
+from fastkv._core.redis.changes cimport Change, key_of
 from fastkv._core.redis.collection cimport MAX_LIKELY_PAGES, likely_pages
 from fastkv._core.redis.command_table cimport find_command
 from fastkv._core.redis.context cimport Command, Context, Shared
 from fastkv._core.redis.growth cimport GrowthLimiter
 from fastkv._core.redis.reply cimport Reply
 from fastkv._core.redis.requests cimport (
-    Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, borrow_arguments, label_of, peek_argument,
-    read_count, read_kind, skip_request,
+    Client, MAY_BLOCK, NO_TOUCH, RECORD_COMMAND, REPLY_HEADER_BYTES, RESUMES, TRACKED, TRACKS_READS, borrow_arguments,
+    label_of, peek_argument, read_count, read_kind, skip_request,
 )
 from fastkv._core.redis.slices cimport are_equal, borrow, skip
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, Value, Workspace
 from fastkv._core.state.apply cimport READAHEAD_ENTRIES
+from fastkv._core.state.effects cimport write_footprint
 from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.memory.memtable cimport PREFETCH_BATCH
 from fastkv._core.state.memory.prefetch cimport prefetch_span
+from fastkv._core.state.pages cimport is_private
 
 import logging
 
 from fastkv._core.redis import commands
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain
+from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.kept_pops import INTERNAL_COMMANDS, KEEP, KeptPops
 from fastkv._core.redis.renew_logins import RENEW_LOGINS, renew_logins
 from fastkv._core.redis.scan_cursors import ScanCursors
@@ -132,6 +135,10 @@ cdef class Engine:
         """Set the function that returns the age of a revision in seconds, for OBJECT IDLETIME."""
         self.context.shared.seconds_since = seconds_since
 
+    def report_footprints(self, on_footprint):
+        """Set the function that receives the revision and the footprint of each tracked request that is not logged."""
+        self.context.shared.on_footprint = on_footprint
+
     def run_local(self, list arguments not None, uint8_t db):
         """Execute a LOCAL command. Return its RESP, and the database that is selected afterwards."""
         cdef Client client = Client(0, NULL, 0, db, 2, 0)
@@ -153,6 +160,8 @@ cdef class Engine:
             skip_request(&after.cursor, kind)
         else:
             self.set_client(&after.client)
+            if after.client.flags & TRACKED:
+                self.context.footprint = Footprint(after.client.client_id, after.client.flags & TRACKS_READS != 0)
             table.blocking = position.fetches >= MAX_FETCHES
             try:
                 status = self.run_request(&after.cursor, kind)
@@ -164,7 +173,7 @@ cdef class Engine:
                     self.read_ahead(position[0], READAHEAD_ENTRIES, True)
                 raise
             finally:
-                table.blocking = blocking
+                table.blocking, self.context.footprint = blocking, None
             if self.workspace.timed_from_s:
                 report_request(self, position[0])
             if self.context.blocked is not None and after.client.flags & MAY_BLOCK:
@@ -214,7 +223,7 @@ cdef class Engine:
         cdef uint32_t _, count
         cdef uint8_t status = Status.OK
         self.workspace.begin_request()
-        self.is_internal = False
+        self.is_internal = self.context.is_nested = False
         if self.context.shared.activity.slow.threshold_us < EXACT_SLOW_US:
             self.workspace.start_timer()
         self.context.read_only = self.workspace.on_expired != DELETE_EXPIRED
@@ -237,6 +246,8 @@ cdef class Engine:
                 status = Status.PRECONDITION_FAILED
             if self.limiter.is_active():
                 self.limiter.admit_request(self.is_internal)
+            if self.context.footprint is not None and self.context.blocked is None:
+                leave_footprint(self.context)
             self.workspace.finish_request(reply.length - start)
             return status
         except (WouldBlock, TooLong, KeyExpired, NeedsDrain):
@@ -334,6 +345,28 @@ cdef class Engine:
                 self.workspace.has_found_pages = False
                 prefetch_pages(self.workspace, position.client.db, arguments, found, position.cursor.end)
         return 0
+
+
+cdef int leave_footprint(Context c) except -1:
+    """Log the footprint of a finished request after its changes, or report it if the client's node has executed it."""
+    cdef Workspace workspace = c.workspace
+    cdef Change* change
+    cdef bytes encoded
+    footprint = c.footprint
+    workspace.finish_command()
+    for change in workspace.changes.of_request()[:workspace.changes.request_count()]:
+        if not is_private(key_of(change).at, change.key_len):
+            footprint.has_changes = True
+            break
+    if not (footprint.has_changes or footprint.has_flushed or footprint.has_reads):
+        return 0
+    if workspace.on_expired == DELETE_EXPIRED and workspace.read_revisions is None:
+        encoded = footprint.encode()
+        workspace.hold(len(encoded))
+        write_footprint(workspace.messages, encoded)
+    elif c.shared.on_footprint is not None:
+        c.shared.on_footprint(workspace.table.revision, footprint)
+    return 0
 
 
 cdef int report_request(Engine engine, Position position) except -1:

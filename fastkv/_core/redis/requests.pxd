@@ -23,6 +23,8 @@ cpdef enum ClientFlag:
     RESUMES = 0x02                  # the client sends the rest again if the engine stops it; see `pipeline.pyx`
     LABELLED = 0x04                 # the record ends with a label; protocol version 9
     NO_TOUCH = 0x08                 # CLIENT NO-TOUCH; a leader of release 0.4.0 ignores it
+    TRACKED = 0x10                  # its requests leave footprints; see `footprint.py`. An older leader ignores this
+    TRACKS_READS = 0x20             # those include the keys that it reads
 
 
 # The connection that sent the requests that follow.
@@ -47,6 +49,7 @@ cdef class CommandBatch:
     cdef WriteBuffer requests
     cdef readonly Waiters waiters
     cdef readonly set scripts       # the SHA-1s that its commands name
+    cdef readonly bint is_tracked   # any of its clients is TRACKED
     cdef Sink sink                  # of the last request, if the next one may share its RECORD_CLIENT
     cdef Client client
 

@@ -80,6 +80,7 @@ cdef class CommandBatch:
         if sink is not self.sink or client.db != self.client.db or client.protocol != self.client.protocol or (
                 client.client_id != self.client.client_id):
             self.sink, self.client = sink, client[0]
+            self.is_tracked |= client.flags & TRACKED != 0
             grants = b"" if sink.grants is None else sink.grants.encoded
             at = self.requests.extend(1 + CLIENT_BYTES)
             at[0], at[1], at[2], at[3] = RECORD_CLIENT, client.db, client.protocol, client.flags & ~<int>LABELLED
@@ -333,6 +334,25 @@ def first_request(bytes data not None):
     cursor_init(&cursor, data, len(data))
     is_transaction = read_kind(&cursor, &client, &has_client) == RECORD_TRANSACTION
     return is_transaction, read_arguments(&cursor)
+
+
+def tracked_commands(bytes data not None, Py_ssize_t start, Py_ssize_t stop):
+    """Return (client ID, flags, database, commands) for the TRACKED requests of a batch, from `start` to `stop`."""
+    cdef Cursor cursor
+    cdef Client client = Client(0, NULL, 0, 0, 0, 0)
+    cdef bint has_client = False
+    cdef list found = []
+    cursor_init(&cursor, data, len(data))
+    for index in range(stop):
+        kind, count = read_kind(&cursor, &client, &has_client), 1
+        if index < start or not client.flags & TRACKED:
+            skip_request(&cursor, kind)
+            continue
+        if kind == RECORD_TRANSACTION:
+            skip_arguments(&cursor)
+            count = read_count(&cursor)
+        found.append((client.client_id, client.flags, client.db, [read_arguments(&cursor) for _ in range(count)]))
+    return found
 
 
 def decode_list(bytes data not None):

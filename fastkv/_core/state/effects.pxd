@@ -18,7 +18,7 @@ cpdef enum EffectKind:
     EFFECT_WRITE = 1
     EFFECT_DELETE = 2
     EFFECT_EXPIRE = 3               # a deletion because the key's TTL or lease has expired
-    EFFECT_EVENT = 4                # only a keyspace notification
+    EFFECT_EVENT = 4                # only a keyspace notification; with a private key, a footprint
     EFFECT_PUBLISH = 5              # a pub/sub message; the key is the channel
 
 
@@ -49,6 +49,7 @@ cdef class EffectsReader:
     cdef public bint collecting     # whether to fill the next two lists; their owner must empty them
     cdef public list outcomes       # the outcomes of each applied entry, as bytes
     cdef public list messages       # (channel, message) of each EFFECT_PUBLISH
+    cdef public list footprints     # (revision, data) of each footprint; None unless a client tracks keys
     cdef WriteBuffer patched
     cdef WriteBuffer slots          # for each effect on a record: its slot in the active memtable, MISSING or NULL
 
@@ -62,3 +63,4 @@ cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil
 # Append an effect without its data. The caller appends the data, and then calls `end_effect` with the returned offset.
 cdef Py_ssize_t begin_effect(WriteBuffer out, const Effect* effect) except -1
 cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept
+cdef int write_footprint(WriteBuffer out, bytes data) except -1

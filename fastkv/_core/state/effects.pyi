@@ -11,5 +11,6 @@ class EffectsReader:
     collecting: bool
     outcomes: list[bytes]
     messages: list[tuple[bytes, bytes, bool]]
+    footprints: list[tuple[int, bytes]] | None
 
 def decode_effects(body: bytes) -> list[tuple[EffectKind, bytes, int]]: ...

@@ -4,7 +4,8 @@
     effect:  u8 EffectKind | u8 flags | u8 KeyType | u8 event | u32 key length | u32 data length |
              u64 lease field if HAS_LEASE | key | data
 
-In an EFFECT_PUBLISH, the type is 1 for a shard channel (protocol version 9), and otherwise 0.
+In an EFFECT_PUBLISH, the type is 1 for a shard channel (protocol version 9), and otherwise 0. An EFFECT_EVENT with a
+private key carries a footprint (`_core/redis/footprint.py`). It changes nothing, and older nodes skip it.
 
 The leader appends the entry directly after those on which the commands ran, so every node applies it to that state.
 `revision` only verifies this. If entries were in flight, its top bit is set and it is a lower bound (protocol version
@@ -36,6 +37,7 @@ cdef enum:
     PREFETCHED_BYTES = 1024         # ahead in the entry
     FETCHED_EFFECTS = 4096          # whose cold records are fetched together
 
+cdef bytes FOOTPRINT_KEY = b"\xff\xff?"
 cdef Slot MISSING                   # the vacant slot of every key that did not exist before the entry
 
 
@@ -55,6 +57,14 @@ cdef void end_effect(WriteBuffer out, Py_ssize_t offset) noexcept:
     cdef uint8_t* at = out.data + offset
     cdef Py_ssize_t before = EFFECT_HEADER_BYTES + (8 if at[1] & HAS_LEASE else 0) + <Py_ssize_t>load_u32(at + 4)
     store_u32(at + 8, <uint32_t>(out.length - offset - before))
+
+
+cdef int write_footprint(WriteBuffer out, bytes data) except -1:
+    cdef Effect effect = Effect(Key(FOOTPRINT_KEY, len(FOOTPRINT_KEY)), NULL, 0, 0, EFFECT_EVENT, 0, 0, 0)
+    cdef Py_ssize_t offset = begin_effect(out, &effect)
+    out.put(data, len(data))
+    end_effect(out, offset)
+    return 0
 
 
 cdef bint read_effect(Cursor* cursor, Effect* out) noexcept nogil:
@@ -203,6 +213,8 @@ cdef class EffectsReader:
         if effect.kind == EFFECT_PUBLISH and self.collecting:
             self.messages.append(
                 (key_bytes(effect.key), (<const char*>effect.data)[:effect.data_len], effect.key_type != 0))
+        if effect.kind == EFFECT_EVENT and private and self.footprints is not None:
+            self.footprints.append((keys.revision, (<const char*>effect.data)[:effect.data_len]))
         if effect.kind >= EFFECT_EVENT:
             return Status.OK
         if slot == &MISSING and keys.active.find_slot(effect.key.at, effect.key.nbytes) == NULL:

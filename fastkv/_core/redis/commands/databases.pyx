@@ -1,13 +1,13 @@
 """Commands on a whole database: KEYS, SCAN, RANDOMKEY, DBSIZE and flushes.
 
-They see the applied keys merged with the workspace's changes. Outside a transaction or script, a flush is logged as a
-range deletion instead (`api/redis/commands/databases.py`), which needs no entry as large as the keys.
+They see the applied keys merged with the workspace's changes. A flush logs each key. So if it is a request of its own
+and has many, it leaves them to range deletions (`api/redis/commands/databases.py`).
 """
 
 cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
-from fastkv._core.codes cimport MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u16
 from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
 from fastkv._core.limits cimport Limit, change_memory
@@ -21,10 +21,12 @@ from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ON
 from fastkv._core.redis.glob cimport matches
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
+from fastkv._core.state.changes.key_events cimport EVENT_DEL
 from fastkv._core.state.keyspace cimport Keyspace
 
 from fastkv._core.log.command import prefix_end
 from fastkv._core.redis.errors import SYNTAX, Abort, KeyExpired, ReplyError
+from fastkv._core.redis.footprint import Footprint
 from fastkv._core.redis.glob import literal_prefix
 from fastkv._core.redis.key_specs import NO_KEYS
 from fastkv._core.redis.scan_cursors import cursor_for
@@ -256,14 +258,18 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
         search = Search(c, b"*")
         search.with_expired = True
         count += count_keys(c)
+        if count > MAX_KEYS_PER_ENTRY and not c.is_nested:
+            raise Abort(b"ERR too many keys to log each of them; delete them by range")
         c.workspace.check(Limit.REQUEST_MEMORY, change_memory(count, 0))
         search.read(FIRST_KEY, UNLIMITED)
         searches.append(search)
     for db, search in enumerate(searches, first_db):        # only now, because each search visits all changed keys
         c.db = db
         for key in search.found:
-            c.delete(borrow(key))
-    c.db = selected
+            if c.delete(borrow(key)) and not c.is_nested:      # the same events as from a range deletion
+                c.notify(borrow(key), EVENT_DEL)
+    c.db, c.footprint = selected, c.footprint or Footprint()
+    c.footprint.has_flushed = True
     return c.reply.ok()
 
 

@@ -1,0 +1,34 @@
+"""Lists the names of changed keys, whichever command or API has changed them."""
+
+from libc.stdint cimport uint64_t
+
+from fastkv._core.internal_key cimport db_of, key_bytes, to_user
+from fastkv._core.state.changes.history cimport Event, History, HistoryPosition
+
+
+cdef class ChangedKeys:
+    """Reads the changes after revision `after`. It is valid until the history changes."""
+
+    cdef History history
+    cdef HistoryPosition position
+
+    def __init__(self, History history not None, uint64_t after):
+        self.history, self.position = history, history.seek_after(after)
+
+    def take(self, uint64_t until, names, tuple prefixes not None, Py_ssize_t limit):
+        """Advance past revision `until`. Return (database, key) of the changes to `names`, and under `prefixes`.
+
+        Return None if they are more than `limit`.
+        """
+        cdef HistoryPosition after = self.position
+        cdef dict found = {}
+        cdef Event event
+        cdef bytes key
+        cdef bint is_wanted = bool(names or prefixes)
+        while self.history.next(&after, &event) and event.revision <= until:
+            self.position = after
+            if is_wanted and len(found) <= limit:
+                key = key_bytes(to_user(event.key, event.key_len))
+                if key in names or key.startswith(prefixes):
+                    found[db_of(event.key, event.key_len), key] = None
+        return list(found) if len(found) <= limit else None
