@@ -1603,6 +1603,12 @@ components:
           properties:
             keys: {type: string}
             db: {type: integer, minimum: 0, maximum: 254}
+        - type: object
+          description: A Redis channel, or a prefix with a trailing *. Reading is subscribing, and writing is publishing
+          required: [channels]
+          additionalProperties: false
+          properties:
+            channels: {type: string}
     QuotaSize:
       description: A number of bytes, or a size such as "2GiB"; 0 removes the quota
       anyOf:

@@ -125,6 +125,10 @@ def role() -> None:
     "other keys are in database 0.",
 )  # fmt: skip
 @click.option(
+    "--channel", "channels", multiple=True, metavar="NAME",
+    help="Allow publishing and subscribing to a Redis channel or a prefix ('news/*'), in any database. Repeatable.",
+)  # fmt: skip
+@click.option(
     "--right", "rights", multiple=True, type=click.Choice(["status", "log", "backup", "members", "users"]),
     help="Grant a cluster permission: status (metrics and console), log, backup, members (also leadership "
     "transfer) or users. Repeatable.",
@@ -135,6 +139,7 @@ def set_role(
     read: tuple[str, ...],
     write: tuple[str, ...],
     databases: tuple[int, ...],
+    channels: tuple[str, ...],
     rights: tuple[str, ...],
     endpoints: str,
     timeout_s: float,
@@ -149,13 +154,15 @@ def set_role(
       fastkv role set app --read 'app/*' --write 'app/*'
       fastkv role set watcher --read '*' --right status
       fastkv role set cache --db 1 --read '*' --write '*'
+      fastkv role set news --channel 'news/*'
     """
     is_explicit = click.get_current_context().get_parameter_source("databases") is ParameterSource.COMMANDLINE
     if is_explicit and not (read or write):
-        raise click.UsageError("--db requires --read or --write; a --right always applies to the whole cluster")
+        raise click.UsageError("--db requires --read or --write; --right and --channel apply to the whole cluster")
 
     def ranges(patterns: tuple[str, ...]) -> list[Any]:
-        return [{"keys": keys, "db": db} for db in databases for keys in patterns] if databases else list(patterns)
+        keys = [{"keys": each, "db": db} for db in databases for each in patterns] if databases else patterns
+        return [*keys, *({"channels": each} for each in channels)]
 
     request = {"set": "role", "name": name, "read": ranges(read), "write": ranges(write), "rights": list(rights)}
     _change_rules(request, endpoints, timeout_s, as_json)
@@ -290,6 +297,8 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
 
 
 def _format_keys(granted: dict[str, Any]) -> str:
+    if "channels" in granted:
+        return f"{granted['channels']} (channels)"
     keys = granted["keys"] if "keys" in granted else f"[{granted['start']!r}, {granted['end']!r})"
     return f"{keys} (db {granted.get('db', 0)})"
 

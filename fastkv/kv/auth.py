@@ -32,6 +32,8 @@ Range = tuple[bytes, bytes] | tuple[bytes, bytes, int]
 """The keys in [start, end) of the database that follows, or else of database 0. An empty end means unbounded."""
 ALL_KEYS: Range = (b"", b"")
 """All keys of every database: the only range without a database that is not limited to database 0."""
+CHANNELS = PRIVATE_DB
+"""The database of a range of pub/sub channels. Older releases keep such a range, but allow no channel for it."""
 
 
 class AuthChangeRefusedError(Exception):
@@ -157,15 +159,21 @@ def _decode_ranges(encoded: list[list[Any]]) -> tuple[Range, ...]:
 
 def describe_range(granted: Range) -> dict[str, Any]:
     """Return any range in a form that `apply_change` takes. Keys are written as Latin-1."""
+    if granted[2:] == (CHANNELS,):
+        return {"channels": _format_pattern(granted[0], granted[1])}
     return dict(zip(("start", "end", "db"), _encode_ranges((granted,))[0], strict=False))
 
 
+def _format_pattern(start: bytes, end: bytes) -> str:
+    """Format a prefix with a trailing `*` and a single name without."""
+    return start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*")
+
+
 def _format_range(granted: Range) -> str | dict[str, Any]:
-    """Format a prefix with a trailing `*` and a single key without."""
     start, end = granted[:2]
-    if end not in (start + b"\0", prefix_end(start)):
+    if end not in (start + b"\0", prefix_end(start)) or granted[2:] == (CHANNELS,):
         return describe_range(granted)
-    keys = start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*")
+    keys = _format_pattern(start, end)
     return keys if len(granted) == 2 else {"keys": keys, "db": granted[2]}
 
 
@@ -289,6 +297,8 @@ def _ranges_field(request: Mapping[str, Any], name: str) -> tuple[Range, ...]:
     for item in items:
         if isinstance(item, str):
             ranges.append(parse_key_range(item))
+        elif isinstance(item, dict) and item.keys() == {"channels"} and isinstance(item["channels"], str):
+            ranges.append(parse_key_range(item["channels"], CHANNELS))
         elif not _is_range_object(item):
             raise ValueError(invalid)
         elif type(db := item.get("db", 0)) is not int or not 0 <= db < PRIVATE_DB:

@@ -223,6 +223,42 @@ def test_channels_need_permission_in_database_0(node: Node) -> None:
             one.publish("p/news", "hello")
 
 
+def test_a_role_grants_channels_without_keys(cluster: Cluster, node: Node) -> None:
+    fastkv_command(node, "role", "set", "news", "--channel", "news/*", "--channel", "alerts")
+    add_user(cluster, "news", "news")
+    with as_redis(node, "news") as client, as_redis(cluster.leader(), "news") as other, other.pubsub() as subscriber:
+        subscriber.psubscribe("news/*")
+        subscriber.subscribe("alerts")
+        assert [subscriber.get_message(timeout=30)["data"] for _ in range(2)] == [1, 2]
+        assert client.publish("news/a", "direct") == 1
+        client.eval("return redis.call('publish', 'alerts', 'script')", 0)
+        assert [subscriber.get_message(timeout=30)["data"] for _ in range(2)] == [b"direct", b"script"]
+        assert client.pubsub_channels() == [b"alerts"]
+        for denied in (
+            ("PUBLISH", "alerts2", "m"), ("SPUBLISH", "other", "m"), ("PSUBSCRIBE", "*"), ("GET", "news/a"),
+            ("EVAL", "redis.call('publish', 'other', 'm')", 0), ("SET", "alerts", "v"),
+        ):  # fmt: skip
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.execute_command(*denied)
+    assert "news/* (channels), alerts (channels)" in fastkv_command(node, "role", "list")
+    with as_redis(node, "root") as root:
+        assert any(line.startswith("user news on &news/* &alerts alldbs ") for line in root.acl_list())
+        assert root.acl_dryrun("news", "PUBLISH", "alerts", "m") == b"OK"
+
+
+def test_all_channels_give_no_access_to_data(cluster: Cluster, node: Node) -> None:
+    change(cluster, set="role", name="radio", read=[{"channels": "*"}], write=[{"channels": "*"}])
+    add_user(cluster, "radio", "radio")
+    with as_redis(node, "radio") as client, connected(node, "radio") as ask:
+        assert client.publish("anything", "m") == 0
+        load = "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() end)"
+        for denied in ("PSUBSCRIBE", "__keyspace@0__:*"), load, ("FLUSHALL",), ("KEYS", "*"):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.execute_command(*denied)
+        assert ask(0, lease_request(LeaseOp.GRANT))[0] == Status.PERMISSION_DENIED
+        assert ask(255, put(b"k"))[0] == ask(255, get(b"k"))[0] == Status.INVALID_DATABASE
+
+
 def test_copy_needs_permission_on_the_target_only_in_its_database(node: Node) -> None:
     with as_redis(node, "copier") as client:
         client.set("from/k", "v")

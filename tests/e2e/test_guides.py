@@ -25,6 +25,7 @@ def task():
     open("executed", "w").close()
 with start_worker(app, perform_ping_check=False):
     task.delay().get(disable_sync_subtasks=False)
+    assert app.control.ping(timeout=60, limit=1)
 """,
     "javascript": """
 const {Queue, Worker} = require("bullmq"), {readFileSync, writeFileSync} = require("fs");
@@ -72,9 +73,12 @@ def shell(tmp_path):
     ("language", "command", "packages"),
     [("python", "python app.py", "python"), ("javascript", "node app.cjs", "node"), ("ruby", "sidekiq -r ./a.rb", "")],
 )
-def test_a_job_runs_with_the_guide_s_user_and_settings(shell, tmp_path, language, command, packages):
+@pytest.mark.parametrize("db", [0, 1])
+def test_a_job_runs_with_the_guide_s_user_and_settings(shell, tmp_path, language, command, packages, db):
     program = PROGRAMS[language].replace("SETTINGS", code("job-queues.md", language))
     script = f"{code('job-queues.md', 'bash')}cat > {command.split()[-1]} <<'END'{program}END\ntimeout 120 {command}"
+    script, count = re.subn(r"(--db |9001/|db: )0", rf"\g<1>{db}", script)
+    assert count == 3
     assert shell(script, **(provide(packages) if packages else {}))
     assert (tmp_path / "executed").exists()
 

@@ -3,12 +3,14 @@
 The table of operations defines what a request touches, so no operation is named here. A transaction is allowed only if
 both of its branches are, and a comparison counts as a read. Permission to use a lease depends on the state, so
 `_core/state/lease_access.pyx` checks it when the entry is applied.
+
+Ranges in PRIVATE_DB, whose keys no request can name, grant pub/sub channels. So do the keys of database 0.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t
 
-from fastkv._core.codes cimport Opcode
+from fastkv._core.codes cimport Opcode, PRIVATE_DB
 from fastkv._core.cursor cimport Cursor, cursor_init, read_span, read_u16
 from fastkv._core.internal_key cimport Key, KeyBuffer, compare_keys, to_internal, to_internal_end
 from fastkv._core.log.txn_codec cimport (
@@ -43,6 +45,12 @@ cdef bint contains_key(const KeyRange* spans, int count, Key key) noexcept nogil
                 not span.end_len or compare_keys(key.at, key.nbytes, span.end, span.end_len) < 0):
             return True
     return False
+
+
+cdef bint has_only_channels(const KeyRange* span) noexcept nogil:
+    cdef KeyBuffer buffer
+    cdef Key first = to_internal(PRIVATE_DB, NULL, 0, &buffer)
+    return compare_keys(span.start, span.start_len, first.at, first.nbytes) >= 0
 
 
 cdef tuple internal_grant(tuple granted):
@@ -142,6 +150,10 @@ cdef class Grants:
         cdef KeyRange keys = KeyRange(<const uint8_t*><char*>start, <const uint8_t*><char*>end, len(start), len(end))
         return self.allow_range(access, db, keys, &denial)
 
+    def covers_channels(self, int access, bytes start not None, bytes end not None):
+        """Return whether the user may subscribe (READS) or publish (WRITES) to every channel in [start, end)."""
+        return self.covers(access, start, end, 0) or self.covers(access, start, end, PRIVATE_DB)
+
     def covers_everything(self, int access):
         """Return whether `access` is allowed for all keys of all databases."""
         cdef Key unbounded = Key(<const uint8_t*>b"", 0)
@@ -188,7 +200,7 @@ cdef class Grants:
                 operation.access, command.db, KeyRange(command.key, command.value, command.key_len, command.value_len),
                 denial)
         if operation.argument == Argument.LEASE_REQUEST:
-            return self.write_count > 0
+            return self.write_count > 0 and not has_only_channels(&self.writes[0])      # the ranges are sorted
         if operation.argument == Argument.REVISION:         # all keys of database 0; no key is empty
             return self.allow_range(operation.access, 0, KeyRange(<const uint8_t*>b"\0", NULL, 1, 0), denial)
         return self.allow_key(operation.access, command.db, command.key, command.key_len, denial)

@@ -17,7 +17,7 @@ cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport uint16_t, uint32_t, uint64_t, uint8_t
 
-from fastkv._core.codes cimport Status
+from fastkv._core.codes cimport PRIVATE_DB, Status
 from fastkv._core.frontend.acl cimport Denial, KeyRange
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.rate_limit cimport RateLimiter
@@ -523,7 +523,9 @@ cdef class RedisConnection(Dispatcher):
             self.send()
         if self.phase != SERVING or self.waits_for == OWNER or self.queued:
             return False
-        if self.grants is not None and not self.grants.allow_range(KeyAccess.READS, 0, channel, &denial):
+        if self.grants is not None and not (
+                self.grants.allow_range(KeyAccess.READS, 0, channel, &denial)
+                or self.grants.allow_range(KeyAccess.READS, PRIVATE_DB, channel, &denial)):
             return False
         self.out.put(message, len(message))
         if not self.marked:

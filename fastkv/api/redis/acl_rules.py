@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from fastkv._core.log.command import prefix_end
-from fastkv.kv.auth import ALL_KEYS, Range, Role
+from fastkv.kv.auth import ALL_KEYS, CHANNELS, Range, Role
 
 EVERY_DB = -1
 KEY_PREFIXES = {"RW": "~", "R": "%R~", "W": "%W~"}
@@ -50,6 +50,10 @@ def selectors_of(role: Role) -> list[Selector]:
     selectors = []
     for db, access in sorted(by_db.items()):
         keys = (KEY_PREFIXES[letters] + pattern for pattern, letters in access.items())
-        channels = (f"&{pattern}" for pattern, letters in access.items() if letters == "RW" and db <= 0)
-        selectors.append(Selector(" ".join(keys), " ".join(channels), "alldbs" if db == EVERY_DB else f"db={db}"))
+        channels = " ".join(f"&{pattern}" for pattern, letters in access.items() if letters == "RW")
+        databases = "alldbs" if db in (EVERY_DB, CHANNELS) else f"db={db}"
+        if db == CHANNELS:
+            selectors.append(Selector("", channels, databases))
+        else:
+            selectors.append(Selector(" ".join(keys), channels if db <= 0 else "", databases))
     return selectors or [Selector("", "", "alldbs")]

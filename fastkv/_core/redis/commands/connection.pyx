@@ -50,7 +50,8 @@ cdef int publish(Context c, Arguments arguments) except -1:
         raise Abort(
             b"ERR PUBLISH in a transaction or script is not supported until all nodes of the cluster are upgraded; "
             b"nothing was changed", Status.UNSUPPORTED)
-    c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)        # a channel may be longer than a key
+    if c.grants is not None and not c.grants.covers_channels(KeyAccess.WRITES, channel, channel + b"\0"):
+        c.authorize_range(0, channel, channel + b"\0", KeyAccess.WRITES)    # raises the denial
     c.workspace.publish(arguments.at(1), arguments.at(2), sharded)
     return c.reply.integer(0 if c.shared.count_subscribers is None else c.shared.count_subscribers(channel, sharded))
 

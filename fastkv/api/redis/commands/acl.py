@@ -209,7 +209,7 @@ class _Descriptions:
             return f"This user has no permissions to run the '{command.name}' command".encode()
         noun, denied = b"channel", None
         if command.publishes:
-            denied = _denied_key(grants, KeyAccess.WRITES, words[1:2], 0)
+            denied = None if grants.covers_channels(KeyAccess.WRITES, words[1], words[1] + b"\0") else words[1]
         elif (kind := SUBSCRIPTIONS.get(command.name)) is not None:
             databases = session.service.config.limits.databases
             denied = next((each for each in words[1:] if not may_subscribe(grants, each, kind, databases)), None)

@@ -1,7 +1,7 @@
 """PUBLISH, SUBSCRIBE and related commands.
 
-A channel has the permissions of the key with the same name: publishing requires write permission, and subscribing
-requires read permission, both in database 0. Channels themselves belong to no database.
+Publishing requires write permission, and subscribing read permission, on the channel or on the key of that name in
+database 0. Channels themselves belong to no database.
 Shard channels differ only in having their own names and commands, because all nodes form one shard.
 See `keyspace_notifications` for the channels that report changes to keys.
 """
@@ -42,7 +42,7 @@ PREFIXES = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
 
 def _check_permission(session: Session, access: int, start: bytes, end: bytes) -> None:
     grants = session.caller.grants
-    if grants is not None and not grants.covers(access, start, end):
+    if grants is not None and not grants.covers_channels(access, start, end):
         details = range_denied(session.caller, access, start, end, "channel")
         raise error_for_status(Status.PERMISSION_DENIED, b"%b (%b)" % (REDIS_CHANNEL_DENIED, details))
 
@@ -52,14 +52,14 @@ def may_subscribe(grants: Grants | None, name: bytes, kind: SubscriptionKind, da
     if grants is None:
         return True
     if kind == SHARD_CHANNEL:
-        return grants.covers(KeyAccess.READS, name, name + b"\0")
+        return grants.covers_channels(KeyAccess.READS, name, name + b"\0")
     by_pattern = kind == PATTERN
     start = literal_prefix(name) if by_pattern else name
     end = prefix_end(start) if by_pattern else name + b"\0"
     if start.startswith(NOTIFICATION_PREFIX) and (watches := list(watches_for(name, databases, by_pattern=by_pattern))):
         ranges = ((each.start, each.start + b"\0" if each.end is None else each.end, each.db or 0) for each in watches)
         return all(grants.covers(KeyAccess.READS, *keys) for keys in ranges)
-    return grants.covers(KeyAccess.READS, start, end)
+    return grants.covers_channels(KeyAccess.READS, start, end)
 
 
 async def _wait_for_links(session: Session) -> None:

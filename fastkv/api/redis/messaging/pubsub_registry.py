@@ -160,4 +160,4 @@ class PubSubRegistry:
 def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:
     """Return whether the subscriber may read the channel. Permissions may have changed since it subscribed."""
     grants = subscriber.caller.grants
-    return grants is None or grants.covers(KeyAccess.READS, channel, channel + b"\0")
+    return grants is None or grants.covers_channels(KeyAccess.READS, channel, channel + b"\0")
