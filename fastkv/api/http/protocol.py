@@ -160,7 +160,7 @@ class HttpProtocol(asyncio.Protocol):
             return State.LINGERING
         if self._write_paused:
             return State.STALLED
-        if self._queue or self._waits_for_memory():
+        if self._queue or self._read_paused:    # reading resumes only after `_on_granted` has reset `since`
             return State.WORKING
         return State.RECEIVING if self._parser.receiving else State.IDLE
 

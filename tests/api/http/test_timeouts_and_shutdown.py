@@ -7,6 +7,7 @@ import select
 
 import pytest
 
+from fastkv.api import receive_budget
 from fastkv.api.http import server
 from fastkv.api.http.protocol import State
 from tests.api.http.harness import HttpApi, MakeApi, get, put, read_response, receive_all, release, split_responses
@@ -58,6 +59,26 @@ def test_a_request_that_trickles_is_answered_408(api: HttpApi, start: bytes) -> 
                 connection.sendall(b"x")
     assert top.startswith(b"HTTP/1.1 408 ")
     assert b"Connection: close" in top
+
+
+def test_the_wait_for_memory_does_not_count_towards_a_request_s_time(api: HttpApi, monkeypatch) -> None:
+    monkeypatch.setattr(receive_budget, "CHECK_S", 3600)
+    budget, request = api.server.receive_budget, put("/kv/a", b"v" * 2 * receive_budget.LARGE_BYTES)
+    other = budget.reserve(lambda: None)
+    api.call(lambda: other.update(budget.limit_bytes))
+
+    def grant_just_before_a_tick() -> list[object]:
+        (waiting,) = api.server.connections
+        waiting.since -= 3600
+        other.release()
+        return api.server._timed_out()
+
+    with api.connect() as connection:
+        connection.sendall(request[:-1])
+        api.until(lambda: any(each.state is State.WORKING for each in api.server.connections))
+        assert api.call(grant_just_before_a_tick) == []
+        connection.sendall(request[-1:])
+        assert read_response(connection)[0].startswith(b"HTTP/1.1 20")
 
 
 def test_a_request_waiting_for_the_node_is_not_disconnected(api: HttpApi) -> None:
