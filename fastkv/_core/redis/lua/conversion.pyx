@@ -2,13 +2,13 @@
 
 from libc.math cimport fabs
 from libc.stdint cimport INT64_MIN, int64_t, uint8_t
-from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod
-from libc.string cimport memchr, strlen
+from libc.string cimport memchr, memcpy, strlen
 
 from fastkv._core.decimal cimport write_decimal
 from fastkv._core.redis.lua.capi cimport BOOLEAN, NIL, NUMBER, STRING, State, TABLE, lua
 from fastkv._core.redis.lua.limits cimport BYTES_PER_WORK, Vm, extend, pop, put, put_byte, spend
+from fastkv._core.redis.reply cimport format_double
 
 cdef enum:
     MAX_DEPTH = 1000
@@ -160,6 +160,12 @@ cdef bint push_field(State L, const char* name, int kind) noexcept nogil:
     return False
 
 
+cdef size_t write_double(char* digits, double number) noexcept with gil:
+    cdef bytes text = format_double(number)
+    memcpy(digits, <const char*>text, len(text))
+    return len(text)
+
+
 cdef bint put_scalar_table(State L, Vm* vm, bint resp3) noexcept nogil:
     """Append a table that stands for a reply without elements. Return False if it is no such table."""
     cdef char[32] digits
@@ -176,7 +182,7 @@ cdef bint put_scalar_table(State L, Vm* vm, bint resp3) noexcept nogil:
         text = lua.tolstring(L, -1, NULL)
         put_line(L, vm, b"+", text, strlen(text))
     elif push_field(L, "double", NUMBER):
-        nbytes = snprintf(digits, sizeof(digits), "%.17g", lua.tonumber(L, -1))
+        nbytes = write_double(digits, lua.tonumber(L, -1))
         put_line(L, vm, ord(",") if resp3 else ord("$"), digits, nbytes)
     elif push_field(L, "big_number", STRING):
         put_line(L, vm, ord("(") if resp3 else ord("$"), lua.tolstring(L, -1, NULL), lua.objlen(L, -1))

@@ -90,7 +90,7 @@ cdef Arguments read_arguments(State L, Vm* vm):
     arguments.clear()
     for i in range(1, lua.gettop(L) + 1):
         if lua.type(L, i) == NUMBER:
-            arguments.add_owned(format_double(lua.tonumber(L, i)))
+            arguments.add_owned(format_double(lua.tonumber(L, i) + 0.0))      # -0 becomes 0
             continue
         text = lua.tolstring(L, i, &nbytes)
         total += nbytes
@@ -267,7 +267,7 @@ cdef int redis_log(State L) noexcept nogil:
     if not lua.isnumber(L, 1):
         raise_error(L, "ERR First argument must be a number (log level).")
     if not -1 < lua.tonumber(L, 1) < 4:
-        raise_error(L, "ERR Invalid debug level.")
+        raise_error(L, "ERR Invalid log level.")
     put(L, vm, "", 0)
     for i in range(2, lua.gettop(L) + 1):
         text = lua.tolstring(L, i, &nbytes)
@@ -316,7 +316,7 @@ cdef int setresp(State L) noexcept nogil:
 cdef int set_repl(State L) noexcept nogil:
     """Check the flags and ignore them: every write is replicated."""
     if lua.gettop(L) != 1:
-        raise_error(L, "ERR redis.set_repl() requires two arguments.")
+        raise_error(L, "ERR redis.set_repl() requires one argument.")
     if not -1 < lua.tonumber(L, 1) < 4:
         raise_error(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
     return 0

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 from fastkv._core.frontend.acl import Grants
 from fastkv.service.principal import Caller
-from tests.core.redis.differential import Comparison, Parsed, installed, kind_only, parse
+from tests.api.redis.real_redis import redis_7_0
+from tests.core.redis.differential import DATABASES, Comparison, Parsed, installed, kind_only, parse
 from tests.core.redis.local import LIMITS, LocalEngine
 from tests.seeds import seeds
 
@@ -52,12 +55,12 @@ def by_name(reply):
 
 @installed
 @pytest.mark.parametrize("seed", seeds(8))
-def test_replies_are_those_of_redis(real_redis, seed):
-    comparison = Comparison(real_redis, seed, {"function list": by_name, "function dump": kind_only})
-    real_redis(b"function", b"flush")
-    comparison.run(random_command, 2000)
-    comparison.command([b"function", b"flush"])
-    comparison.finish()
+def test_replies_are_those_of_redis(tmp_path, seed):
+    with closing(redis_7_0(tmp_path, DATABASES)) as server:     # Redis 7.4.7 crashes in one of these flushes
+        comparison = Comparison(server, seed, {"function list": by_name, "function dump": kind_only})
+        comparison.run(random_command, 2000)
+        comparison.command([b"function", b"flush"])
+        comparison.finish()
 
 
 @installed
