@@ -1,4 +1,4 @@
-"""Parsers for the arguments of Redis commands, which accept exactly what Redis 7.0 accepts."""
+"""Parsers for the arguments of Redis commands, which accept exactly what Redis 7.4 accepts."""
 
 from libc cimport errno
 from libc.math cimport isfinite, isinf, isnan

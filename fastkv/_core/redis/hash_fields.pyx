@@ -8,6 +8,8 @@
 An expired field is hidden until `field_expiry.pyx` deletes it. It must never reappear, neither under a leader with a
 slower clock nor because a paused request renews it. So it is hidden only once the log's settled time is past its
 deadline.
+
+`field_order.pyx` describes the fourth tree.
 """
 
 from libc.stdint cimport uint64_t
@@ -16,6 +18,7 @@ from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.collection cimport Collection, with_hash
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.field_order cimport discard_in_order, set_in_order
 from fastkv._core.redis.slices cimport borrow
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport SHOW_EXPIRED, WAIT_FOR_EXPIRY, Workspace
@@ -98,18 +101,17 @@ cdef int set_field_deadline(Collection fields, bytes name, uint64_t deadline_ms)
 
 
 cdef bint put_field(Context c, Collection fields, Key field, Key value, bint keeps_deadline) except -1:
-    cdef bint had_expired = False
     c.check_length(max(field.nbytes, value.nbytes))
     field = with_hash(c, field)
     if fields.meta_len:
-        had_expired = is_expired(fields, key_bytes(field))
-        if had_expired:
+        if is_expired(fields, key_bytes(field)):
             c.notify(fields.key, EVENT_HEXPIRED)
-        if had_expired or not keeps_deadline:
+            delete_field(fields, key_bytes(field))
+        elif not keeps_deadline:
             set_field_deadline(fields, key_bytes(field), 0)
-    return fields.items.set(fields.items.seek(field), field, value) or had_expired
+    return set_in_order(fields, field, value)
 
 
 cdef bint delete_field(Collection fields, bytes name) except -1:
     set_field_deadline(fields, name, 0)
-    return fields.items.discard(borrow(name))
+    return discard_in_order(fields, borrow(name))

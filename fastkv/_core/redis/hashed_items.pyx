@@ -5,6 +5,7 @@ from libc.stdint cimport uint8_t
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.collection cimport Collection, HASH_BYTES, hashed, open_collection, with_hash
 from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.field_order cimport discard_in_order
 from fastkv._core.redis.hash_fields cimport delete_field, is_expired
 from fastkv._core.redis.slices cimport borrow, skip
 from fastkv._core.redis.tree cimport Tree
@@ -29,7 +30,7 @@ cdef int delete_names(Context c, Arguments arguments, uint8_t key_type, int even
     if found is not None:
         for i in range(2, arguments.count):
             if not found.meta_len:
-                deleted += found.items.discard(with_hash(c, arguments.at(i)))
+                deleted += discard_in_order(found, with_hash(c, arguments.at(i)))
             elif not is_expired(found, name := hashed(arguments[i])):
                 deleted += delete_field(found, name)
     if deleted:

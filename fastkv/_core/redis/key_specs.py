@@ -27,16 +27,20 @@ class KeyRange:
 
 @dataclass(frozen=True)
 class CountedKeys(KeyRange):
-    """Further keys that follow their number, which is at position `at`."""
+    """Further keys that follow their number, which is at position `at`. Each takes `stride` arguments."""
 
     at: int = 0
+    stride: int = 1
+
+    def counted_positions(self, arguments: Sequence[bytes]) -> range:
+        """Return the positions of these keys. There are none if their number is invalid."""
+        text, start = arguments[self.at], self.at + 1
+        count = int(text) * self.stride if text.isdigit() and len(text) < 20 else 0
+        return range(start, start + count if count <= len(arguments) - start else start, self.stride)
 
     def find(self, arguments: Sequence[bytes]) -> Sequence[bytes] | None:
-        text, start = arguments[self.at], self.at + 1
-        count = int(text) if text.isdigit() and len(text) < 20 else 0
-        if not 0 < count <= len(arguments) - start:
-            return None
-        return [*(super().find(arguments) or ()), *arguments[start : start + count]]
+        counted = [arguments[at] for at in self.counted_positions(arguments)]
+        return [*(super().find(arguments) or ()), *counted] if counted else None
 
 
 class StreamKeys(KeyRange):

@@ -1,8 +1,11 @@
 """Handlers write their replies as RESP, which reaches the client unchanged. A script parses it again, as in Redis."""
 
-from libc.math cimport fabs, floor
+from cpython.conversion cimport PyOS_double_to_string
+from cpython.mem cimport PyMem_Free
+from libc.math cimport fabs, floor, isfinite, isnan
 from libc.stdint cimport int64_t, uint8_t
 from libc.stdio cimport snprintf
+from libc.stdlib cimport atoi
 from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
@@ -12,18 +15,61 @@ from fastkv._core.redis.slices cimport borrow
 
 from fastkv._core.redis.errors import over_limit
 
-cdef double EXACT_INTEGERS = 1e15
+cdef enum:
+    DOUBLE_BYTES = 32
+
+cdef double MAX_PLAIN_INTEGER = 2.0 ** 62
 
 
-cdef Key write_double(char* text, double number) noexcept:
-    """Format a number in a buffer of 32 bytes."""
-    if number and fabs(number) < EXACT_INTEGERS and number == floor(number):        # much faster than printf
+cdef int shortest_digits(double number, char* digits, int* exponent) except -1:
+    """Find the fewest digits that, times 10 ** `exponent`, are parsed as this positive number. Return their count."""
+    cdef char* text = PyOS_double_to_string(number, b"r", 0, 0, NULL)
+    cdef const char* at = text
+    cdef bint in_fraction = False
+    cdef int count = 0
+    exponent[0] = 0
+    while at[0] and at[0] != b"e":
+        exponent[0] -= in_fraction
+        if at[0] == b".":
+            in_fraction = True
+        elif count or at[0] != b"0":
+            digits[count] = at[0]
+            count += 1
+        at += 1
+    exponent[0] += atoi(at + 1) if at[0] else 0
+    digits[count] = 0
+    PyMem_Free(text)
+    return count
+
+
+cdef int write_shortest(char* text, double number) except -1:
+    """Format a finite number other than 0, with an exponent where Redis uses one. Return the length."""
+    cdef char[DOUBLE_BYTES] digits
+    cdef int exponent = 0, count = shortest_digits(fabs(number), digits, &exponent), whole = count + exponent
+    cdef const char* sign = <const char*>b"-" if number < 0 else <const char*>b""
+    cdef const char* zeros = b"0000000"
+    if exponent > 7 or (exponent <= -7 and abs(whole - 1) >= 4):
+        if count == 1:
+            return snprintf(text, DOUBLE_BYTES, "%s%ce%+d", sign, digits[0], whole - 1)
+        return snprintf(text, DOUBLE_BYTES, "%s%c.%.16se%+d", sign, digits[0], digits + 1, whole - 1)
+    if exponent >= 0:
+        return snprintf(text, DOUBLE_BYTES, "%s%.17s%.*s", sign, digits, exponent, zeros)
+    if whole <= 0:
+        return snprintf(text, DOUBLE_BYTES, "%s0.%.*s%.17s", sign, -whole, zeros, digits)
+    return snprintf(text, DOUBLE_BYTES, "%s%.*s.%s", sign, whole, digits, digits + whole)
+
+
+cdef Key write_double(char* text, double number) except *:
+    """Format a number in a buffer of DOUBLE_BYTES."""
+    if not number or not isfinite(number):
+        return Key(<const uint8_t*>text, snprintf(text, DOUBLE_BYTES, "%g", fabs(number) if isnan(number) else number))
+    if fabs(number) <= MAX_PLAIN_INTEGER and number == floor(number):
         return Key(<const uint8_t*>text, write_decimal(<int64_t>number, <uint8_t*>text))
-    return Key(<const uint8_t*>text, snprintf(text, 32, "%.17g", number))
+    return Key(<const uint8_t*>text, write_shortest(text, number))
 
 
 cdef bytes format_double(double number):
-    cdef char[32] text
+    cdef char[DOUBLE_BYTES] text
     return key_bytes(write_double(text, number))
 
 
@@ -68,7 +114,7 @@ cdef class Reply(WriteBuffer):
         return self.line(b":", number)
 
     cdef int number(self, double number) except -1:
-        cdef char[32] buffer
+        cdef char[DOUBLE_BYTES] buffer
         cdef Key text = write_double(buffer, number)
         if self.protocol == 2:
             return self.string(text)

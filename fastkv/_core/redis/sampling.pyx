@@ -18,7 +18,7 @@ cdef enum:
     MAX_SCAN_COUNT = 100_000        # COUNT is a hint, and a shorter page is better than the time limit
     # Like Redis, a scan returns a small collection whole.
     SMALL_COUNT = 128
-    SMALL_BYTES = 32 * 1024
+    SMALL_BYTES = 68 * 1024         # 512 hashed fields and values of 64 bytes, which Redis still keeps in a listpack
     MAX_SAMPLES = 1_000_000
 
 
@@ -30,16 +30,26 @@ cdef Py_ssize_t total_bytes(list elements) except -1:
     return nbytes
 
 
-cdef list scan_page(Context c, Tree tree, Arguments arguments, uint64_t* cursor):
-    cdef list items, found = []
+cdef object invalid_scan_option(Key option):
+    return ReplyError(b"ERR NOVALUES option can only be used in HSCAN" if is_option(option, "novalues") else SYNTAX)
+
+
+cdef list scan_page(
+    Context c, Tree tree, Arguments arguments, uint64_t* cursor, Py_ssize_t whole_count=SMALL_COUNT,
+    bint* no_values=NULL,
+):
+    cdef list items, more, found = []
     cdef bytes name, pattern = None
     cdef int64_t count = DEFAULT_SCAN_COUNT
-    cdef Py_ssize_t i
+    cdef Py_ssize_t nbytes, i = 3
     cursor[0] = to_cursor(arguments[2])
     if tree is None:
         cursor[0] = 0
         return found
-    for i in range(3, arguments.count, 2):
+    while i < arguments.count:
+        if no_values != NULL and is_option(arguments.at(i), b"novalues"):
+            no_values[0], i = True, i + 1
+            continue
         if i + 1 < arguments.count and is_option(arguments.at(i), b"match"):
             pattern = arguments[i + 1]
         elif i + 1 < arguments.count and is_option(arguments.at(i), b"count"):
@@ -47,10 +57,14 @@ cdef list scan_page(Context c, Tree tree, Arguments arguments, uint64_t* cursor)
             if count < 1:
                 raise ReplyError(SYNTAX)
         else:
-            raise ReplyError(SYNTAX)
+            raise invalid_scan_option(arguments.at(i))
+        i += 2
     items = scan_hashed(tree, cursor, min(count, MAX_SCAN_COUNT))
-    while cursor[0] and tree.count <= SMALL_COUNT and total_bytes(items) <= SMALL_BYTES:
-        items += scan_hashed(tree, cursor, DEFAULT_SCAN_COUNT)
+    nbytes = total_bytes(items)
+    while cursor[0] and tree.count <= whole_count and nbytes <= SMALL_BYTES:
+        more = scan_hashed(tree, cursor, DEFAULT_SCAN_COUNT)
+        nbytes += total_bytes(more)
+        items += more
     for i in range(0, len(items), 2):
         name = (<bytes>items[i])[HASH_BYTES:]
         if pattern is None or matches(c.workspace, pattern, name):
@@ -65,7 +79,7 @@ cdef int begin_scan_reply(Context c, uint64_t cursor, Py_ssize_t count) except -
     return c.reply.array(count)
 
 
-cdef int64_t to_sample_count(Key text) except? -1:
+cdef int64_t to_signed_count(Key text) except? -1:
     cdef int64_t count = to_integer(text)
     if count == INT64_MIN:
         raise ReplyError(b"ERR value is out of range, value must between %d and %d" % (-INT64_MAX, INT64_MAX))

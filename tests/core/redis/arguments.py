@@ -33,7 +33,7 @@ def elements(rng: random.Random) -> list[bytes]:
 def integer(rng: random.Random) -> int | str:
     """Return an index or a count, which may be extreme or invalid."""
     if rng.random() < 0.12:
-        return rng.choice([INT64_MAX, -INT64_MAX, INT64_MAX + 1, "", "x", "1.5", "01"])
+        return rng.choice([INT64_MAX, -INT64_MAX, -INT64_MAX - 1, INT64_MAX + 1, "", "x", "1.5", "01"])
     return rng.choice([rng.randint(-2, 3), rng.randint(-2, 3), rng.randint(-10, 10), rng.randint(-300, 300)])
 
 

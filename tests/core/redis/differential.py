@@ -16,6 +16,7 @@ With `events=True`, so are the keyspace events.
 from __future__ import annotations
 
 import random
+import re
 import struct
 import time
 from collections import deque
@@ -34,6 +35,7 @@ __all__ = ["Comparison", "Parsed", "installed", "kind_only", "parse", "unordered
 DATABASES = 16
 SUBSCRIBER = 1
 HAS_LEASE = 0x02
+NOT_AN_INT64 = re.compile(rb"-?(\d+\.\d+|\d(\.\d+)?e[+-]\d+|\d{19,})")
 
 
 class Parsed(NamedTuple):
@@ -80,6 +82,13 @@ def unordered_pairs(reply: Parsed) -> Parsed:
     if not isinstance(reply.value, list):
         return reply
     return unordered(Parsed(reply.kind, list(zip(reply.value[::2], reply.value[1::2], strict=True))))
+
+
+def same_spelling(reply: Parsed) -> Parsed:
+    """Compare scores by value: Redis' algorithm sometimes writes other digits than the shortest. See test_reply.py."""
+    if isinstance(reply.value, list):
+        return Parsed(reply.kind, [same_spelling(each) for each in reply.value])
+    return Parsed(reply.kind, b"%a" % float(reply.value)) if NOT_AN_INT64.fullmatch(reply.value or b"") else reply
 
 
 def kind_only(reply: Parsed) -> Any:
@@ -154,7 +163,8 @@ class Comparison:
         """Compare the keyspace events of all further commands too."""
         events = self._events = []
         self.local.on_entry = lambda entry: events.extend(events_in(entry.entries()[0].body))
-        self.redis(b"psubscribe", b"__keyevent@*", connection=SUBSCRIBER)
+        # This also discards the events that a failed comparison has left.
+        self.redis.until(b"*\r\n:1\r\n", [b"psubscribe", b"__keyevent@*"], connection=SUBSCRIBER)
         self.redis(b"config", b"set", b"notify-keyspace-events", b"EA")
 
     def run(self, generate: Callable[[random.Random], Sequence[Any]], count: int) -> None:
@@ -243,6 +253,8 @@ class Comparison:
     def _check(self, command: list[bytes], ours: Parsed, real: Parsed, normaliser: Normaliser | None = None) -> None:
         names = [b" ".join(command[:count]).lower().decode("latin-1") for count in (2, 1)]
         normaliser = normaliser or self._normalise.get(names[0]) or self._normalise.get(names[1])
+        if ours != real and COMMANDS[command[0].lower()].group == "sorted-set":
+            ours, real = same_spelling(ours), same_spelling(real)
         is_same = ours == real
         if not is_same and normaliser and b"-" not in (ours.kind, real.kind):
             is_same = normaliser(ours) == normaliser(real)

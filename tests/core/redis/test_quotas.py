@@ -100,7 +100,7 @@ def full(request):
     "command",
     [
         "set new 1", "incr counter", "append string more", "mset a 1 b 2", "rpush queue job", "xadd events * a b",
-        "copy queue other", ["hset", "large", "field", b"v" * 100_000],
+        "copy queue other", "msetex 2 a 1 b 2", ["hset", "large", "field", b"v" * 100_000],
         ["eval", "redis.call('hset', 'job', 'a', 1) return redis.call('lpush', 'queue', 'job')", 0],
     ],
     ids=lambda command: command if isinstance(command, str) else command[0],
@@ -118,6 +118,7 @@ def test_a_full_database_refuses_more_data(full, command):
         "lpop queue", "blpop queue 1", "ltrim queue 1 -1", "lmove queue active left right", "del string",
         "set string equal", "expire string 100", "xreadgroup group workers me streams events >",
         "xtrim events maxlen 1", "xadd events maxlen 10 * a b", "getdel string", "rename string strin",
+        "delifeq string value", "delex string ifeq value", "set string value ifeq value px 9000",
         ["eval", "redis.call('lpop', 'queue') return redis.call('del', 'string')", 0],
     ],
     ids=lambda command: command if isinstance(command, str) else command[0],

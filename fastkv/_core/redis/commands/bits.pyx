@@ -114,20 +114,16 @@ cdef int64_t find_bit(bytes data, int64_t start, int64_t stop, bint bit) noexcep
 
 
 cdef int bitcount(Context c, Arguments arguments) except -1:
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
     cdef int64_t start = 0, stop = -1
     cdef int unit = 8
-    if value is None:
-        return c.reply.integer(0)
     if arguments.count not in (2, 4, 5):
         raise ReplyError(SYNTAX)
     if arguments.count > 2:
         start, stop = to_integer(arguments.at(2)), to_integer(arguments.at(3))
-    if stop < start < 0:
-        return c.reply.integer(0)
     if arguments.count == 5:
         unit = to_unit(arguments.at(4))
-    if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
+    if value is None or stop < start < 0 or not clamp_span(&start, &stop, len(value.data) * 8 // unit):
         return c.reply.integer(0)
     c.workspace.spend(len(value.data) // BYTES_PER_WORK)
     return c.reply.integer(count_bits(value.data, start * unit, stop * unit))
@@ -138,9 +134,6 @@ cdef int bitpos(Context c, Arguments arguments) except -1:
     cdef int unit = 8
     if bit != 0 and bit != 1:
         raise ReplyError(b"ERR The bit argument must be 1 or 0.")
-    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
-    if value is None:
-        return c.reply.integer(-bit)
     if arguments.count > 6:
         raise ReplyError(SYNTAX)
     if arguments.count > 3:
@@ -149,6 +142,9 @@ cdef int bitpos(Context c, Arguments arguments) except -1:
         unit = to_unit(arguments.at(5))
     if arguments.count > 4:
         stop = to_integer(arguments.at(4))
+    cdef Value value = c.get_typed(arguments.at(1), KeyType.TYPE_STRING)
+    if value is None:
+        return c.reply.integer(-bit)
     if not clamp_span(&start, &stop, len(value.data) * 8 // unit):
         return c.reply.integer(-1)
     c.workspace.spend(len(value.data) // BYTES_PER_WORK)

@@ -11,13 +11,14 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.expiry cimport ABSOLUTE, IN_MS
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.hash_fields cimport (
-    delete_field, field_deadline, is_expired, last_field_deadline_ms, live_value, put_field, set_field_deadline,
+    count_expired, delete_field, field_deadline, is_expired, last_field_deadline_ms, live_value, put_field,
+    set_field_deadline,
 )
 from fastkv._core.redis.pops cimport to_positive
 from fastkv._core.redis.slices cimport is_option
 from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HEXPIRE, EVENT_HPERSIST, EVENT_HSET
 
-from fastkv._core.redis.errors import ReplyError
+from fastkv._core.redis.errors import SYNTAX, ReplyError
 from fastkv._core.redis.key_specs import ONE_KEY
 
 # The reply for each field.
@@ -48,6 +49,7 @@ cdef dict HGETEX_OPTIONS = dict.fromkeys((*TIMES, b"persist"), ONLY_ONE % b"EX, 
 cdef dict HSETEX_OPTIONS = {
     **dict.fromkeys((*TIMES, b"keepttl"), ONLY_ONE % b"EX, PX, EXAT, PXAT or KEEPTTL"),
     **dict.fromkeys((b"fnx", b"fxx"), ONLY_ONE % b"FXX or FNX"),
+    **dict.fromkeys((b"nx", b"xx"), SYNTAX),        # Valkey's conditions on the key
 }
 
 
@@ -232,6 +234,8 @@ cdef int hsetex(Context c, Arguments arguments) except -1:
     cdef Parsed parsed
     cdef list options = parse_options(c, arguments, HSETEX_OPTIONS, &parsed)
     cdef Collection fields = open_hash(c, arguments)
+    if (b"nx" in options or b"xx" in options) and (fields.items.count > count_expired(fields)) == (b"nx" in options):
+        return c.reply.integer(0)
     if b"fnx" in options or b"fxx" in options:
         for i in range(parsed.start, parsed.stop, 2):
             if (deadline_of(fields, hashed(arguments[i])) == NO_FIELD) == (b"fxx" in options):
@@ -260,4 +264,4 @@ commands.add(hgetdel, -5, WRITES, ONE_KEY, "HGETDEL key FIELDS count field …."
 commands.add(hgetex, -5, WRITES, ONE_KEY, "HGETEX key [EX|PX|EXAT|PXAT time | PERSIST] FIELDS count field ….")
 commands.add(
     hsetex, -6, WRITES | WRITE_ONLY, ONE_KEY,
-    "HSETEX key [FNX|FXX] [EX|PX|EXAT|PXAT time | KEEPTTL] FIELDS count field value ….")
+    "HSETEX key [NX|XX] [FNX|FXX] [EX|PX|EXAT|PXAT time | KEEPTTL] FIELDS count field value ….")

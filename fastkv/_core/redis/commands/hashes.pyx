@@ -4,18 +4,20 @@ from libc.math cimport isinf
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport (
     format_integer, format_long_double, to_cursor, to_integer, to_long_double, wrong_arity,
 )
-from fastkv._core.redis.collection cimport Collection, hashed, open_collection, open_or_create, read_hashed
+from fastkv._core.redis.collection cimport Collection, HASH_BYTES, hashed, open_collection, open_or_create, read_hashed
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.field_order cimport ItemCursor, MAX_ORDERED_FIELDS, visit_items
 from fastkv._core.redis.hash_fields cimport SCHEDULE, count_expired, is_expired, live_value, put_field
-from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name
-from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
-from fastkv._core.redis.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.hashed_items cimport delete_names, write_name
+from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
+from fastkv._core.redis.slices cimport borrow, is_option, nothing, skip
+from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport EVENT_HDEL, EVENT_HINCRBY, EVENT_HINCRBYFLOAT, EVENT_HSET
 from fastkv._core.state.field_timers cimport DEADLINE_BYTES, first_field_deadline
@@ -150,23 +152,23 @@ cdef int hlen(Context c, Arguments arguments) except -1:
 
 cdef int write_fields(Context c, Key key, bint with_names, bint with_values) except -1:
     cdef Collection fields = read_hash(c, key)
-    cdef Py_ssize_t i, start, stop, length = length_of(fields), stored = fields.items.count if length else 0
-    cdef list part
+    cdef Py_ssize_t length = length_of(fields)
+    cdef Node path
     if with_names and with_values:
         c.reply.map(length)
     else:
         c.reply.array(length)
-    for start in range(0, stored, PART):
-        stop = min(start + PART, stored)
-        part = fields.items.items(start, stop) if with_values else fields.items.keys(start, stop)
-        for i in range(stop - start):
-            name = part[2 * i if with_values else i]
-            if length < stored and is_expired(fields, name):
-                continue
-            if with_names:
-                write_name(c, name)
-            if with_values:
-                c.reply.bulk(part[2 * i + 1])
+    if not length:
+        return 0
+    cdef ItemCursor cursor = visit_items(fields)
+    while (path := cursor.advance()) is not None:
+        c.workspace.spend(1)
+        if length < fields.items.count and is_expired(fields, key_bytes(fields.items.key(path))):
+            continue
+        if with_names:
+            c.reply.string(skip(fields.items.key(path), HASH_BYTES))
+        if with_values:
+            c.reply.string(fields.items.value(path))
     return 0
 
 
@@ -182,12 +184,31 @@ cdef int hgetall(Context c, Arguments arguments) except -1:
     return write_fields(c, arguments.at(1), True, True)
 
 
+cdef list in_order(Collection fields, list found):
+    """Sort a flat list of fields and values as HGETALL does."""
+    cdef dict values = dict(zip(found[::2], found[1::2]))
+    cdef ItemCursor cursor = visit_items(fields)
+    cdef list ordered = []
+    cdef Node path
+    while (path := cursor.advance()) is not None:
+        field = key_bytes(skip(fields.items.key(path), HASH_BYTES))
+        if field in values:
+            ordered += field, values[field]
+    return ordered
+
+
 cdef int hscan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
     cdef Collection fields = read_hash(c, arguments.at(1))
-    cdef list found = scan_page(c, None if fields is None else fields.items, arguments, &cursor)
+    cdef bint no_values = False
+    cdef list found = scan_page(
+        c, None if fields is None else fields.items, arguments, &cursor, MAX_ORDERED_FIELDS, &no_values)
+    if found and not cursor and fields.items.count <= MAX_ORDERED_FIELDS:
+        found = in_order(fields, found)
     if count_expired(fields):
         found = [cell for i, cell in enumerate(found) if not is_expired(fields, hashed(found[i - i % 2]))]
+    if no_values:
+        del found[1::2]
     begin_scan_reply(c, cursor, len(found))
     return c.reply.bulks(found)
 
@@ -204,7 +225,7 @@ cdef list sample_live(Context c, Collection fields, int64_t count):
 
 cdef int hrandfield(Context c, Arguments arguments) except -1:
     cdef bint with_values = arguments.count > 3, in_pairs = with_values and c.reply.protocol == 3
-    cdef int64_t count = 1 if arguments.count == 2 else to_sample_count(arguments.at(2))
+    cdef int64_t count = 1 if arguments.count == 2 else to_signed_count(arguments.at(2))
     cdef Py_ssize_t position
     cdef Collection fields
     cdef list positions
@@ -239,7 +260,7 @@ commands.add(hlen, 2, 0, ONE_KEY, "HLEN key.")
 commands.add(hmget, -3, 0, ONE_KEY, "HMGET key field [field ...].")
 commands.add(hmset, -4, WRITES | WRITE_ONLY, ONE_KEY, "HMSET key field value [field value ...].")
 commands.add(hrandfield, -2, 0, ONE_KEY, "HRANDFIELD key [count [WITHVALUES]].")
-commands.add(hscan, -3, 0, ONE_KEY, "HSCAN key cursor [MATCH pattern] [COUNT count].")
+commands.add(hscan, -3, 0, ONE_KEY, "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES].")
 commands.add(hset, -4, WRITES | WRITE_ONLY, ONE_KEY, "HSET key field value [field value ...].")
 commands.add(hsetnx, 4, WRITES | WRITE_ONLY, ONE_KEY, "HSETNX key field value.")
 commands.add(hstrlen, 3, 0, ONE_KEY, "HSTRLEN key field.")

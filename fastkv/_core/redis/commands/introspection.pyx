@@ -25,6 +25,8 @@ cdef enum:
     LISTPACK_ELEMENT_BYTES = 64
     LISTPACK_MEMBERS = 128
     LISTPACK_FIELDS = 512
+    LISTPACK_LIST_BYTES = 8192
+    LISTPACK_CELL_BYTES = 2         # the least that a string takes besides its own bytes
     INTSET_MEMBERS = 512
     DEFAULT_SAMPLES = 5
 
@@ -66,6 +68,14 @@ cdef bint fits_listpack(Tree items, Py_ssize_t max_count, Py_ssize_t prefix_byte
     return True
 
 
+cdef bint is_short_list(Tree items) except -1:
+    cdef Py_ssize_t i = 0, nbytes = items.count * LISTPACK_CELL_BYTES
+    while i < items.count and nbytes <= LISTPACK_LIST_BYTES:
+        nbytes += len(items.value_at(i))
+        i += 1
+    return nbytes <= LISTPACK_LIST_BYTES
+
+
 cdef bint fits_intset(Tree items) except -1:
     cdef Py_ssize_t i
     if items.count > INTSET_MEMBERS:
@@ -88,8 +98,12 @@ cdef bytes encoding_of(Context c, Key key, Value value):
     if value.key_type == KeyType.TYPE_SORTED_SET:
         return b"listpack" if fits_listpack(items, LISTPACK_MEMBERS, SCORE_BYTES) else b"skiplist"
     if value.key_type == KeyType.TYPE_SET:
-        return b"intset" if fits_intset(items) else b"hashtable"
-    return b"quicklist" if value.key_type == KeyType.TYPE_LIST else b"stream"
+        if fits_intset(items):
+            return b"intset"
+        return b"listpack" if fits_listpack(items, LISTPACK_MEMBERS, HASH_BYTES) else b"hashtable"
+    if value.key_type == KeyType.TYPE_LIST:
+        return b"listpack" if is_short_list(items) else b"quicklist"
+    return b"stream"
 
 
 cdef int describe(Context c, Arguments arguments) except -1:

@@ -1,6 +1,6 @@
 """List commands."""
 
-from libc.stdint cimport INT64_MAX, int64_t
+from libc.stdint cimport int64_t
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
@@ -9,10 +9,9 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport NO_WAIT, clamp_range, timeout_of, to_count, to_integer, wrong_arity
 from fastkv._core.redis.collection cimport Collection, open_collection, open_or_create
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport (
-    Context, LAST, NO_SCRIPT, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY,
-)
+from fastkv._core.redis.context cimport Context, LAST, POPS_ELEMENTS, POPS_LEFT, POPS_RIGHT, WRITES, WRITE_ONLY
 from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
+from fastkv._core.redis.sampling cimport to_signed_count
 from fastkv._core.redis.slices cimport are_equal, empty, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.tree_node cimport Node
@@ -44,7 +43,7 @@ cdef int to_side(Key text) except -1:
 
 
 cdef inline int64_t magnitude(int64_t number) noexcept:
-    return number if number >= 0 else -max(number, -INT64_MAX)
+    return number if number >= 0 else -number
 
 
 cdef list read_part(Tree items, int side, Py_ssize_t start, Py_ssize_t stop):
@@ -318,7 +317,7 @@ cdef int lpos(Context c, Arguments arguments) except -1:
         if i + 1 == arguments.count:
             raise ReplyError(SYNTAX)
         if is_option(arguments.at(i), b"rank"):
-            rank = to_integer(arguments.at(i + 1))
+            rank = to_signed_count(arguments.at(i + 1))
             if not rank:
                 raise ReplyError(
                     b"ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
@@ -373,7 +372,7 @@ cdef int delete_positions(Tree items, list descending) except -1:
 
 
 cdef int lrem(Context c, Arguments arguments) except -1:
-    cdef int64_t count = to_integer(arguments.at(2))
+    cdef int64_t count = to_signed_count(arguments.at(2))
     cdef Collection found = open_list(c, arguments.at(1))
     cdef list positions
     if found is None:
@@ -389,14 +388,13 @@ cdef int lrem(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("list")
-commands.add(
-    lmove, 6, WRITES | NO_SCRIPT, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.", timeout_at=LAST)
+commands.add(lmove, 6, WRITES, TWO_KEYS, "BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.", timeout_at=LAST)
 commands.add(
     blmpop, -5, WRITES | POPS_ELEMENTS, CountedKeys(at=2),
     "BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].", timeout_at=1)
-commands.add(blpop, -3, WRITES | NO_SCRIPT | POPS_LEFT, ALL_BUT_LAST, "BLPOP key [key ...] timeout.", timeout_at=LAST)
-commands.add(brpop, -3, WRITES | NO_SCRIPT | POPS_RIGHT, ALL_BUT_LAST, "BRPOP key [key ...] timeout.", timeout_at=LAST)
-commands.add(rpoplpush, 4, WRITES | NO_SCRIPT, TWO_KEYS, "BRPOPLPUSH source destination timeout.", timeout_at=LAST)
+commands.add(blpop, -3, WRITES | POPS_LEFT, ALL_BUT_LAST, "BLPOP key [key ...] timeout.", timeout_at=LAST)
+commands.add(brpop, -3, WRITES | POPS_RIGHT, ALL_BUT_LAST, "BRPOP key [key ...] timeout.", timeout_at=LAST)
+commands.add(rpoplpush, 4, WRITES, TWO_KEYS, "BRPOPLPUSH source destination timeout.", timeout_at=LAST)
 commands.add(lindex, 3, 0, ONE_KEY, "LINDEX key index.")
 commands.add(linsert, 5, WRITES | WRITE_ONLY, ONE_KEY, "LINSERT key BEFORE|AFTER pivot element.")
 commands.add(llen, 2, 0, ONE_KEY, "LLEN key.")

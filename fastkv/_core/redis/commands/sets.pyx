@@ -15,7 +15,7 @@ from fastkv._core.redis.collection cimport (
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
 from fastkv._core.redis.hashed_items cimport PART, delete_names, write_name, write_names
-from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
+from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.slices cimport are_equal, borrow, empty, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.state.changes.key_events cimport (
@@ -182,7 +182,7 @@ cdef int srandmember(Context c, Arguments arguments) except -1:
     cdef list positions
     if arguments.count > 3:
         raise ReplyError(SYNTAX)
-    count = to_sample_count(arguments.at(2)) if arguments.count == 3 else 1
+    count = to_signed_count(arguments.at(2)) if arguments.count == 3 else 1
     members = read_set(c, arguments.at(1))
     positions = random_positions(c, size_of(members), count)
     if arguments.count == 3:
@@ -199,11 +199,10 @@ cdef int srandmember(Context c, Arguments arguments) except -1:
 cdef int sscan(Context c, Arguments arguments) except -1:
     cdef uint64_t cursor = to_cursor(arguments[2])
     cdef Tree members = read_set(c, arguments.at(1))
-    cdef bint is_intset = arguments.count % 2 and read_intset(members) is not None
-    cdef list whole = [b"count", b"%d" % MAX_INTSET_MEMBERS] if is_intset else []
-    cdef list found = scan_page(c, members, Arguments(arguments[:] + whole), &cursor)[::2]
-    if is_intset:
-        found.sort(key=int)
+    if read_intset(members) is None:
+        found = scan_page(c, members, arguments, &cursor)[::2]
+    else:
+        found = sorted(scan_page(c, members, arguments, &cursor, MAX_INTSET_MEMBERS)[::2], key=int)
     begin_scan_reply(c, cursor, len(found))
     return c.reply.bulks(found)
 

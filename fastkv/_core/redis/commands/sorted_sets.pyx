@@ -7,18 +7,18 @@ from fastkv._core.codes cimport KeyType
 from fastkv._core.internal_key cimport Key
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
-from fastkv._core.redis.arguments cimport timeout_of, to_count, to_cursor, to_double
+from fastkv._core.redis.arguments cimport timeout_of, to_count, to_cursor, to_double, wrong_arity
 from fastkv._core.redis.collection cimport (
     Collection, SCORE_BYTES, decode_score, encode_score, open_collection, open_or_create,
 )
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context, LAST, NO_SCRIPT, POPS_MEMBERS, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, LAST, POPS_MEMBERS, WRITES, WRITE_ONLY
 from fastkv._core.redis.member_index cimport (
     add_member, has_index, put_member, read_index, read_score, remove_member, seek_member, unindex,
 )
 from fastkv._core.redis.pops cimport Keys, block_pop, open_first, to_positive
 from fastkv._core.redis.reply cimport format_double
-from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_sample_count
+from fastkv._core.redis.sampling cimport begin_scan_reply, random_positions, scan_page, to_signed_count
 from fastkv._core.redis.slices cimport borrow, is_option, skip
 from fastkv._core.redis.tree_node cimport Node
 from fastkv._core.state.changes.key_events cimport EVENT_ZADD, EVENT_ZINCR, EVENT_ZPOPMAX, EVENT_ZPOPMIN, EVENT_ZREM
@@ -227,12 +227,20 @@ cdef int zmscore(Context c, Arguments arguments) except -1:
 
 
 cdef int rank(Context c, Arguments arguments, bint reverse) except -1:
+    cdef bint with_score = arguments.count > 3
+    if arguments.count > 4:
+        raise wrong_arity(c.command.name)
+    if with_score and not is_option(arguments.at(3), b"withscore"):
+        raise ReplyError(SYNTAX)
     cdef Collection zset = open_collection(c, arguments.at(1), KeyType.TYPE_SORTED_SET)
     cdef double score = 0
     if zset is None or not seek_member(zset, arguments.at(2), &score).found:
-        return c.reply.null()
+        return c.reply.null_array() if with_score else c.reply.null()
     cdef Py_ssize_t position = zset.items.lower_bound(encode_score(score) + arguments[2])
-    return c.reply.integer(zset.items.count - 1 - position if reverse else position)
+    if with_score:
+        c.reply.array(2)
+    c.reply.integer(zset.items.count - 1 - position if reverse else position)
+    return c.reply.number(score) if with_score else 0
 
 
 cdef int zrank(Context c, Arguments arguments) except -1:
@@ -245,7 +253,7 @@ cdef int zrevrank(Context c, Arguments arguments) except -1:
 
 cdef int64_t to_sample_size(Arguments arguments) except? -1:
     """Parse `count [WITHSCORES]`."""
-    cdef int64_t count = to_sample_count(arguments.at(2))
+    cdef int64_t count = to_signed_count(arguments.at(2))
     if arguments.count > 4 or arguments.count == 4 and not is_option(arguments.at(3), b"withscores"):
         raise ReplyError(SYNTAX)
     if arguments.count == 4 and max(count, -count) > INT64_MAX // 2:
@@ -392,17 +400,15 @@ commands.add(zrem, -3, WRITES | WRITE_ONLY, ONE_KEY, "ZREM key member [member ..
 commands.add(zcard, 2, 0, ONE_KEY, "ZCARD key.")
 commands.add(zscore, 3, 0, ONE_KEY, "ZSCORE key member.")
 commands.add(zmscore, -3, 0, ONE_KEY, "ZMSCORE key member [member ...].")
-commands.add(zrank, 3, 0, ONE_KEY, "ZRANK key member.")
-commands.add(zrevrank, 3, 0, ONE_KEY, "ZREVRANK key member.")
+commands.add(zrank, -3, 0, ONE_KEY, "ZRANK key member [WITHSCORE].")
+commands.add(zrevrank, -3, 0, ONE_KEY, "ZREVRANK key member [WITHSCORE].")
 commands.add(zrandmember, -2, 0, ONE_KEY, "ZRANDMEMBER key [count [WITHSCORES]].")
 commands.add(zscan, -3, 0, ONE_KEY, "ZSCAN key cursor [MATCH pattern] [COUNT count].")
 commands.add(zpopmin, -2, WRITES | POPS_MEMBERS, ONE_KEY, "ZPOPMIN key [count].")
 commands.add(zpopmax, -2, WRITES | POPS_MEMBERS, ONE_KEY, "ZPOPMAX key [count].")
 commands.add(zmpop, -4, WRITES | POPS_MEMBERS, CountedKeys(at=1), "ZMPOP numkeys key [key ...] MIN|MAX [COUNT count].")
-commands.add(
-    bzpopmin, -3, WRITES | NO_SCRIPT | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMIN key [key ...] timeout.", timeout_at=LAST)
-commands.add(
-    bzpopmax, -3, WRITES | NO_SCRIPT | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMAX key [key ...] timeout.", timeout_at=LAST)
+commands.add(bzpopmin, -3, WRITES | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMIN key [key ...] timeout.", timeout_at=LAST)
+commands.add(bzpopmax, -3, WRITES | POPS_MEMBERS, ALL_BUT_LAST, "BZPOPMAX key [key ...] timeout.", timeout_at=LAST)
 commands.add(
     bzmpop, -5, WRITES | POPS_MEMBERS, CountedKeys(at=2),
     "BZMPOP timeout numkeys key [key ...] MIN|MAX [COUNT count].", timeout_at=1)

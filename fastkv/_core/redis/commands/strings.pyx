@@ -1,12 +1,12 @@
 """String commands: GET, SET and their variants, substrings, and the INCR family."""
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint64_t, uint8_t
+from libc.stdint cimport INT32_MAX, INT64_MAX, INT64_MIN, int64_t, uint64_t, uint8_t
 from libc.string cimport memcpy, memset
 
 from fastkv._core.codes cimport KeyType
 from fastkv._core.decimal cimport write_decimal
-from fastkv._core.internal_key cimport Key
+from fastkv._core.internal_key cimport Key, key_bytes
 from fastkv._core.operations cimport KeyAccess
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport format_long_double, to_integer, to_long_double, wrong_arity
@@ -15,16 +15,18 @@ from fastkv._core.redis.commands.expiry cimport (
     ABSOLUTE, IN_MS, lease_until, make_persistent, set_deadline, to_deadline_ms,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
-from fastkv._core.redis.slices cimport borrow, is_option, nothing
+from fastkv._core.redis.slices cimport are_equal, borrow, is_option, nothing
 from fastkv._core.redis.workspace cimport Value
 from fastkv._core.state.changes.key_events cimport (
     EVENT_APPEND, EVENT_DEL, EVENT_EXPIRE, EVENT_INCRBY, EVENT_INCRBYFLOAT, EVENT_SET, EVENT_SETRANGE,
 )
 
-from fastkv._core.redis.errors import SYNTAX, ReplyError
-from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, KeyRange
+from xxhash import xxh3_64_intdigest
 
-# The options of SET and GETEX.
+from fastkv._core.redis.errors import SYNTAX, ReplyError
+from fastkv._core.redis.key_specs import ALL_KEYS, ONE_KEY, CountedKeys, KeyRange
+
+# The options of SET and its variants.
 cdef enum:
     NX = 0x001
     XX = 0x002
@@ -35,7 +37,20 @@ cdef enum:
     PX = 0x040
     EXAT = 0x080
     PXAT = 0x100
+    IFEQ = 0x200
+    IFNE = 0x400
+    IFDEQ = 0x800
+    IFDNE = 0x1000
     TIMED = EX | PX | EXAT | PXAT
+    COMPARES = IFEQ | IFNE | IFDEQ | IFDNE
+
+cdef enum:
+    DIGEST_LENGTH = 16
+
+cdef struct Options:
+    int flags
+    Key time                        # with TIMED
+    Key operand                     # with COMPARES
 
 
 cdef bytes padded_copy(Context c, bytes data, Py_ssize_t nbytes):
@@ -69,32 +84,97 @@ cdef int option_flag(Key option) noexcept:
             return PX
         return EX if is_option(option, "ex") else XX if is_option(option, "xx") else 0
     if option.nbytes == 4:
-        return EXAT if is_option(option, "exat") else PXAT if is_option(option, "pxat") else 0
+        return (
+            EXAT * is_option(option, "exat") | PXAT * is_option(option, "pxat")
+            | IFEQ * is_option(option, "ifeq") | IFNE * is_option(option, "ifne"))
+    if option.nbytes == 5:
+        return IFDEQ if is_option(option, "ifdeq") else IFDNE if is_option(option, "ifdne") else 0
     if is_option(option, "get"):
         return GET
     return KEEPTTL if is_option(option, "keepttl") else PERSIST if is_option(option, "persist") else 0
 
 
-cdef int to_options(Arguments arguments, Py_ssize_t at, int allowed, Py_ssize_t* time_at) except -1:
-    """Parse the options from position `at`. Set `time_at` to the position of the time, if there is one."""
-    cdef int flag, expiries, options = 0
+cdef inline int parse_options(Arguments arguments, Py_ssize_t at, int allowed, Options* options) except -1:
+    """Parse the options from position `at`."""
+    cdef int flag, expiries
+    options[0] = Options(0, nothing(), nothing())
     while at < arguments.count:
         flag = option_flag(arguments.at(at)) & allowed
-        if flag & TIMED:
+        if flag & (TIMED | COMPARES):
             at += 1
-            time_at[0] = at
-        if not flag or at == arguments.count:
+        if not flag or at == arguments.count or (flag & COMPARES and options.flags & (NX | XX | COMPARES) & ~flag):
             raise ReplyError(SYNTAX)
-        options |= flag
+        if flag & TIMED:
+            options.time = arguments.at(at)
+        elif flag & COMPARES:
+            options.operand = arguments.at(at)
+        options.flags |= flag
         at += 1
-    expiries = options & (TIMED | KEEPTTL | PERSIST)
-    if expiries & (expiries - 1) or (options & NX and options & XX):
+    expiries = options.flags & (TIMED | KEEPTTL | PERSIST)
+    if expiries & (expiries - 1) or (options.flags & NX and options.flags & XX):
         raise ReplyError(SYNTAX)
-    return options
+    return 0
 
 
-cdef inline int time_form(int options) noexcept:
-    return (IN_MS if options & (PX | PXAT) else 0) | (ABSOLUTE if options & (EXAT | PXAT) else 0)
+cdef inline int64_t deadline_in(Context c, const Options* options) except -1:
+    """Return the deadline that the options give, or 0."""
+    cdef int form = (IN_MS if options.flags & (PX | PXAT) else 0) | (ABSOLUTE if options.flags & (EXAT | PXAT) else 0)
+    return to_deadline_ms(c, options.time, form) if options.flags & TIMED else 0
+
+
+# -- comparisons -------------------------------------------------------------------------------------------------------
+
+cdef bytes digest_of(Context c, Value value):
+    cdef bytes data = key_bytes(value.stored)
+    c.workspace.spend(len(data) >> 9)
+    return b"%016x" % xxh3_64_intdigest(data)
+
+
+cdef bint satisfies(Context c, Value value, int flags, Key operand) except -1:
+    """Return whether a string, which has just been read, passes one of COMPARES. A missing one equals nothing."""
+    cdef bint is_equal
+    if value is None or flags & (IFEQ | IFNE):
+        is_equal = value is not None and are_equal(value.stored, operand)
+    elif operand.nbytes == DIGEST_LENGTH:
+        is_equal = digest_of(c, value) == key_bytes(operand).lower()
+    else:
+        raise ReplyError(b"ERR must be exactly %d hexadecimal characters" % DIGEST_LENGTH)
+    return is_equal if flags & (IFEQ | IFDEQ) else not is_equal
+
+
+cdef int digest(Context c, Arguments arguments) except -1:
+    cdef Value value = c.inspect_typed(arguments.at(1), KeyType.TYPE_STRING)
+    return c.reply.bulk(None if value is None else digest_of(c, value))
+
+
+cdef int delete_if(Context c, Key key, bint condition) except -1:
+    if condition and c.delete(key):
+        c.notify(key, EVENT_DEL)
+        return c.reply.integer(1)
+    return c.reply.integer(0)
+
+
+cdef int delifeq(Context c, Arguments arguments) except -1:
+    c.access = <int>KeyAccess.READS | <int>KeyAccess.WRITES
+    cdef Value value = c.inspect_typed(arguments.at(1), KeyType.TYPE_STRING)
+    return delete_if(c, arguments.at(1), satisfies(c, value, IFEQ, arguments.at(2)))
+
+
+cdef int delex(Context c, Arguments arguments) except -1:
+    if arguments.count == 2:
+        return delete_if(c, arguments.at(1), True)
+    if arguments.count != 4:
+        raise wrong_arity(b"delex")
+    c.access |= KeyAccess.READS     # a comparison reveals the value
+    cdef Value value = c.inspect(arguments.at(1))
+    cdef int flag = option_flag(arguments.at(2)) & COMPARES
+    if value is None:
+        return c.reply.integer(0)
+    if value.key_type != KeyType.TYPE_STRING:
+        raise ReplyError(b"ERR Key should be of string type if conditions are specified")
+    if not flag:
+        raise ReplyError(b"ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+    return delete_if(c, arguments.at(1), satisfies(c, value, flag, arguments.at(3)))
 
 
 # -- whole values ------------------------------------------------------------------------------------------------------
@@ -118,6 +198,22 @@ cdef int write_until(Context c, Key key, Key data, int64_t deadline_ms) except -
     return c.notify(key, EVENT_EXPIRE)
 
 
+cdef inline int write_with(Context c, Key key, Key data, int flags, int64_t deadline_ms) except -1:
+    """Write a string with the expiry that the options give."""
+    if flags & TIMED:
+        return write_until(c, key, data, deadline_ms)
+    cdef Value old = c.inspect(key) if flags & KEEPTTL else None
+    return write(c, key, data, 0 if old is None else old.lease)
+
+
+cdef inline bint may_write(Context c, Key key, const Options* options) except -1:
+    """Return whether a key meets the conditions among the options."""
+    if options.flags & (NX | XX) and options.flags & (XX if c.inspect(key) is None else NX):
+        return False
+    return not options.flags & COMPARES or satisfies(
+        c, c.inspect_typed(key, KeyType.TYPE_STRING), options.flags, options.operand)
+
+
 cdef int get(Context c, Arguments arguments) except -1:
     reply_with(c, arguments.at(1))
     return 0
@@ -125,22 +221,19 @@ cdef int get(Context c, Arguments arguments) except -1:
 
 cdef int store(Context c, Arguments arguments) except -1:
     cdef Key key = arguments.at(1)
-    cdef Py_ssize_t time_at = 0
-    cdef int options = to_options(arguments, 3, ~PERSIST, &time_at)
-    cdef int64_t deadline_ms = to_deadline_ms(c, arguments.at(time_at), time_form(options)) if time_at else 0
-    cdef Value old = None
-    if options & GET:
+    cdef Options options
+    parse_options(arguments, 3, ~PERSIST, &options)
+    cdef int64_t deadline_ms = deadline_in(c, &options)
+    if options.flags & COMPARES:    # which reveals the value
+        c.access |= KeyAccess.READS
+    elif options.flags & GET:
         c.access = KeyAccess.READS
-        old = reply_with(c, key)
-    elif options & (NX | XX | KEEPTTL):
-        old = c.inspect(key)
-    if options & (XX if old is None else NX):
-        return 0 if options & GET else c.reply.null()
-    if time_at:
-        write_until(c, key, arguments.at(2), deadline_ms)
-    else:
-        write(c, key, arguments.at(2), old.lease if options & KEEPTTL and old is not None else 0)
-    return 0 if options & GET else c.reply.ok()
+    if options.flags & GET:
+        reply_with(c, key)
+    if not may_write(c, key, &options):
+        return 0 if options.flags & GET else c.reply.null()
+    write_with(c, key, arguments.at(2), options.flags, deadline_ms)
+    return 0 if options.flags & GET else c.reply.ok()
 
 
 cdef int setnx(Context c, Arguments arguments) except -1:
@@ -171,12 +264,12 @@ cdef int getdel(Context c, Arguments arguments) except -1:
 
 
 cdef int getex(Context c, Arguments arguments) except -1:
-    cdef Py_ssize_t time_at = 0
-    cdef int options = to_options(arguments, 2, TIMED | PERSIST, &time_at)
+    cdef Options options
+    parse_options(arguments, 2, TIMED | PERSIST, &options)
     cdef Value value = reply_with(c, arguments.at(1))
-    if value is not None and time_at:
-        set_deadline(c, arguments.at(1), value, to_deadline_ms(c, arguments.at(time_at), time_form(options)))
-    elif value is not None and options:
+    if value is not None and options.flags & TIMED:
+        set_deadline(c, arguments.at(1), value, deadline_in(c, &options))
+    elif value is not None and options.flags:
         make_persistent(c, arguments.at(1), value)
     return 0
 
@@ -215,6 +308,25 @@ cdef int msetnx(Context c, Arguments arguments) except -1:
         if c.inspect(arguments.at(i)) is not None:
             return c.reply.integer(0)
     write_pairs(c, arguments)
+    return c.reply.integer(1)
+
+
+cdef int msetex(Context c, Arguments arguments) except -1:
+    cdef bytes invalid_count = b"ERR invalid numkeys value"
+    cdef int64_t i, count = to_integer(arguments.at(1), invalid_count)
+    cdef Options options
+    if not 0 < count <= INT32_MAX:
+        raise ReplyError(invalid_count)
+    cdef int64_t stop = 2 + 2 * count
+    if stop > arguments.count:
+        raise ReplyError(b"ERR wrong number of key-value pairs")
+    parse_options(arguments, stop, NX | XX | TIMED | KEEPTTL, &options)
+    cdef int64_t deadline_ms = deadline_in(c, &options)
+    for i in range(2, stop, 2):
+        if not may_write(c, arguments.at(i), &options):
+            return c.reply.integer(0)
+    for i in range(2, stop, 2):
+        write_with(c, arguments.at(i), arguments.at(i + 1), options.flags, deadline_ms)
     return c.reply.integer(1)
 
 
@@ -300,7 +412,9 @@ cdef int incrbyfloat(Context c, Arguments arguments) except -1:
 cdef CommandGroup commands = CommandGroup("string")
 commands.add(get, 2, 0, ONE_KEY, "GET key.")
 commands.add(
-    store, -3, WRITES | WRITE_ONLY, ONE_KEY, "SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].")
+    store, -3, WRITES | WRITE_ONLY, ONE_KEY,
+    "SET key value [NX|XX] [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET]"
+    " [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].")
 commands.add(
     setnx, 3, WRITES | WRITE_ONLY, ONE_KEY, "SETNX key value: set the key and return 1, or return 0 if it exists.")
 commands.add(setex, 4, WRITES | WRITE_ONLY, ONE_KEY, "SETEX key seconds value.")
@@ -310,11 +424,17 @@ commands.add(getdel, 2, WRITES, ONE_KEY, "GETDEL key: delete the key and return 
 commands.add(
     getex, -2, WRITES, ONE_KEY,
     "GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: return the value and change its expiry.")
+commands.add(digest, 2, 0, ONE_KEY, "DIGEST key: return the value's XXH3 hash, for IFDEQ and IFDNE.")
+commands.add(delex, -2, WRITES | WRITE_ONLY, ONE_KEY, "DELEX key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest].")
+commands.add(delifeq, 3, WRITES, ONE_KEY, "DELIFEQ key value: delete the key if it has this value.")
 commands.add(mget, -2, 0, ALL_KEYS, "MGET key ….")
 commands.add(mset, -3, WRITES | WRITE_ONLY, KeyRange(1, -1, 2), "MSET key value ….")
 commands.add(
     msetnx, -3, WRITES | WRITE_ONLY, KeyRange(1, -1, 2),
     "MSETNX key value …: set all keys and return 1, or set none and return 0 if any exists.")
+commands.add(
+    msetex, -4, WRITES | WRITE_ONLY, CountedKeys(at=1, stride=2),
+    "MSETEX numkeys key value … [NX|XX] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]: set all keys and return 1, or none.")
 commands.add(length, 2, 0, ONE_KEY, "STRLEN key.")
 commands.add(append, 3, WRITES, ONE_KEY, "APPEND key value: append to the value and return its new length.")
 commands.add(

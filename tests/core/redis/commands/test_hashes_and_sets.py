@@ -14,7 +14,7 @@ from tests.seeds import seeds
 
 def scan_arguments(rng):
     """Return arguments with which a valid scan returns everything at once."""
-    pattern = rng.choice([[], ["match", "item:*"], ["MATCH", "[1-5]"], ["type", "set"]])
+    pattern = rng.choice([[], ["match", "item:*"], ["MATCH", "[1-5]"], ["type", "set"], ["NOVALUES"]])
     return [key(rng), rng.choice([0, 0, 0, "x"]), *pattern, *options(rng, "count"), "count", 100_000]
 
 
@@ -77,8 +77,19 @@ def is_deterministic(command):
 def test_hashes_behave_as_in_redis(compare, seed):
     compare(hash_command, seed, events=True, normalise={
         "hkeys": unordered, "hvals": unordered, "hgetall": unordered_pairs, "hrandfield": shape,
-        "hscan": scanned(unordered_pairs),
+        "hscan": scanned(unordered),
     })  # fmt: skip
+
+
+@installed
+def test_a_small_hash_has_the_order_of_redis(compare):
+    def is_short(command):
+        return len(command) < 20 and all(len(word) <= 64 for word in words(command))
+
+    def generate(rng):
+        return next(filter(is_short, iter(lambda: hash_command(rng), None)))
+
+    compare(generate, 0, normalise={"hrandfield": shape})
 
 
 @installed

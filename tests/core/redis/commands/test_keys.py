@@ -39,7 +39,7 @@ def key_command(rng):
         ["select", db],
         ["keys", rng.choice(PATTERNS)],
         ["scan", 0, "count", 100, *rng.choice(scan_options)],
-        ["scan", *rng.choice([["x"], [0, "count", rng.choice([0, "x"])], [0, "match"], [0, 1, 2]])],
+        ["scan", *rng.choice([["x"], [0, "count", rng.choice([0, "x"])], [0, "match"], [0, 1, 2], [0, "novalues"]])],
         rng.choice([["dbsize"], ["randomkey"], ["time"], ["echo", key], ["ping", *KEYS[: rng.randrange(3)]]]),
         rng.choice([["flushdb"], ["flushall", "ASYNC"], ["flushdb", "odd"], *[["publish", "", "message"]] * 5]),
     ])  # fmt: skip
@@ -52,7 +52,9 @@ def object_command(rng):
     return rng.choice([
         [rng.choice(["set", "sadd", "rpush"]), key, element],
         [rng.choice(["hset", "zadd"]), key, 10**6 + rng.randrange(10**6), element],
-        [rng.choice(["hset", "zadd", "sadd"]), key, *many],
+        [rng.choice(["hset", "zadd"]), key, *many],
+        ["sadd", key, *many[::2]],      # Redis chooses by the number of arguments
+        ["rpush", key, *["x" * 900] * rng.choice([1, 10])],
         other_type(rng, key),
         ["del", key],
         *[["object", "ENCODING", key]] * 3,
@@ -191,7 +193,11 @@ def is_permitted(command, reads, writes):
         *((f"{name} a", "a", "") for name in ("get", "exists", "ttl", "type", "strlen", "bitcount", "watch")),
         *((command, "", "a") for command in ("set a 1", "set a 1 nx px 9", "del a", "expire a 9", "publish a hi")),
         *((command, "a", "a") for command in ("incr a", "set a 1 get", "getdel a", "getex a ex 9", "setbit a 0 1")),
+        *((command, "a", "a") for command in ("set a 1 ifeq x", "delex a ifne x", "delifeq a x")),
         ("object encoding a", "a", ""),
+        ("digest a", "a", ""),
+        ("delex a", "", "a"),
+        ("msetex 2 a 1 b 2 xx keepttl", "", "ab"),
         ("mget a b", "ab", ""),
         ("mset a 1 b 2", "", "ab"),
         ("rename a b", "a", "ab"),

@@ -13,7 +13,7 @@ from tests.seeds import seeds
 
 SCORES = ["inf", "-inf", "+inf", "1.5", "-2.25", "0.1", "1e17", "3e-310", "0x10", "-0", "1e308"]
 INVALID = ["", "x", "nan", " 1", "1 ", "1e999", "(", "[", "-", "+", "+x", "1.5", -1, 0, 2**63 - 1, -(2**63), 2**63]
-OPTIONS = ["withscores", "limit", "rev", "byscore", "bylex", "nx", "ch", "count", "weights", "aggregate", "min"]
+OPTIONS = ["withscores", "limit", "rev", "byscore", "bylex", "nx", "ch", "count", "weights", "aggregate", "min", "novalues"]
 
 
 class Commands:
@@ -80,8 +80,8 @@ class Commands:
             ["zcard", key],
             ["zscore", key, self.member()],
             ["zmscore", key, self.member(), self.member()],
-            ["zrank", key, self.member()],
-            ["zrevrank", key, self.member()],
+            ["zrank", key, self.member(), *self.maybe("withscore")],
+            ["zrevrank", key, self.member(), *self.maybe("WITHSCORE")],
             ["zrandmember", key, *self.maybe(self.index(), *self.maybe("withscores"), chance=0.8)],
             ["zscan", key, 0, "count", 10_000, *self.maybe("match", "*1*")],
         ])  # fmt: skip
@@ -208,14 +208,6 @@ def test_blocked_pops_are_served_in_arrival_order():
     assert local("zunionstore z 1 source") == b":1\r\n"
     assert texts(fourth.reply) == [b"z", b"e", b"5"]
     assert local("zcard z") == b":0\r\n"
-
-
-def test_a_woken_pop_ignores_its_other_keys():
-    local = LocalEngine()
-    request = local.submit([words(["bzpopmin other z 0"])])
-    local("set other text")
-    local("zadd z 1 a")
-    assert texts(request.reply) == [b"z", b"a", b"1"]
 
 
 def test_random_members_are_distinct_unless_the_count_is_negative():

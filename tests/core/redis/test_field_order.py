@@ -1,0 +1,68 @@
+"""A small hash keeps its fields in the order of insertion."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from fastkv._core.codes import RECORD_HEADER_BYTES
+from fastkv._core.redis.collection import tree_count
+from tests.core.redis.differential import parse
+from tests.core.redis.local import LocalEngine
+
+ORDER = 3
+
+
+def values(reply):
+    return [each.value for each in reply.value]
+
+
+def head_of(redis, key):
+    return redis.table.get(key)[RECORD_HEADER_BYTES:]
+
+
+def fill(redis, key, fields):
+    redis("hset", key, *(word for field in fields for word in (field, field)))
+
+
+@pytest.mark.parametrize("size", [2, 30, 257, 512])
+def test_a_hash_has_the_order_of_a_dict(size):
+    redis, rng = LocalEngine(), random.Random(size)
+    model = {b"%d" % number: b"%d" % number for number in range(size)}
+    fill(redis, "h", model)
+    for _ in range(100):
+        field = rng.choice([*model, b"missing"])
+        if len(model) > size - rng.randint(1, 4):
+            redis(*rng.choice([["hdel", "h"], ["hgetdel", "h", "fields", 1], ["hexpire", "h", 0, "fields", 1]]), field)
+            model.pop(field, None)
+        if rng.random() < 0.8:
+            field = rng.choice([field, rng.choice([*model, field]), rng.randbytes(rng.choice([4, 300]))])
+            model[field] = rng.randbytes(rng.choice([1, 700]))
+            redis(*rng.choice([["hset", "h"], ["hsetex", "h", "ex", 9, "fields", 1]]), field, model[field])
+        assert values(parse(redis("hkeys h"))) == list(model)
+    flat = [word for pair in model.items() for word in pair]
+    redis.multi("copy h copy", "rename copy h")
+    assert values(parse(redis("hvals h"))) == flat[1::2]
+    assert values(parse(redis("hgetall h"))) == values(parse(redis("hscan h 0")).value[1]) == flat
+    assert values(parse(redis("hscan h 0 novalues count 1")).value[1]) == flat[::2]
+    redis("hdel", "h", "missing", *model)
+    assert redis.table.key_count <= 1       # the last collection ID
+
+
+def test_a_field_that_has_expired_is_added_at_the_end():
+    redis = LocalEngine()
+    redis.multi("hset h a 1 b 2 c 3", "hpexpire h 5 fields 1 a")
+    redis.now_ms += 5
+    assert redis("hset h a 4") == b":1\r\n"
+    assert values(parse(redis("hkeys h"))) == [b"b", b"c", b"a"]
+
+
+def test_a_large_hash_stores_no_order_and_appends_again_once_it_is_small():
+    redis = LocalEngine()
+    fill(redis, "h", range(513))
+    assert tree_count(head_of(redis, b"h"), ORDER) == 0
+    redis("hdel", "h", *range(500))
+    before = values(parse(redis("hkeys h")))
+    fill(redis, "h", "xyz")
+    assert values(parse(redis("hkeys h"))) == [*before, b"x", b"y", b"z"]
