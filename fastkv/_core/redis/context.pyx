@@ -17,6 +17,7 @@ from fastkv._core.redis.workspace cimport Value, id_of
 import struct
 
 from fastkv._core.redis.errors import WRONG_TYPE, Abort, ReplyError, over_limit
+from fastkv._core.redis.key_specs import CountedKeys
 from fastkv._core.state.store.store_lookup import WouldBlock
 
 cdef enum:
@@ -78,9 +79,11 @@ cdef object invalid_key(Py_ssize_t nbytes):
 cdef int queue_cold_keys(Context c, Command command, Arguments arguments) except -1:
     """Queue all keys of a command such as MGET that are only on disk, so that one wait fetches them together."""
     cdef Key key
-    if command.keys.last >= 0:
-        return 0
-    for i in command.keys.find(range(arguments.count))[:MAX_QUEUED_KEYS]:
+    if command.keys.last < 0:
+        positions = command.keys.find(range(arguments.count))
+    else:
+        positions = command.keys.counted_positions(arguments) if isinstance(command.keys, CountedKeys) else ()
+    for i in positions[:MAX_QUEUED_KEYS]:
         if 0 < arguments.at(i).nbytes <= MAX_KEY_BYTES:
             key = internal(c, arguments.at(i))
             c.workspace.table.queue_if_cold(key.at, key.nbytes)

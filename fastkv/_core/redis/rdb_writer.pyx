@@ -24,6 +24,7 @@ from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, Collection, 
 from fastkv._core.redis.commands.stream_state cimport (
     ID_BYTES, NODE_ENTRIES, Consumer, Group, Id, Pending, Span, Stream, as_stream, decode_id, unpack_fields,
 )
+from fastkv._core.redis.field_order cimport ItemCursor, visit_items
 from fastkv._core.redis.hash_fields cimport field_deadline
 from fastkv._core.redis.slices cimport borrow, skip
 from fastkv._core.redis.tree cimport Tree
@@ -217,7 +218,7 @@ cdef int write_value(RdbWriter writer, uint8_t key_type, bytes data) except -1:
     elif first_field_deadline(key_type, borrow(data)):
         write_expiring_hash(writer, open_head(data, writer.pages), first_field_deadline(key_type, borrow(data)))
     elif key_type:
-        write_elements(writer, key_type, (<Collection>open_head(data, writer.pages)).items)
+        write_elements(writer, key_type, open_head(data, writer.pages))
     else:
         put_string(writer.out, borrow(data))
     return end_element(writer)
@@ -231,14 +232,14 @@ cdef inline Node advance(Tree tree, Node path, Py_ssize_t position):
     return path
 
 
-cdef int write_elements(RdbWriter writer, uint8_t key_type, Tree tree) except -1:
-    cdef Py_ssize_t position
-    cdef Node path = None
+cdef int write_elements(RdbWriter writer, uint8_t key_type, Collection collection) except -1:
+    cdef ItemCursor cursor = visit_items(collection)
+    cdef Tree tree = collection.items
+    cdef Node path
     cdef Key entry
     cdef double score
     put_length(writer.out, tree.count)
-    for position in range(tree.count):
-        path = advance(tree, path, position)
+    while (path := cursor.advance()) is not None:
         if key_type == KeyType.TYPE_SORTED_SET:
             entry = tree.key(path)
             score = decode_score(entry.at)
@@ -254,15 +255,14 @@ cdef int write_elements(RdbWriter writer, uint8_t key_type, Tree tree) except -1
 
 cdef int write_expiring_hash(RdbWriter writer, Collection fields, uint64_t first_ms) except -1:
     """Redis has each deadline before its field, relative to the first. Valkey has it after the value."""
-    cdef Py_ssize_t position
+    cdef ItemCursor cursor = visit_items(fields)
     cdef uint64_t deadline_ms
-    cdef Node path = None
+    cdef Node path
     cdef bytes name
     if not writer.for_valkey:
         writer.out.put_u64(first_ms + writer.lag_ms)
     put_length(writer.out, fields.items.count)
-    for position in range(fields.items.count):
-        path = advance(fields.items, path, position)
+    while (path := cursor.advance()) is not None:
         name = key_bytes(fields.items.key(path))
         deadline_ms = field_deadline(fields, name)
         if not writer.for_valkey:

@@ -6,8 +6,9 @@ import random
 
 import pytest
 
-from fastkv._core.codes import RECORD_HEADER_BYTES
-from fastkv._core.redis.collection import tree_count
+from fastkv._core.codes import RECORD_HEADER_BYTES, KeyType
+from fastkv._core.redis.collection import MemoryPages, tree_count
+from fastkv._core.redis.rdb_writer import RdbWriter
 from tests.core.redis.differential import parse
 from tests.core.redis.local import LocalEngine
 
@@ -42,7 +43,7 @@ def test_a_hash_has_the_order_of_a_dict(size):
             redis(*rng.choice([["hset", "h"], ["hsetex", "h", "ex", 9, "fields", 1]]), field, model[field])
         assert values(parse(redis("hkeys h"))) == list(model)
     flat = [word for pair in model.items() for word in pair]
-    redis.multi("copy h copy", "rename copy h")
+    redis.multi(["restore", "restored", 0, parse(redis("dump h")).value], "copy restored h replace", "del restored")
     assert values(parse(redis("hvals h"))) == flat[1::2]
     assert values(parse(redis("hgetall h"))) == values(parse(redis("hscan h 0")).value[1]) == flat
     assert values(parse(redis("hscan h 0 novalues count 1")).value[1]) == flat[::2]
@@ -56,6 +57,24 @@ def test_a_field_that_has_expired_is_added_at_the_end():
     redis.now_ms += 5
     assert redis("hset h a 4") == b":1\r\n"
     assert values(parse(redis("hkeys h"))) == [b"b", b"c", b"a"]
+
+
+@pytest.mark.parametrize("earlier", ["ab", "abcde", "vwxyz", "abcdefg"])
+def test_an_order_that_an_earlier_release_has_not_updated_hides_no_field(earlier):
+    def split(head, count):
+        """Return a head without its last root, and that root: a length, a leaf's first byte and one item."""
+        at = len(head) - (2 + 1 + 4 + count)
+        return head[:at], head[at:]
+
+    redis, chunks = LocalEngine(), []
+    fill(redis, "now", "abcde")
+    fill(redis, "earlier", earlier)
+    head = split(head_of(redis, b"now"), 5)[0] + split(head_of(redis, b"earlier"), len(earlier))[1]
+    RdbWriter(chunks.append, MemoryPages({})).write_payload(KeyType.TYPE_HASH, head)
+    redis("restore", "read", 0, b"".join(chunks))
+    fields = b"".join(values(parse(redis("hkeys read"))))
+    assert sorted(fields) == list(b"abcde")
+    assert (fields == b"abcde") == (earlier == "abcde")
 
 
 def test_a_large_hash_stores_no_order_and_appends_again_once_it_is_small():

@@ -19,6 +19,7 @@ from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport type_name
 from fastkv._core.redis.context cimport Context, NESTED, SCANS, WRITES, WRITE_ONLY
 from fastkv._core.redis.glob cimport matches
+from fastkv._core.redis.sampling cimport invalid_scan_option
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.workspace cimport DELETE_EXPIRED, WAIT_FOR_EXPIRY, Workspace
 from fastkv._core.state.changes.key_events cimport EVENT_DEL
@@ -185,7 +186,7 @@ cdef int scan(Context c, Arguments arguments) except -1:
     cdef Py_ssize_t i
     for i in range(2, arguments.count, 2):
         if i + 1 == arguments.count:
-            raise ReplyError(SYNTAX)
+            raise invalid_scan_option(arguments.at(i))
         if is_option(arguments.at(i), "match"):
             pattern = arguments[i + 1]
         elif is_option(arguments.at(i), "type"):
@@ -193,7 +194,7 @@ cdef int scan(Context c, Arguments arguments) except -1:
         elif is_option(arguments.at(i), "count") and to_integer(arguments.at(i + 1)) >= 1:
             count = min(to_integer(arguments.at(i + 1)), <int64_t>MAX_SCAN_COUNT)
         else:
-            raise ReplyError(SYNTAX)
+            raise invalid_scan_option(arguments.at(i))
     cdef Search search = Search(c, pattern)
     search.wanted_type = wanted_type
     last = search.read(max(search.start, key_of_cursor(c, pattern, cursor) + b"\0") if cursor else search.start, count)

@@ -18,6 +18,7 @@ from fastkv._core.redis.commands.stream_state cimport (
     MIN_ID, Consumer, Group, Pending, Stream, add_consumer, as_stream, decode_id, new_pending, pack_fields, to_id,
 )
 from fastkv._core.redis.context cimport Context, WRITES, WRITE_ONLY
+from fastkv._core.redis.field_order cimport set_in_order
 from fastkv._core.redis.hash_fields cimport last_field_deadline_ms, set_field_deadline
 from fastkv._core.redis.member_index cimport add_member
 from fastkv._core.redis.slices cimport borrow, is_option
@@ -114,10 +115,13 @@ cdef int add_element(Collection target, tuple row) except -1:
         return target.items.insert_at(target.items.count, b"", element)
     if target.key_type == KeyType.TYPE_SORTED_SET:
         return require(add_member(target, borrow(element), float(row[1])))
+    if target.key_type == KeyType.TYPE_SET:
+        return require(target.items.put(hashed(element), b"") is None)
+    cdef bytes name = hashed(element), value = row[1]
     if len(row) > 2:
         require(0 < int(row[2]) <= last_field_deadline_ms())
-        set_field_deadline(target, hashed(element), int(row[2]))
-    return require(target.items.put(hashed(element), row[1] if target.key_type == KeyType.TYPE_HASH else b"") is None)
+        set_field_deadline(target, name, int(row[2]))
+    return require(set_in_order(target, borrow(name), borrow(value)))
 
 
 cdef int fill_stream(Context c, Stream stream, rows) except -1:

@@ -30,8 +30,9 @@ CATEGORY_NAMES = {"generic": "keyspace", "sorted-set": "sortedset", "transaction
 SUBSCRIPTIONS = {"subscribe": CHANNEL, "psubscribe": PATTERN, "ssubscribe": SHARD_CHANNEL}
 UNDECLARED_KEYS = frozenset({"copy", "flushall", "flushdb", "move", "sort", "sort_ro"})
 """Besides scans and scripts, the commands that may access other keys or databases than those of their key arguments."""
-READING_OPTIONS = {"set": (b"get", 3), "zadd": (b"incr", 2)}
-"""The option with which a write-only command returns a value, and the position of its first option."""
+COMPARISONS = {b"ifeq", b"ifne", b"ifdeq", b"ifdne"}
+READING_OPTIONS = {"set": ({b"get", *COMPARISONS}, 3), "delex": (COMPARISONS, 2), "zadd": ({b"incr"}, 2)}
+"""The options with which a write-only command reveals a value, and the position of its first option."""
 DEFAULT_LOG_ENTRIES = 10
 MAX_PASSWORD_BITS = 4096
 
@@ -123,9 +124,9 @@ def _find_denied_key(grants: Grants, command: Command, arguments: Sequence[bytes
         unwritable = _denied_key(grants, KeyAccess.WRITES, keys, db)
         if not command.writes:
             return unreadable
-        option, first = READING_OPTIONS.get(command.name, (b"", len(arguments)))
+        reading, first = READING_OPTIONS.get(command.name, (set(), len(arguments)))
         options = arguments[first:-2] if command.name == "zadd" else arguments[first:]      # not its last member
-        if command.has(CommandTrait.WRITE_ONLY) and all(each.lower() != option for each in options):
+        if command.has(CommandTrait.WRITE_ONLY) and all(each.lower() not in reading for each in options):
             return unwritable
         if len(keys) == 1 or (unreadable is None and unwritable is None):
             return unwritable if unreadable is None else unreadable

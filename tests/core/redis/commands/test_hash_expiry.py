@@ -9,7 +9,7 @@ import pytest
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
-from tests.api.redis.real_redis import REDIS_8, RealRedis
+from tests.api.redis.real_redis import REDIS_8, RealRedis, installed
 from tests.core.redis.differential import DATABASES, Comparison, events_in, parse, unordered, unordered_pairs
 from tests.core.redis.local import LIMITS, LaggingEngine, LocalEngine, single_entry
 from tests.seeds import seeds
@@ -126,6 +126,22 @@ def random_command(rng):
         ["hincrby", key, names[0], 1], ["hdel", key, *names], ["hlen", key], ["hgetall", key], ["hkeys", key],
         ["rename", key, other], ["copy", key, other, "replace"], rng.choice([["set", key, 1], *[["del", key]] * 5]),
     ])  # fmt: skip
+
+
+@installed
+def test_what_redis_7_4_accepts_is_answered_alike(compare):
+    """Redis 8, which a node follows, has more commands, accepts options after the fields, and has other errors."""
+
+    def is_in_7_4(command):
+        if command[0] in ("hgetdel", "hgetex", "hsetex") or "other" in command:
+            return False
+        at = command.index("fields") if "fields" in command else 0
+        return not at or (at <= 4 and command[at + 1] == len(command) - at - 2 and command[-1] in FIELDS)
+
+    def generate(rng):
+        return next(filter(is_in_7_4, iter(lambda: random_command(rng), None)))
+
+    compare(generate, 0, events=True, normalise={"hgetall": unordered_pairs, "hkeys": unordered})
 
 
 @pytest.mark.long

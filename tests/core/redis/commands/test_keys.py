@@ -321,6 +321,16 @@ def test_mget_of_cold_keys_waits_for_the_disk_once_and_looks_each_key_up_twice()
     assert len(lookups) <= 2 * len(keys) + 5
 
 
+def test_msetex_of_cold_keys_fetches_them_together():
+    def peek(key):
+        raise WouldBlock(key)
+
+    redis = LocalEngine(store_peek=peek)
+    redis.submit([words(["msetex 3 a 1 b 2 c 3 nx"])])
+    assert redis.executor.run(redis.now_ms) is None
+    assert set(redis.table.take_fetch_queue()) == {b"a", b"b", b"c"}
+
+
 def test_keys_that_expire_during_failed_commands_count_towards_the_write_limit():
     engine = LocalEngine(entry_bytes=50_000)
     keys = [b"%04d" % number * 250 for number in range(100)]

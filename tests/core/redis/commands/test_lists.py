@@ -34,7 +34,7 @@ def list_command(rng):
         ["brpoplpush", key(rng), key(rng), timeout],
         ["llen", key(rng)],
         ["lindex", key(rng), integer(rng)],
-        ["lset", key(rng), integer(rng), element(rng)],
+        ["lset", key(rng), str(integer(rng))[:9], element(rng)],        # Redis truncates the index to 32 bits
         ["lrange", key(rng), integer(rng), integer(rng)],
         ["ltrim", key(rng), *rng.choice([[integer(rng), integer(rng)], [1, -2], [0, 200]])],
         ["lpos", key(rng), element(rng), *options(rng, "rank", "count", "maxlen")],

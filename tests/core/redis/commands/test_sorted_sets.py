@@ -13,7 +13,9 @@ from tests.seeds import seeds
 
 SCORES = ["inf", "-inf", "+inf", "1.5", "-2.25", "0.1", "1e17", "3e-310", "0x10", "-0", "1e308"]
 INVALID = ["", "x", "nan", " 1", "1 ", "1e999", "(", "[", "-", "+", "+x", "1.5", -1, 0, 2**63 - 1, -(2**63), 2**63]
-OPTIONS = ["withscores", "limit", "rev", "byscore", "bylex", "nx", "ch", "count", "weights", "aggregate", "min", "novalues"]
+OPTIONS = [
+    "withscores", "limit", "rev", "byscore", "bylex", "nx", "ch", "count", "weights", "aggregate", "min", "novalues",
+]  # fmt: skip
 
 
 class Commands:
