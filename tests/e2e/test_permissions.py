@@ -104,6 +104,8 @@ COMMANDS = {
     "APPEND a/k 0": Needs(KEY, KEY),
     "GETSET a/k 1": Needs(KEY, KEY),
     "EXPIRE a/k 1000": Needs("", KEY),
+    "SET a/k 1 IFEQ 1": Needs(KEY, KEY),
+    "DELEX a/k IFEQ other": Needs(KEY, KEY),
     "GETDEL a/k": Needs(KEY, KEY),
     "DEL a/k": Needs("", KEY),
     "EVAL return(redis.call('set','a/k',redis.call('get','a/k'))) 0": Needs(KEY, KEY),

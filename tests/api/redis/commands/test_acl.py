@@ -54,7 +54,7 @@ def test_replies_and_categories_match_redis(conn: Client, tmp_path: Path) -> Non
         assert [encode(conn(each), 2) for each in SAME] == [redis(*each.encode().split()) for each in SAME]
         ours = {name: top_level(conn("acl", "cat", name)) for name in conn("acl cat") if name != b"admin"}
         real = {name: top_level(redis(b"acl", b"cat", name).split()[2::2]) for name in ours}
-    newer = ours[b"hash"] - real[b"hash"]       # Redis 7.0 has no TTLs on fields
+    newer = set(b"hgetdel hgetex hsetex delex delifeq digest msetex xackdel xdelex".split())
     assert {name: extra for name in ours if (extra := ours[name] - real[name] - newer)} == {
         b"connection": {b"time"},
         b"keyspace": {b"memory", b"sort", b"sort_ro"},
@@ -114,6 +114,7 @@ def test_the_writing_subcommands_name_the_command_line(alice: Client) -> None:
 TEMPLATES = """
 get {}|set {} 1|set {} get|set {} 1 get|incr {}|mget rw:1 {}|mset rw:1 1 {} 2|expire {} 100|getdel {}|del {} rw:1
 rpush {}l a|zadd {}z 1 incr|zadd {}z incr 1 a|hset {}h a b|hgetall {}h|publish {} a|spublish {} a|script flush
+set {} 1 ifeq x|delex {}|delex {} ifne x|delifeq {} x|digest {}|msetex 2 rw:1 1 {} 2
 """.replace("\n", "|").strip("|").split("|")
 
 
