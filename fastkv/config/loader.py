@@ -74,6 +74,8 @@ SERVER_VARIABLES = {
     "KV_REDIS_TIMEOUT": "redis_timeout_s",
     "KV_REDIS_ADVERTISE_ADDRESS": "redis_advertise_address",
     "KV_REDIS_CLUSTER_ADVERTISE_ADDRESS": "redis_cluster_advertise_address",
+    "KV_SENTINEL_PORT": "sentinel_port",
+    "KV_SENTINEL_ADVERTISE_ADDRESS": "sentinel_advertise_address",
     "KV_ETCD_ADVERTISE_URL": "etcd_advertise_url",
 }
 """Environment variables that override a key of the `server` section and have no flag."""

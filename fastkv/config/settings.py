@@ -153,6 +153,23 @@ class ServerSettings:
         "An additional port on which the node identifies itself as a Redis Sentinel, such as 26379. "
         "StackExchange.Redis [needs it](redis-failover.md#sentinel). 0: none.",
     )
+    sentinel_advertise_address: str = setting(
+        AUTO,
+        Rule(
+            str,
+            "The `HOST:PORT` at which the other sentinels list this node's Sentinel port. Set it if the port is "
+            "mapped. `auto`: the host of `redis_advertise_address`, and `sentinel_port`.",
+            read=_read_advertised_address,
+        ),
+    )
+    sentinel_replicas: bool = setting(
+        True,
+        Rule(
+            bool,
+            "Present the nodes other than Sentinel's master as [replicas](redis-failover.md#roles). If false, Sentinel "
+            "lists none, and ROLE and INFO report every node as a master. Use the same value on all nodes.",
+        ),
+    )
     redis_advertise_address: str = setting(
         AUTO,
         Rule(

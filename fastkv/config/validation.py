@@ -152,9 +152,10 @@ def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
             location = origins.location(f"server.{name}")
             raise ConfigError(f"{location}: server.{name}: {config.node_id} already uses port {port}")
         used.add(port)
-    if server.redis_cluster_advertise_address != AUTO and not server.redis_cluster_port:
-        setting = "server.redis_cluster_advertise_address"
-        raise ConfigError(f"{origins.location(setting)}: {setting} requires server.redis_cluster_port")
+    for api in ("redis_cluster", "sentinel"):
+        if getattr(server, f"{api}_advertise_address") != AUTO and not getattr(server, f"{api}_port"):
+            setting = f"server.{api}_advertise_address"
+            raise ConfigError(f"{origins.location(setting)}: {setting} requires server.{api}_port")
     if not is_loopback(host) and not config.security.insecure and not (
         config.tls.enforced and (config.tls.verify_clients or config.auth.enabled)
     ):

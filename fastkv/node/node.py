@@ -388,6 +388,15 @@ class Node:
         self._admin.submit(request, deliver, self._request_now)
         self._wake()
 
+    def broadcast_status_soon(self) -> None:
+        """Send the next status without waiting for the interval, because its report has changed."""
+        self._gossip.broadcast_soon()
+        self._wake()
+
+    def watch_reports(self, field: str, on_change: Callable[[], None]) -> None:
+        """Call `on_change` whenever this field of a peer's report has changed."""
+        self._gossip.report_watchers[field] = on_change
+
     def campaign(self) -> None:
         """Start an election without waiting for the election timeout."""
         self.raft.campaign()

@@ -26,7 +26,6 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import BinaryServer
 from fastkv.api.connection_limit import Abortable
 from fastkv.api.http import HttpServer
-from fastkv.api.redis import discovery
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.config.memory_budget import MemoryBudget, has_rlimit
@@ -267,6 +266,7 @@ class Runtime:
         self._scheduler.start()
         self._stall_monitor.start()
         self._reclaimer.start()
+        self.redis.failover.start()
         log.info(
             "fastkv %s serves the binary protocol on %s and HTTP on %s, data in %s",
             __version__,
@@ -322,7 +322,7 @@ class Runtime:
     def _report(self) -> dict[str, Any]:
         """Return what this node's status reports carry besides its Raft state."""
         etcd = self.etcd.report() if self.etcd is not None else {}
-        return self.overview.report() | discovery.report(self.config) | etcd
+        return self.overview.report() | self.redis.report() | etcd
 
     def _bootstrap_if_linked(self) -> None:
         """Campaign once a majority is linked, so that a new cluster need not wait for an election timeout."""
@@ -370,6 +370,7 @@ class Runtime:
         drained = asyncio.Event()
         self.node.drain(drained.set)
         await drained.wait()
+        await self.redis.failover.hand_over()
         self.binary.stop_reading()
         self.redis.stop_reading()
         self.node.watches.send_progress()
@@ -422,6 +423,7 @@ class Runtime:
     def _on_lost(self, peer: str) -> None:
         self.node.peer_lost(peer)
         self.service.peers.on_link_changed(peer)
+        self.redis.failover.check_soon()
 
     def _on_probe(self) -> None:
         self.links.reset_busy_timers()
@@ -488,6 +490,7 @@ class Runtime:
             self._leader_changes += 1
         if self.etcd is not None:
             self.etcd.on_leadership_change(node.term, has_leader=bool(node.leader))
+        self.redis.failover.check_soon()
         self.overview.record_leader(node.leader, node.term)
         if node.role == LEADER:
             self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)

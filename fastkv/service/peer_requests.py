@@ -52,6 +52,10 @@ class PeerRequests:
         """The linked peers that are responsive."""
         return [peer for peer in self.linked if self.is_responsive(peer)]
 
+    def has_link(self, peer: str) -> bool:
+        """Return whether a peer has a link of any protocol version."""
+        return self._links is not None and peer in self._links.linked_with(0)
+
     def is_responsive(self, peer: str) -> bool:
         """Return whether a peer has a link and answers pings."""
         return self._links is not None and self._links.is_responsive(peer)

@@ -121,6 +121,7 @@ def test_a_variable_overrides_pop_recovery(write: Write) -> None:
         ("KV_REDIS_ADVERTISE_ADDRESS", "redis://kv1:6379", "use HOST:PORT or auto"),
         ("KV_REDIS_ADVERTISE_ADDRESS", "0.0.0.0:6379", "not an address that clients can connect to"),
         ("KV_REDIS_CLUSTER_ADVERTISE_ADDRESS", "kv1:7000", "requires server.redis_cluster_port"),
+        ("KV_SENTINEL_ADVERTISE_ADDRESS", "kv1:26379", "requires server.sentinel_port"),
         ("KV_REDIS_CLUSTER_PORT", "9001", "already uses port 9001"),
     ],
 )

@@ -43,12 +43,13 @@ REDIS_REPORTS = {
     "latency|latest": ("status",),
     "latency|reset": ("members",),
     "monitor": ("log",),
+    "sentinel|failover": ("members", "name"),
     "slowlog|get": ("log",),
     "slowlog|len": ("status",),
     "slowlog|reset": ("members",),
     "sync": ("backup",),
 }
-"""The same for commands whose reply may be empty, or a stream."""
+"""The same for commands whose reply may be empty, an error or a stream."""
 REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
@@ -64,7 +65,8 @@ REDIS_OPEN = {
     "describes the server to client libraries": "command command|count command|docs command|getkeys command|info "
     "command|list config|get info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
     "sentinel|replicas sentinel|sentinels sentinel|slaves cluster|help cluster|info cluster|keyslot cluster|myid "
-    "cluster|nodes cluster|replicas cluster|shards cluster|slaves cluster|slots",
+    "cluster|nodes cluster|replicas cluster|shards cluster|slaves cluster|slots "
+    "sentinel|ckquorum sentinel|myid",
 }
 HTTP_KEYS = {b"/kv", b"/lease", b"/watch", b"/txn"}
 HTTP_OPEN = {"root", "cluster_status", "cluster_leader", "cluster_nodes", "members", "health", "livez", "readyz"}

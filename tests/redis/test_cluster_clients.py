@@ -142,8 +142,8 @@ def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> Non
             assert [(each[b"ip"], int(each[b"port"])) for each in others] == [
                 (HOST.encode(), second.raft_port), (b"kv3.example", 16379),
             ]  # fmt: skip
-            address = advertising.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
-            assert address == [b"kv3.example", b"16379"]
+            named = [advertising.sentinel_master(name), *advertising.sentinel_slaves(name)]
+            assert ("kv3.example", 16379) in [(each["ip"], each["port"]) for each in named]
 
 
 @pytest.mark.long

@@ -91,20 +91,13 @@ def test_a_cursor_is_valid_on_another_node_after_its_key_is_deleted(nodes: list[
     assert nodes[1].scan(cursor, "scan:*", 10) == (0, [b"scan:3", b"scan:4", b"scan:5"])
 
 
-def test_a_dead_node_is_announced_and_gets_its_scripts_back(cluster: Cluster, nodes: list[redis.Redis]) -> None:
-    """Jedis changes its master only on `+switch-master`, to the address in the fourth and fifth word."""
+def test_a_dead_node_gets_its_scripts_back(cluster: Cluster, nodes: list[redis.Redis]) -> None:
     lost, survivor = cluster.followers()
     script = "return 'shared'"
     sha = hashlib.sha1(script.encode()).hexdigest()
-    with redis.Redis(port=survivor.raft_port) as client, client.pubsub() as events:
+    with redis.Redis(port=survivor.raft_port) as client:
         client.eval(script, 0)
-        name = f"test-{cluster.directory.name}"
-        events.subscribe("+switch-master")
-        assert events.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
         lost.kill()
-        expected = f"{name} 127.0.0.1 {lost.raft_port} 127.0.0.1 {survivor.raft_port}".encode()
-        while events.get_message(timeout=PATIENCE_S)["data"] != expected:
-            pass
         lost.start()
         cluster.leader()
         with redis.Redis(port=lost.raft_port) as restarted:
@@ -123,6 +116,15 @@ def test_the_sentinel_port_identifies_as_a_sentinel(tmp_path: Path) -> None:
             assert master.info("server")["redis_mode"] == "standalone"
             assert master.config_set("notify-keyspace-events", "Egx")
             assert (master.get(""), master.exists(""), master.delete("")) == (None, 0, 0)
+
+
+@pytest.mark.long
+def test_replicas_can_be_hidden(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, extra="server: {sentinel_replicas: false}\n") as cluster:
+        for node in cluster:
+            with redis.Redis(port=node.raft_port) as client:
+                assert client.sentinel_slaves(f"test-{tmp_path.name}") == []
+                assert (client.role()[0], client.info()["role"]) == (b"master", "master")
 
 
 def first_reply(connection: socket.socket, request: bytes) -> bytes:

@@ -164,9 +164,9 @@ FIELDS = {
     "queued_db service shard_channels stale started_at subscriptions sync_options watched",
     Tracker: "client mode pending prefixes redirect",
     ClientRegistry: "_first_id backups channels counts denials fetch_scripts invalidations listing monitor pause pops "
-    "blocking_bytes_left run_id script_messages service sessions started_at stats stats_at_reset",
-    RedisServer: "_clients _config _encryption _failover _listeners _next_changes _node _service _tasks connections "
-    "limit pops receive_budget requests",
+    "blocking_bytes_left masters run_id script_messages service sessions started_at stats stats_at_reset",
+    RedisServer: "_clients _config _encryption _listeners _next_changes _node _service _tasks connections "
+    "failover limit pops receive_budget requests",
     BinaryServer: "_backups _config _disk _disks _encryption _hello_timers _limit _node _on_fatal _on_peer _redis "
     "_restored _server _service _tracing _watches connections peer_bytes receive_budget",
     HttpProtocol: "_output _parser _queue _reservation _reserved _transport caller network probes_only server since",

@@ -21,6 +21,8 @@ def report(config: NodeConfig) -> dict[str, Any]:
     server = config.server
     fields = {
         "redis_address": server.redis_advertise_address,
+        "sentinel_port": server.sentinel_port,
+        "sentinel_address": server.sentinel_advertise_address,
         "redis_cluster_port": server.redis_cluster_port,
         "redis_cluster_address": server.redis_cluster_advertise_address,
     }
@@ -51,19 +53,13 @@ def _cluster_address(config: NodeConfig, status: NodeStatus, node_id: str) -> Ho
     return advertised or _peer_address(config, status, node_id)._replace(port=port)
 
 
-def serving_nodes(status: NodeStatus) -> list[str]:
-    """Return the members that have a leader and free disk space, as far as this node knows. This node comes first."""
-    own = [status.node_id] if status.leader and not status.disk_exhausted and not status.alarm else []
-    peers = ((member.node_id, status.peers.get(member.node_id)) for member in status.membership.members)
-    # A node with a full disk still serves the workers that drain a queue, until its reserve is used up.
-    return own + [name for name, peer in peers if peer and peer.leader and peer.disk_state < DiskState.DISK_EXHAUSTED]
-
-
-def choose_master(status: NodeStatus) -> str | None:
-    """Return the node that Sentinel clients should use, or None if they should query another sentinel."""
-    if not status.leader:
-        return None         # the peers' last statuses may predate the failure
-    return next(iter(serving_nodes(status)), None if status.alarm else status.node_id)
+def sentinel_address(config: NodeConfig, status: NodeStatus, node_id: str) -> HostPort | None:
+    """Return the address at which clients reach a member's Sentinel port, or None if it has none."""
+    reported = _report_of(config, status, node_id)
+    if not isinstance(port := reported.get("sentinel_port"), int):
+        return None
+    advertised = parse_host_port(str(reported.get("sentinel_address")))
+    return advertised or redis_address(config, status, node_id)._replace(port=port)
 
 
 class ShardNode(NamedTuple):
@@ -99,7 +95,7 @@ def cluster_id(config: NodeConfig, node_id: str) -> str:
 def _online_members(service: Service, status: NodeStatus) -> set[str]:
     """Return the members that cluster clients should use, or none if this node is cut off.
 
-    Unlike in `serving_nodes`, they need no leader. Clients ask during the election that follows a failure, and would
+    They need no leader. Clients ask during the election that follows a failure, and would
     forget the nodes that are missing then, or give up.
     """
     voters, members = status.membership.voters, (member.node_id for member in status.membership.members)

@@ -33,6 +33,7 @@ from fastkv.api.redis.commands import (
     diagnosis,
     info,
     multi,
+    replication,
     scripts,
     sentinel,
     server_commands,
@@ -55,7 +56,7 @@ TOPICS = {
     "pubsub": (pubsub,),
     "scripting": (scripts,),
     "sentinel": (sentinel,),
-    "server": (server_commands, databases, info, config_command, sync, diagnosis),
+    "server": (server_commands, databases, info, replication, config_command, sync, diagnosis),
     "transactions": (multi,),
 }
 COMMANDS = ENGINE_COMMANDS | {

@@ -1,7 +1,7 @@
-"""Sends Redis clients to another node when this node or a peer cannot serve (docs/adr/0052).
+"""Sends Redis clients to another node when the master changes or this node cannot serve (docs/adr/0052).
 
 Clients look for a new master on one of two signals. Most do when their connection closes, so a node that cannot serve
-closes its connections. Others, such as Jedis, wait for `+switch-master`, so the remaining nodes publish that.
+closes its connections. Others, such as Jedis, wait for an event, so every node publishes those of a sentinel.
 """
 
 from __future__ import annotations
@@ -9,43 +9,38 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
-from fastkv.api.redis.commands.sentinel import SWITCH_MASTER, address_of
-from fastkv.api.redis.discovery import choose_master, serving_nodes
 from fastkv.api.redis.globs import matches
+from fastkv.api.redis.master import Health, Topology, can_serve
 from fastkv.api.redis.replies import Push, encode
-from fastkv.api.redis.session import Session
-from fastkv.node import NodeStatus
-from fastkv.service.interface import Service
+from fastkv.api.redis.sentinel_events import EVENT_NAMES, events_between
+from fastkv.api.redis.session import ClientRegistry, Session
 
 log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S = 0.25
+UNSETTLED_INTERVAL_S = 0.05
+HAND_OVER_S = 1.0
 MIN_GRACE_S = 3.0
 GRACE_ELECTIONS = 3
 """Connections survive an outage of this many election timeouts, or of MIN_GRACE_S if that is longer."""
 
 
 class FailoverMonitor:
-    """Checks which nodes can serve, while there are `sessions`. `disconnect` closes one after its pending replies."""
+    """Keeps the master up to date, and tells the clients. `disconnect` closes a session after its pending replies."""
 
-    def __init__(self, service: Service, sessions: Collection[Session], disconnect: Callable[[Session], None]) -> None:
-        self._service = service
-        self._sessions = sessions
+    def __init__(self, clients: ClientRegistry, disconnect: Callable[[Session], None]) -> None:
+        self._config, self._masters, self._sessions = clients.service.config, clients.masters, clients.sessions.values()
         self._disconnect = disconnect
-        self._timer: asyncio.TimerHandle | None = None
-        self._serving: set[str] = set()
-        """The nodes that clients may still regard as their master."""
+        self._timer: asyncio.Handle | None = None
+        self._announced: Topology | None = None
         self._outage_since: float | None = None
         self._logged = False
 
     def start(self) -> None:
-        """Start checking, unless that is already in progress."""
-        if self._timer is None:
-            self._serving = {member.node_id for member in self._service.status().membership.members}
-            self._outage_since, self._logged = None, False
-            self._schedule()
+        """Start checking."""
+        self._schedule(0)
 
     def stop(self) -> None:
         """Stop checking."""
@@ -53,55 +48,86 @@ class FailoverMonitor:
             self._timer.cancel()
             self._timer = None
 
-    def _schedule(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._on_timer)
+    def check_soon(self) -> None:
+        """Check without waiting for the interval, because a link, the leader or a report has changed."""
+        if self._timer is not None:
+            self._schedule(0)
+
+    async def hand_over(self) -> None:
+        """Wait until the leader has replaced this stopping node as the master, and tell the subscribers."""
+        deadline = time.monotonic() + HAND_OVER_S
+        while time.monotonic() < deadline:
+            topology = self._masters.update()
+            self._announce(topology)
+            status, master = topology.status, topology.master
+            if master is None or master.node_id != status.node_id or status.leader in ("", status.node_id):
+                return
+            await asyncio.sleep(UNSETTLED_INTERVAL_S)
+
+    def _schedule(self, delay_s: float) -> None:
+        self.stop()
+        self._timer = asyncio.get_running_loop().call_later(delay_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer = None
-        if self._sessions:
-            self._schedule()
-            self.check(self._service.status(), time.monotonic())
+        topology = self._masters.update()
+        self._schedule(CHECK_INTERVAL_S if topology.is_settled else UNSETTLED_INTERVAL_S)
+        self.check(topology, time.monotonic())
 
-    def check(self, status: NodeStatus, now: float) -> None:
-        """Announce the nodes that have stopped serving, and disconnect clients if this node is one of them."""
-        master = choose_master(status)
-        if master is not None:
-            serving = {master, *serving_nodes(status)}
-            for lost in sorted(self._serving - serving):
-                self._announce(status, lost, master)
-            self._serving = serving
-        if master == status.node_id:
+    def check(self, topology: Topology, now: float) -> None:
+        """Publish what has changed, and disconnect the clients if this node has been unable to serve for long."""
+        self._announce(topology)
+        if self._masters.is_stopping:
+            return
+        status = topology.status
+        serves_reads = bool(status.leader) and can_serve(status)
+        lacks_space = status.disk_exhausted and any(node.health == Health.SERVING for node in topology.nodes.values())
+        if serves_reads and self._masters.is_out_of_service:
+            self._masters.is_out_of_service = False
+            self._send_away(lambda session: session.needs_master)       # they remember that this node was not one
+        if serves_reads and not lacks_space:
             self._outage_since, self._logged = None, False
             return
-        if self._outage_since is None:
-            self._outage_since = now
-        grace_s = max(MIN_GRACE_S, GRACE_ELECTIONS * self._service.config.raft.election_timeout_ms / 1000)
-        if now - self._outage_since >= grace_s:
-            # With a full disk the node still serves reads, so a client that returns to it may stay.
-            serves_reads = bool(status.leader) and not status.alarm
-            self._disconnect_opened_before(self._outage_since if serves_reads else now - grace_s, status)
+        since = self._outage_since = now if self._outage_since is None else self._outage_since
+        grace_s = max(MIN_GRACE_S, GRACE_ELECTIONS * self._config.raft.election_timeout_ms / 1000)
+        if now - since < grace_s:
+            return
+        if serves_reads:        # so a client that returns may stay, and the sentinel still works
+            self._send_away(lambda each: each.started_at <= since and not (_reads_locally(each) or _listens(each)))
+        else:
+            self._masters.is_out_of_service, has_alarm = True, bool(status.alarm)
+            self._send_away(lambda each: each.started_at <= now - grace_s and (has_alarm or not _reads_locally(each)))
 
-    def _disconnect_opened_before(self, moment: float, status: NodeStatus) -> None:
-        for session in list(self._sessions):
-            reads_locally = session.stale and not session.subscription_count and not status.alarm
-            listens = session.on_sentinel_port or SWITCH_MASTER in session.channels
-            if session.started_at <= moment and not reads_locally and not listens:
-                if not self._logged:
-                    self._logged = True
-                    log.warning("closing Redis connections so that clients try another node: this node cannot serve")
-                self._disconnect(session)
+    def _send_away(self, applies: Callable[[Session], bool]) -> None:
+        for session in list(filter(applies, self._sessions)):
+            if not self._logged:
+                self._logged = True
+                log.warning("closing Redis connections so that clients try another node: this node cannot serve")
+            self._disconnect(session)
 
-    def _announce(self, status: NodeStatus, lost: str, master: str) -> None:
-        """Publish `+switch-master` to this node's subscribers. Patterns match it only on Sentinel connections."""
-        config = self._service.config
-        new = address_of(config, status, master)
-        old = address_of(config, status, lost) if lost in {each.node_id for each in status.membership.members} else new
-        text = b" ".join([config.cluster.name.encode(), *old, *new])
-        for session in list(self._sessions):
-            if SWITCH_MASTER in session.channels:
-                session.push_message(encode(Push((b"message", SWITCH_MASTER, text)), session.protocol))
-            if session.on_sentinel_port or session.used_sentinel:
-                for pattern in session.patterns:
-                    if matches(pattern, SWITCH_MASTER):
-                        push = Push((b"pmessage", pattern, SWITCH_MASTER, text))
-                        session.push_message(encode(push, session.protocol))
+    def _announce(self, new: Topology) -> None:
+        if not new.is_current:
+            return
+        old, self._announced = self._announced or new, new
+        if old.master and new.master and old.master.node_id != new.master.node_id:
+            log.info("the master for Redis clients changed from %s to %s", old.master.node_id, new.master.node_id)
+        for on_sentinel_port in (False, True):
+            for channel, text in events_between(self._config, old, new, on_sentinel_port=on_sentinel_port):
+                for session in [each for each in self._sessions if each.on_sentinel_port == on_sentinel_port]:
+                    _deliver(session, channel, text.encode())
+
+
+def _reads_locally(session: Session) -> bool:
+    return session.stale and not session.subscription_count
+
+
+def _listens(session: Session) -> bool:
+    return session.on_sentinel_port or any(name in session.channels or name in session.patterns for name in EVENT_NAMES)
+
+
+def _deliver(session: Session, channel: bytes, text: bytes) -> None:
+    """Send an event to a session that has subscribed to it. An application's patterns, such as `*`, do not match."""
+    if channel in session.channels:
+        session.push_message(encode(Push((b"message", channel, text)), session.protocol))
+    for pattern in list(session.patterns):
+        if (session.on_sentinel_port or session.used_sentinel or pattern in EVENT_NAMES) and matches(pattern, channel):
+            session.push_message(encode(Push((b"pmessage", pattern, channel, text)), session.protocol))

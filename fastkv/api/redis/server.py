@@ -8,6 +8,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
+from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
@@ -19,6 +20,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
 from fastkv.api.receive_budget import ReceiveBudget
+from fastkv.api.redis import discovery, master
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately, observe
@@ -94,7 +96,9 @@ class RedisServer:
         node.commands.engine.cursors.on_issue = partial(self._clients.share, CURSOR_CHANNEL)
         self._clients.fetch_scripts = ScriptSharing(self._clients).fetch
         service.peers.handlers[ClientCommand] = partial(client_commands.answer_peer, self._clients)
-        self._failover = FailoverMonitor(service, self._clients.sessions.values(), self._disconnect)
+        self.failover = FailoverMonitor(self._clients, self._disconnect)
+        self._clients.masters.on_report_changed = self._on_report_changed
+        node.watch_reports(master.REPORT_FIELD, self.failover.check_soon)
         self.pops = self._clients.pops
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
@@ -127,10 +131,15 @@ class RedisServer:
         connection.connection_made(transport)
         connection.feed(received)
 
+    def report(self) -> dict[str, Any]:
+        """Return what the peers need to announce this node, and to agree on a master."""
+        return discovery.report(self._config) | {master.REPORT_FIELD: self._clients.masters.report.encode()}
+
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node."""
         self._closing = True
-        self._failover.stop()
+        self._clients.masters.is_stopping = True
+        self.failover.check_soon()
         for listener in self._listeners:
             listener.close()
 
@@ -149,6 +158,7 @@ class RedisServer:
         """Stop listening, send the remaining replies within the request timeout, and close every connection."""
         self.stop_accepting()
         self.stop_reading()
+        self.failover.stop()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._config.limits.request_timeout_ms / 1000):
                 # Transports have no callback for an empty buffer.
@@ -184,6 +194,8 @@ class RedisServer:
             self._tick()
         if self._closing:
             connection.abort()
+        elif session.on_sentinel_port and self._clients.masters.is_out_of_service:
+            connection.abort()      # Lettuce tries the next sentinel only if it cannot connect
         elif self._config.tls.verify_clients and not session.certificate:
             self._reject(connection, NO_CERTIFICATE)
         else:
@@ -192,7 +204,6 @@ class RedisServer:
                 if connecting:      # a later result could undo an AUTH; the next command retries the certificate
                     session.set_caller(caller or ANONYMOUS)
 
-            self._failover.start()
             connecting = True
             session.identify("", on_result)
             connecting = False
@@ -372,6 +383,10 @@ class RedisServer:
         session.command_bytes = 0
         session.release_if_closed()
         connection.finish_command(reply, session.close_after_reply)
+
+    def _on_report_changed(self) -> None:
+        self._node.broadcast_status_soon()
+        self.failover.check_soon()
 
     def _disconnect(self, session: Session) -> None:
         """Close a connection after its pending replies, because this node cannot serve."""

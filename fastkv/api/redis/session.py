@@ -32,6 +32,7 @@ from fastkv.api.redis.limits import (
     SUBSCRIPTION_MEMORY_BYTES,
     WATCHED_KEY_BYTES,
 )
+from fastkv.api.redis.master import MasterTracker
 from fastkv.api.redis.messaging.invalidations import Invalidations, Tracker
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
@@ -181,6 +182,7 @@ class ClientRegistry:
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())
         self.denials = DenialLog()
+        self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()
         """Held by CLIENT LIST, so that the peers' long replies cannot congest their links."""
         self._first_id = secrets.randbits(CLIENT_ID_BITS)
@@ -242,6 +244,8 @@ class Session:
         self.on_sentinel_port, self.on_cluster_port = port == server.sentinel_port, port == server.redis_cluster_port
         self.used_sentinel = False
         """Whether the client has queried the master's address on this connection."""
+        self.checked_read_only = False
+        """Whether the client has asked with CONFIG GET whether replicas are read-only."""
         self._dropped = False
         self.close_after_reply = False
         self.blocked: BlockedCommand | None = None
@@ -354,6 +358,14 @@ class Session:
     def server_mode(self) -> str:
         """The mode that INFO and HELLO report on this connection's port."""
         return "sentinel" if self.on_sentinel_port else "cluster" if self.on_cluster_port else "standalone"
+
+    @property
+    def needs_master(self) -> bool:
+        """Whether the client is StackExchange.Redis, which does not write to a replica even if that accepts writes.
+
+        Its older versions send no library name, but all check in their handshake whether replicas are read-only.
+        """
+        return self.checked_read_only or self.library.startswith(b"SE.Redis")
 
     def set_caller(self, caller: Caller) -> None:
         """Execute later commands as `caller`. ANONYMOUS means not authenticated."""
@@ -569,11 +581,16 @@ class Session:
                 f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first"
             )
 
+    def selects_all_events(self, name: bytes, kind: SubscriptionKind) -> bool:
+        """Return whether a subscription is for all of a sentinel's events, and so for no application's messages."""
+        return self.on_sentinel_port and kind == PATTERN and name == b"*"
+
     def subscribe(self, name: bytes, kind: SubscriptionKind, end: Cleanup = None) -> None:
         """Subscribe to a channel or a pattern. `end` is called on unsubscribe."""
         self.subscriptions[kind][name] = end
         self._subscribed_bytes[kind == PATTERN] += len(name) + SUBSCRIPTION_BYTES
-        self.clients.channels.subscribe(self, name, kind)
+        if not self.selects_all_events(name, kind):
+            self.clients.channels.subscribe(self, name, kind)
         self.subscriptions_changed = True
 
     def unsubscribe(self, name: bytes, kind: SubscriptionKind) -> None:
@@ -581,7 +598,8 @@ class Session:
         subscribed = self.subscriptions[kind]
         if name in subscribed:
             self._subscribed_bytes[kind == PATTERN] -= len(name) + SUBSCRIPTION_BYTES
-            self.clients.channels.unsubscribe(self, name, kind)
+            if not self.selects_all_events(name, kind):
+                self.clients.channels.unsubscribe(self, name, kind)
             self.subscriptions_changed = True
             if (end := subscribed.pop(name)) is not None:
                 end()

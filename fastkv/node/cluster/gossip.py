@@ -49,6 +49,8 @@ class Gossip:
         self._sent_role_and_term: tuple[object, ...] = ()
         self._due = 0
         self._statuses: dict[str, PeerStatus] = {}
+        self.report_watchers: dict[str, Callable[[], None]] = {}
+        """For a field of the reports, what to call when a peer has changed it."""
 
     def is_due(self, now: int) -> bool:
         """Return whether to `broadcast`: the role or term changed, or the interval has passed."""
@@ -137,7 +139,11 @@ class Gossip:
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"invalid peer status: {error!r}") from error
+        previous = self._statuses.get(node_id)
         self._statuses[node_id] = status
+        for field, on_change in self.report_watchers.items():
+            if previous is None or previous.report.get(field) != status.report.get(field):
+                on_change()
         self._hash_checker.record(node_id, points)
         return status
 

@@ -192,6 +192,11 @@ def test_sentinel_events_need_no_permission(anonymous: Client) -> None:
     anonymous("auth t1.s3cret")
     assert str(anonymous("publish +switch-master elsewhere")).startswith("NOPERM")
     assert str(anonymous("subscribe +switch-master")).startswith("((b'subscribe', b'+switch-master', 1)")
+    assert len(anonymous("subscribe +sentinel +slave -sdown +sdown +reboot")) == 5, "rueidis"
+    assert len(anonymous("psubscribe switch-master [-+]sdown +slave [-+]odown")) == 4, "node-redis"
+    assert str(anonymous("psubscribe *")).startswith("NOPERM")
+    anonymous.session.on_sentinel_port = True
+    assert len(anonymous("psubscribe *")) == 1, "Lettuce"
 
 
 def test_publish_checks_the_links_after_the_permissions(anonymous: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -61,6 +61,7 @@ def _values(session: Session) -> Mapping[str, object]:
 async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG GET pattern …: return the matching settings."""
     check_lookups(arguments)
+    session.checked_read_only |= list(arguments) in ([b"replica-read-only"], [b"slave-read-only"])
     shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
     wanted = {name for pattern in arguments for name in await matching(pattern.lower(), shown)}
     return {name: value for name, value in shown.items() if name in wanted}

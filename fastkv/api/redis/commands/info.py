@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from fastkv._core.state.capacity.quotas import CLUSTER, POLICY_NAMES
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.commands.cluster import other_primary
+from fastkv.api.redis.commands.replication import replication_info, sentinel_info
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
@@ -169,14 +169,6 @@ def _error_stats(session: Session) -> Fields:
     return {name: f"count={n}" for (name, part), n in _since_reset(session).items() if part == "count" and n}
 
 
-def _replication(session: Session) -> Fields:
-    """Report the role as master, because every node accepts writes. On the cluster port, only one node does so."""
-    if (primary := other_primary(session)) is not None:
-        host, port = primary.address
-        return {"role": "slave", "master_host": host, "master_port": port, "master_link_status": "up"}
-    return {"role": "master", "connected_slaves": 0}
-
-
 def _cpu(session: Session) -> Fields:
     used = resource.getrusage(resource.RUSAGE_SELF)
     return {"used_cpu_sys": f"{used.ru_stime:.6f}", "used_cpu_user": f"{used.ru_utime:.6f}"}
@@ -213,13 +205,14 @@ SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
     "Memory": _memory,
     "Persistence": _persistence,
     "Stats": _stats,
-    "Replication": _replication,
+    "Replication": replication_info,
     "CPU": _cpu,
     "Commandstats": _command_stats,
     "Errorstats": _error_stats,
     "Cluster": _cluster,
     "Space": _space,
     "Keyspace": _keyspace,
+    "Sentinel": sentinel_info,
 }
 
 
@@ -229,6 +222,8 @@ async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     if b"default" in requested:
         requested |= {name.lower().encode() for name in SECTIONS.keys() - NOT_BY_DEFAULT}
     shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
+    if "Sentinel" in shown and not session.on_sentinel_port:
+        shown.remove("Sentinel")
     return "\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode()
 
 

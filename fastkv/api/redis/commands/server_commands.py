@@ -1,4 +1,4 @@
-"""Server commands: WAIT, ROLE and others."""
+"""Server commands: WAIT and others."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
-from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.replies import CommandError, Reply
 from fastkv.api.redis.session import Session
 
@@ -17,15 +16,6 @@ async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
     if parse_int64(arguments[1], "ERR timeout is not an integer or out of range") < 0:
         raise CommandError("ERR timeout is negative")
     return session.service.cluster_status()["cluster_size"] // 2
-
-
-async def role(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """ROLE: report master, because every node accepts writes. On the cluster port, only one node does so."""
-    if session.on_sentinel_port:
-        return [b"sentinel", [session.service.config.cluster.name.encode()]]
-    if (primary := other_primary(session)) is not None:
-        return [b"slave", primary.address.host.encode(), primary.address.port, b"connected", 0]
-    return [b"master", 0, []]
 
 
 async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -39,6 +29,5 @@ async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 COMMANDS = (
     Command("debug", -2, on_session=debug),
-    Command("role", 1, on_session=role),
     Command("wait", 3, on_session=wait),
 )

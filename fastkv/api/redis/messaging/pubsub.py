@@ -21,7 +21,6 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.dispatcher import MessageRoute
 from fastkv._core.redis.glob import literal_prefix
 from fastkv.api.redis.command_table import Command, with_session
-from fastkv.api.redis.commands.sentinel import EVENT_CHANNELS
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import MAX_SUBSCRIPTIONS, ReplyBudget
@@ -29,6 +28,7 @@ from fastkv.api.redis.messaging import invalidations
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
+from fastkv.api.redis.sentinel_events import EVENT_NAMES
 from fastkv.api.redis.session import Session
 from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.peer_requests import SubscriptionKind
@@ -140,7 +140,7 @@ async def _prepare(
                 await prepared[name].watch()
             elif by_pattern:
                 _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
-            elif kind == SHARD_CHANNEL or name not in (*EVENT_CHANNELS, invalidations.CHANNEL):
+            elif kind == SHARD_CHANNEL or name != invalidations.CHANNEL:
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if not session.is_open:
             raise CommandError("ERR the connection was closed while subscribing")
@@ -148,11 +148,16 @@ async def _prepare(
     return prepared
 
 
+def _is_for_events(session: Session, name: bytes, kind: SubscriptionKind) -> bool:
+    return (kind != SHARD_CHANNEL and name in EVENT_NAMES) or session.selects_all_events(name, kind)
+
+
 async def _subscribe(session: Session, names: Sequence[bytes], kind: SubscriptionKind) -> Reply:
     subscribed = session.subscriptions[kind]
     new = [name for name in dict.fromkeys(names) if name not in subscribed]
     session.check_subscription_limit(new, by_pattern=kind == PATTERN)
-    if any(name not in EVENT_CHANNELS for name in new):     # Sentinel's events matter most while there is no leader
+    # Sentinel's events need no permission, and matter most while there is no leader.
+    if new := [name for name in new if not _is_for_events(session, name, kind)]:
         await session.clients.script_messages.skip_old()
     prepared = await _prepare(session, new, kind)
 

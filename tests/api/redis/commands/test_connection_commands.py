@@ -144,7 +144,8 @@ def test_info_has_what_clients_look_for(conn: Client) -> None:
     assert fields["db0"] == "keys=1,expires=0,avg_ttl=0"
     assert int(fields["used_memory"]) > 1 << 20
     assert fields["tcp_port"] == "9001"
-    shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n# Cluster\r\ncluster_enabled:0\r\n"
+    shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\nmaster_repl_offset:%d\r\n" % conn("role")[1]
+    shown += b"\r\n# Cluster\r\ncluster_enabled:0\r\n"
     assert conn("info CLUSTER replication") == shown
 
 

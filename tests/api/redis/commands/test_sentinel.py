@@ -14,7 +14,7 @@ from fastkv.api.redis.session import Session
 from tests.api.redis.conftest import Client
 
 
-def test_each_node_names_itself_under_the_name_of_its_cluster(conn: Client) -> None:
+def test_a_single_node_names_itself_under_the_name_of_its_cluster(conn: Client) -> None:
     name = conn.service.config.cluster.name
     host, port = conn("sentinel", "get-master-addr-by-name", name)
     (master,) = conn("sentinel masters")
@@ -33,21 +33,29 @@ def test_a_node_without_a_leader_names_no_master(conn: Client, monkeypatch: pyte
     status = replace(conn.service.status(), leader="")
     monkeypatch.setattr(conn.service, "status", lambda: status)
     monkeypatch.setattr(sentinel, "ELECTION_WAIT_S", 0)
-    assert conn("sentinel masters")[0][b"flags"] == b"s_down,master"
+    assert conn("sentinel masters")[0][b"flags"] == b"s_down,master,disconnected"
     for command in ("master", "get-master-addr-by-name"):
         assert str(conn("sentinel", command, conn.service.config.cluster.name)) == sentinel.NO_MASTER
+
+
+def test_a_failover_needs_a_replica(conn: Client) -> None:
+    assert str(conn("sentinel", "failover", conn.service.config.cluster.name)).startswith("NOGOODSLAVE")
 
 
 def test_only_a_long_outage_closes_connections(conn: Client) -> None:
     stale, listener = conn.another(), conn.another()
     stale("readonly")
     listener("subscribe +switch-master")
+    conn("config get slave-read-only")
     closed: list[Session] = []
-    monitor = FailoverMonitor(conn.service, conn.session.clients.sessions.values(), closed.append)
-    healthy, now = conn.service.status(), time.monotonic()
-    cut_off = replace(healthy, leader="")
-    for status, elapsed_s in ((cut_off, 0), (cut_off, 2), (healthy, 3), (cut_off, 4), (cut_off, 6)):
-        monitor.check(status, now + elapsed_s)
+    monitor = FailoverMonitor(conn.session.clients, closed.append)
+    healthy, now = conn.session.clients.masters.update(), time.monotonic()
+    cut_off = healthy._replace(status=replace(healthy.status, leader=""), is_current=False)
+    for topology, elapsed_s in ((cut_off, 0), (cut_off, 2), (healthy, 3), (cut_off, 4), (cut_off, 6)):
+        monitor.check(topology, now + elapsed_s)
     assert closed == []
     monitor.check(cut_off, now + 8)
-    assert closed == [conn.session]
+    assert closed == [conn.session, listener.session]
+    assert [conn("role")[0], stale("role")[0]] == [b"slave", b"master"]
+    monitor.check(healthy, now + 9)
+    assert closed[2:] == [conn.session], "it would not notice that the node is a master again"
