@@ -175,6 +175,14 @@ cdef class RedisConnection(Dispatcher):
         """The size at which the latest oversized request exceeded a limit."""
         return self.reader.oversized_bytes
 
+    @property
+    def io_state(self):
+        """The fields of CLIENT LIST that describe the socket and the buffers."""
+        return {
+            "fd": self.fd, "qbuf": self._input_bytes(), "qbuf-free": self.reader.spare_bytes, "rbs": self.out.capacity,
+            "obl": self.out.length, "oll": <int>self.queued, "events": "r" * self.reading + "w" * self.queued,
+        }
+
     # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport):

@@ -456,7 +456,11 @@ cdef inline Value value_of(const Change* change):
 
 cdef inline Value find_applied(Workspace workspace, Key key):
     cdef Key record
-    cdef bint exists = workspace.table.lookup(key.at, key.nbytes, &record.at, &record.nbytes)
+    cdef bint exists
+    if workspace.no_touch and not workspace.table.is_applying:
+        exists = workspace.table.find_record(key.at, key.nbytes, &record.at, &record.nbytes)
+    else:
+        exists = workspace.table.lookup(key.at, key.nbytes, &record.at, &record.nbytes)
     if workspace.read_revisions is not None:
         workspace.read_revisions[key_bytes(key)] = record_mod_revision(record.at) if exists else 0
     if not exists:

@@ -8,7 +8,7 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport format_integer, wrong_arity
 from fastkv._core.redis.command_table cimport CommandGroup
 from fastkv._core.redis.commands.keys cimport to_db
-from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NO_SCRIPT, WRITES, WRITE_ONLY
+from fastkv._core.redis.context cimport Context, LOCAL, NESTED, NEVER_TOUCHES, NO_SCRIPT, WRITES, WRITE_ONLY
 from fastkv._core.redis.slices cimport borrow
 
 from fastkv._core.redis.errors import Abort, ReplyError
@@ -70,4 +70,4 @@ commands.add(echo, 2, LOCAL, NO_KEYS, "ECHO message.")
 commands.add(time, 1, 0, NO_KEYS, "TIME: return the cluster time in seconds and microseconds.")
 commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, NO_KEYS, "PUBLISH channel message.")
 commands.add(publish, 3, NESTED | WRITES | WRITE_ONLY, ONE_KEY, "SPUBLISH channel message.")
-commands.add(watch, -2, NESTED | NO_SCRIPT, ALL_KEYS, "WATCH key ….")
+commands.add(watch, -2, NESTED | NEVER_TOUCHES | NO_SCRIPT, ALL_KEYS, "WATCH key ….")

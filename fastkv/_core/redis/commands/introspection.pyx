@@ -1,6 +1,6 @@
 """OBJECT and MEMORY USAGE. fastkv has none of Redis' encodings, so they describe what Redis would probably use."""
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from fastkv._core.codes cimport KeyType, RECORD_HEADER_BYTES
 from fastkv._core.decimal cimport read_strict_decimal
@@ -9,11 +9,12 @@ from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_integer, wrong_arity
 from fastkv._core.redis.collection cimport HASH_BYTES, SCORE_BYTES, open_collection
 from fastkv._core.redis.command_table cimport CommandGroup
-from fastkv._core.redis.context cimport Context
+from fastkv._core.redis.context cimport Context, NEVER_TOUCHES
 from fastkv._core.redis.member_index cimport has_index
 from fastkv._core.redis.slices cimport borrow, is_option
 from fastkv._core.redis.tree cimport Tree
 from fastkv._core.redis.workspace cimport Value
+from fastkv._core.state.capacity.recency cimport Recency
 from fastkv._core.state.field_timers cimport first_field_deadline
 
 from fastkv._core.redis.errors import SYNTAX, ReplyError
@@ -33,7 +34,7 @@ cdef enum:
 cdef dict HELP = {
     b"object": (
         b"OBJECT ENCODING key: the encoding that Redis would use for this value.",
-        b"OBJECT IDLETIME key: always 0, because accesses are not recorded.",
+        b"OBJECT IDLETIME key: the seconds since its last use, or 0 unless its database has an LRU policy.",
         b"OBJECT REFCOUNT key: always 1.",
     ),
     b"memory": (b"MEMORY USAGE key [SAMPLES count]: an estimate of the bytes that a key and its value take.",),
@@ -106,6 +107,16 @@ cdef bytes encoding_of(Context c, Key key, Value value):
     return b"stream"
 
 
+cdef int64_t idle_seconds(Context c, Key key, Value value) except -1:
+    """Return a lower bound: a read is known only to precede the next revision."""
+    cdef Recency recency = c.workspace.table.recency
+    key = c.authorize(key, c.access)
+    if not recency.is_tracked[c.db] or c.shared.seconds_since is None or c.workspace.changes.find(key) != NULL:
+        return 0
+    cdef uint64_t read_at = recency.last_read(key.at, key.nbytes, c.workspace.table.revision)
+    return c.shared.seconds_since(max(value.revision, read_at + 1))
+
+
 cdef int describe(Context c, Arguments arguments) except -1:
     cdef bytes subcommand = arguments[1].lower()
     if subcommand not in (b"encoding", b"refcount", b"idletime", b"freq"):
@@ -119,7 +130,7 @@ cdef int describe(Context c, Arguments arguments) except -1:
         return c.reply.bulk(encoding_of(c, arguments.at(2), value))
     if subcommand == b"freq":
         raise ReplyError(b"ERR An LFU maxmemory policy is not selected, access frequency not tracked.")
-    return c.reply.integer(subcommand == b"refcount")
+    return c.reply.integer(1 if subcommand == b"refcount" else idle_seconds(c, arguments.at(2), value))
 
 
 cdef int64_t estimate_bytes(Tree items, int64_t samples) except -1:
@@ -157,5 +168,7 @@ cdef int memory(Context c, Arguments arguments) except -1:
 
 
 cdef CommandGroup commands = CommandGroup("generic")
-commands.add(describe, -2, 0, KeyRange(2, 2, 1), "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
-commands.add(memory, -2, 0, KeyRange(2, 2, 1), "MEMORY USAGE key [SAMPLES count]: estimate the size of a key in bytes.")
+commands.add(describe, -2, NEVER_TOUCHES, KeyRange(2, 2, 1), "OBJECT ENCODING|REFCOUNT|IDLETIME key.")
+commands.add(
+    memory, -2, NEVER_TOUCHES, KeyRange(2, 2, 1),
+    "MEMORY USAGE key [SAMPLES count]: estimate the size of a key in bytes.")
