@@ -298,7 +298,8 @@ class Node:
         self.raft.is_contended = is_contended
 
     def _poll_commit(self) -> None:
-        if self._prompt_watches and (len(self.watches) or self.commands.has_subscribers()):
+        is_watched = self._prompt_watches and (len(self.watches) > 0 or self.commands.has_subscribers())
+        if is_watched or self.commands.has_cached_keys:
             self._reads.poll_commit()
 
     def _needs_pump(self) -> bool:

@@ -380,7 +380,7 @@ def _fail_as_not_loaded(on_result: AuthCallback, caller: Caller | None, reason: 
 def _apply_role(caller: Caller, role: Role) -> None:
     assert caller.grants is not None, "every user has key permissions"
     caller.grants.replace(role.reads, role.writes)
-    caller.rights = role.rights
+    caller.rights, caller.read_ranges = role.rights, role.reads
 
 
 def split_credentials(credential: str, separator: str, users: Container[str]) -> list[tuple[str, str]]:

@@ -24,13 +24,16 @@ class CommandRequest(NamedTuple):
     """An internal command that wraps the only command; see `node/redis/pop_recovery.py`."""
     label: bytes | None = None
     """Names the client in the slow log. Needs protocol version 9."""
+    tracking: tuple[int, int] = (0, 0)
+    """The client ID and the `ClientFlag`s for its footprint."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
         """Append the request to a batch."""
         commands = [[*self.prefix, *self.commands[0]]] if self.prefix else self.commands
+        client_id, tracking_flags = self.tracking
         batch.add(
-            sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags, label=self.label,
-            watches=self.watches,
+            sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags | tracking_flags,
+            client_id=client_id, label=self.label, watches=self.watches,
         )  # fmt: skip
 
 

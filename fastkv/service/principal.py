@@ -26,6 +26,8 @@ class Caller:
     """The user's rate limiter. None means unlimited."""
     revoked: bool = False
     """Whether the user was removed, or the token was removed or has expired."""
+    read_ranges: tuple[object, ...] | None = None
+    """What a user's `grants` let it read, to detect a change."""
 
     def has_permission(self, permission: str) -> bool:
         """Return whether the caller has an administrative permission."""

@@ -32,6 +32,7 @@ class RedisCommands:
         self._sink_of = sink_of
         self.pop_recovery = node.pop_recovery
         self.activity = node.commands.engine.activity
+        self.follow_changes = node.commands.follow_changes
         self.stats = node.outbox.stats
 
     @property

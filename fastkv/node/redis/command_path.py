@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, Status
@@ -22,6 +23,7 @@ from fastkv._core.redis.command_ingress import CommandIngress
 from fastkv._core.redis.requests import CommandBatch, first_request, split_outcomes
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.redis.change_feed import ChangeFeed, Listener
 from fastkv.node.redis.command_leader import CommandLeader
 from fastkv.node.redis.pending_batch import BLOCKED, DONE, SENT, UNSENT, Attempt, BatchState, PendingBatch, Wait
 from fastkv.node.requests.auth_guard import AuthGuard
@@ -81,6 +83,7 @@ class CommandPath:
         self.on_message: Callable[[bytes, bytes, bool], object] = lambda channel, message, sharded: None
         """Receives the channel and the message of each PUBLISH by a script, and whether it was SPUBLISH."""
         self.has_subscribers: Callable[[], bool] = lambda: False
+        self._feed: ChangeFeed | None = None
         self._effects = machine.table.effects
         self._effects.collecting = True
         leader.on_local_refusal, leader.on_local_outcomes = self._refused, self._deliver
@@ -113,6 +116,17 @@ class CommandPath:
     def largest_sent_bytes(self) -> int:
         """The size of the largest batch that the leader has not answered."""
         return max([len(each.data) for each in self._active.values()]) if self._active else 0
+
+    @property
+    def has_cached_keys(self) -> bool:
+        """Whether a client may have cached a key, and should learn of its change without delay."""
+        return self._feed is not None and self._feed.is_awaited
+
+    def follow_changes(self, listener: Listener | None) -> None:
+        """Start to report changes and tracked requests to a listener, or stop."""
+        feed = self._feed = None if listener is None else ChangeFeed(self._machine, listener)
+        self._effects.footprints = None if feed is None else []
+        self.engine.report_footprints(None if feed is None else feed.add_unlogged)
 
     def ticks_until_timer(self) -> int:
         """Return the number of ticks until a blocked command needs attention."""
@@ -167,6 +181,8 @@ class CommandPath:
     def _follow_log(self, now: int) -> None:
         self._now = now
         self._leader.follow_raft()
+        if self._feed is not None:
+            self._feed.advance()
         if self._effects.outcomes or self._effects.messages or self._machine.applied_term != self._applied_term:
             self._handle_applied()
         self._leader.release_confirmed()
@@ -251,7 +267,7 @@ class CommandPath:
             return False
         self._origin = self._origin or raft.rng.getrandbits(63) + 1
         self._last_id += 1
-        pending.attempt = Attempt(self._last_id, raft.term, raft.leader)
+        pending.attempt = Attempt(self._last_id, raft.term, raft.leader, self._machine.revision)
         self._move(pending, SENT)
         if self._send(pending, is_first=True):
             return True
@@ -298,11 +314,21 @@ class CommandPath:
     def handle_reply(self, batch_id: int, status: int, body: bytes) -> None:
         """Handle an EXECUTE_REPLY. Raises ValueError if it is invalid."""
         if status == Status.OK:
-            self._deliver(body)
+            pending = self._find(batch_id)
+            if pending is not None and pending.batch.is_tracked:
+                # A client's cache must reflect its own write, so this node has to apply that before it replies.
+                deliver = partial(self._deliver_copy, body)
+                self.ingress.ingress.add_read_task(deliver, deliver)
+            else:
+                self._deliver(body)
             return
         origin, executed = decode_refusal(body)
         if origin == self._origin:
             self._refused(batch_id, executed, status)
+
+    def _deliver_copy(self, outcomes: bytes, status: int = 0) -> None:
+        """Deliver outcomes after a read round. They are final even if that has failed."""
+        self._deliver(outcomes)
 
     def _handle_applied(self) -> None:
         effects = self._effects
@@ -339,12 +365,22 @@ class CommandPath:
             if not count:
                 self._block(pending, payload)
                 continue
+            if pending.batch.is_tracked:
+                self._track(pending, first, count)
             pending.batch.deliver(payload, first, count)
             pending.answered += count
             if pending.answered == len(pending.batch):
                 self._move(pending, DONE)
             elif pending.attempt.refusal is not None:
                 self._refused(batch_id, pending.attempt.refusal[0], pending.attempt.refusal[1])
+
+    def _track(self, pending: PendingBatch, first: int, count: int) -> None:
+        """Track the declared keys of requests, if an older leader or a snapshot may have left no footprints."""
+        feed, attempt = self._feed, pending.attempt
+        if feed is not None and attempt.leader != self._raft.node_id:
+            feed.advance()
+            if attempt.has_gap or attempt.term != feed.footprint_term:
+                feed.add_declared(attempt.revision, pending.data, first, first + count)
 
     def _block(self, pending: PendingBatch, payload: bytes) -> None:
         wait = pending.wait
@@ -457,6 +493,8 @@ class CommandPath:
 
     def installed(self) -> None:
         """Handle a snapshot, which may have replaced entries with replies. Only the leader can still send these."""
+        if self._feed is not None:
+            self._feed.restart()
         for pending in self._attempts():
             pending.attempt.has_gap = True
             if pending.state is BLOCKED:

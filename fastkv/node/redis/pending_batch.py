@@ -34,8 +34,10 @@ DONE: Final = BatchState.DONE
 class Attempt:
     """The sending of a batch to the leader of one term."""
 
-    def __init__(self, batch_id: int, term: int, leader: str) -> None:
+    def __init__(self, batch_id: int, term: int, leader: str, revision: int = 0) -> None:
         self.batch_id, self.term, self.leader = batch_id, term, leader
+        self.revision = revision
+        """This node's revision at the start. The requests see at least that state."""
         self.repeat_at = 0
         """When to send it again. After a refusal, the same leader gets no new attempt before this."""
         self.refusal: tuple[int, int] | None = None

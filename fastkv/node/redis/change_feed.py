@@ -1,0 +1,139 @@
+"""Puts the changes of keys and the requests of tracking clients into the order of their execution (docs/adr/0085).
+
+The changes come from the history, so no command or API can omit one. A request's footprint comes from the log, or from
+this node's engine at the moment of a read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Protocol
+
+from fastkv._core.codes import MAX_KEY_BYTES
+from fastkv._core.redis.command_table import COMMANDS
+from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.footprint import MAX_KEYS, DbKey, Footprint
+from fastkv._core.redis.requests import ClientFlag, tracked_commands
+from fastkv._core.state.changes.changed_keys import ChangedKeys
+from fastkv.kv.state_machine import StateMachine
+
+MAX_CHANGES = 25_000
+"""If more tracked keys change together, the listener is reset instead."""
+
+
+class Listener(Protocol):
+    """The caches of this node's clients. It ignores the IDs of other nodes' clients."""
+
+    prefixes: tuple[bytes, ...]
+
+    @property
+    def readers(self) -> Collection[bytes]:
+        """The keys whose changes it needs, besides those under `prefixes`."""
+
+    def begin_request(self, footprint: Footprint) -> None:
+        """Handle a request, before its reads and changes. Its client may not have the reply yet."""
+
+    def track(self, client_id: int, keys: Collection[DbKey], outdated: Iterable[DbKey] = ()) -> None:
+        """Record that a client has read keys, of which the `outdated` ones have changed since."""
+
+    def invalidate(self, keys: Iterable[DbKey], writer_id: int) -> None:
+        """Handle changed keys. `writer_id` is 0 unless a tracking client has changed them."""
+
+    def reset(self) -> None:
+        """Assume that all keys have changed."""
+
+    def send(self) -> None:
+        """Send what the previous calls have queued."""
+
+
+class ChangeFeed:
+    """Feeds a listener from the current revision on. It exists only while a client tracks keys."""
+
+    def __init__(self, machine: StateMachine, listener: Listener) -> None:
+        self._machine, self._table, self._listener = machine, machine.table, listener
+        self._revision, self._term = machine.revision, machine.applied_term
+        self.footprint_term = 0
+        """The last term whose leader is known to log footprints."""
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether any change could invalidate a cached key."""
+        return bool(self._listener.readers or self._listener.prefixes)
+
+    def advance(self) -> None:
+        """Pass on what has been applied since the last call."""
+        table, listener, logged = self._table, self._listener, self._table.effects.footprints
+        if logged and self._term == self._machine.applied_term:
+            self.footprint_term = self._term
+        self._term = self._machine.applied_term
+        if not logged and table.revision == self._revision:
+            return
+        if not table.history.compacted <= self._revision <= table.revision:
+            self.restart()
+            return
+        table.effects.footprints, changes = [], ChangedKeys(table.history, self._revision)
+        for revision, data in logged or ():
+            footprint = Footprint.decode(data)
+            self._pass_changes(changes, revision - footprint.has_changes)
+            listener.begin_request(footprint)
+            listener.track(footprint.client_id, footprint.overwritten)
+            if footprint.has_flushed:
+                listener.reset()
+            self._pass_changes(changes, revision, footprint.client_id)
+            listener.track(footprint.client_id, footprint.reads)
+        self._pass_changes(changes, table.revision)
+        listener.send()
+
+    def _pass_changes(self, changes: ChangedKeys, until: int, writer_id: int = 0) -> None:
+        if until > self._revision:
+            self._revision, listener = until, self._listener
+            keys = changes.take(until, listener.readers, listener.prefixes, MAX_CHANGES)
+            if keys is None:
+                listener.reset()
+            elif keys:
+                listener.invalidate(keys, writer_id)
+
+    def restart(self) -> None:
+        """Continue at the current revision, because the history lacks changes, as it does after a snapshot."""
+        for _, data in self._table.effects.footprints or ():
+            footprint = Footprint.decode(data)
+            self._listener.track(footprint.client_id, footprint.overwritten | footprint.reads)
+        self._revision, self._table.effects.footprints = self._table.revision, []
+        self._listener.reset()
+        self._listener.send()
+
+    def add_unlogged(self, revision: int, footprint: Footprint) -> None:
+        """Pass on a request that has seen all changes up to `revision`. After a long read, that may be an old one."""
+        self.advance()
+        # Before protocol version 8, this node executes writes too, and may reply before it has applied them.
+        footprint.is_incomplete |= footprint.has_changes
+        self._listener.begin_request(footprint)
+        keys = footprint.overwritten | footprint.reads
+        self._listener.track(footprint.client_id, keys, self._changed_since(revision, keys))
+        self._listener.send()
+
+    def _changed_since(self, revision: int, keys: Collection[DbKey]) -> Collection[DbKey]:
+        if revision == self._revision or not keys:
+            return ()
+        history, names = self._table.history, {key for _, key in keys}
+        if revision < history.compacted:
+            return keys
+        changed = ChangedKeys(history, revision).take(self._revision, names, (), MAX_CHANGES)
+        return keys if changed is None else changed
+
+    def add_declared(self, revision: int, requests: bytes, start: int, stop: int) -> None:
+        """Pass on the declared keys of requests whose footprints may be missing. They were sent at `revision`."""
+        for client_id, flags, db, commands in tracked_commands(requests, start, stop):
+            footprint = Footprint(client_id, bool(flags & ClientFlag.TRACKS_READS))
+            for arguments in commands:
+                for key in _declared_reads(arguments):
+                    footprint.add_read(db, key)
+            self.add_unlogged(revision, footprint)
+
+
+def _declared_reads(arguments: list[bytes]) -> list[bytes]:
+    command = COMMANDS.get(arguments[0].lower())
+    if command is None or (command.traits & CommandTrait.WRITES and not command.traits & CommandTrait.RUNS_SCRIPT):
+        return []
+    keys = dict.fromkeys(command.keys.find(arguments) or ())
+    return [key for key in keys if len(key) <= MAX_KEY_BYTES][: MAX_KEYS + 1]
