@@ -5,7 +5,8 @@ advance, so it is sent as `$EOF:MARK`, the file, and the random mark again. If i
 the second mark.
 
 A replica would expect the later changes too, and would silently serve a frozen copy. SYNC therefore requires the
-client to declare that it wants only the file.
+client to declare that it wants only the file. `redis-cli --cluster backup` declares nothing, whereas a replica
+declares its capabilities, so the cluster port also accepts SYNC without REPLCONF.
 """
 
 from __future__ import annotations
@@ -73,7 +74,8 @@ async def psync(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def sync(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SYNC: send a consistent RDB file of all databases, and close the connection."""
-    if not (session.sync_options.get(b"rdb-only") and session.sync_options.get(b"eof")):
+    is_cluster_backup = session.on_cluster_port and not session.sync_options
+    if not is_cluster_backup and not (session.sync_options.get(b"rdb-only") and session.sync_options.get(b"eof")):
         raise CommandError(NO_REPLICAS)
     if session.subscription_count:
         raise CommandError("ERR SYNC is not allowed on a connection with subscriptions; unsubscribe first")
