@@ -193,6 +193,11 @@ class ServerSettings:
             read=_read_advertised_address,
         ),
     )
+    redis_cluster_redirect_s: int = integer(
+        10, "s", 0, 3600,
+        "The longest time for which a stopping node [redirects](redis-failover.md#redis-cluster-clients) its Redis "
+        "Cluster clients to the next primary. 0: it only closes their connections.",
+    )
     etcd_port: int = integer(
         0, "port", 0, 65_535, "The port for [etcd clients](etcd.md), such as 2379: gRPC and the JSON gateway. 0: none."
     )

@@ -37,6 +37,7 @@ from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
 from fastkv.server.busy_signal import BusySignal
 from fastkv.server.dialer import Dialer, TlsError
+from fastkv.service.peer_requests import LinkState
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Distribution
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
@@ -95,6 +96,7 @@ class PeerLink(asyncio.Protocol):
         """Whether this node closed the connection."""
         self.urgent = self
         """The connection for urgent frames: this one, until a second is attached."""
+        self._created_ms = time.time_ns() // 1_000_000
         self._hello = hello
         self._on_answer = on_answer
         self._reader = FrameReader(RESPONSE_LIMIT_BYTES)
@@ -160,6 +162,12 @@ class PeerLink(asyncio.Protocol):
         self._pending.append(frame)
         self.pending_bytes += len(frame)
         return len(self._pending) == 1
+
+    @property
+    def state(self) -> LinkState:
+        """Its creation time and its backlog."""
+        assert self._transport is not None, "called only on a ready link"
+        return LinkState(self._created_ms, self.pending_bytes + self._transport.get_write_buffer_size())
 
     def has_capacity(self, offered_bytes: int, limit_bytes: int) -> bool:
         """Return whether a best-effort frame fits, and count it if so. Raft traffic has priority.
@@ -409,6 +417,10 @@ class PeerLinks:
         peer = self._peers.get(node_id)
         link = peer.link if peer is not None else None
         return link is not None and link.ready and not link.urgent.is_ping_overdue
+
+    def states(self) -> dict[str, LinkState]:
+        """Return the state of each link that is up."""
+        return {name: peer.link.state for name, peer in self._peers.items() if peer.link and peer.link.ready}
 
     @property
     def reached(self) -> dict[str, str]:

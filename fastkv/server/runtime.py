@@ -376,7 +376,7 @@ class Runtime:
         self.node.watches.send_progress()
         if self.etcd is not None:
             self.etcd.stop_accepting()
-        await self.http.close()
+        await asyncio.gather(self.http.close(), self.redis.drain_cluster_port())
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):
                 if self.etcd is not None:

@@ -9,7 +9,7 @@ import asyncio
 import logging
 import secrets
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from fastkv._core.codes import PEER_REQUEST_MIN_VERSION
 from fastkv.wire.peer_requests import PeerReply, PeerRequest, decode_request, encode_reply, encode_request
@@ -21,12 +21,21 @@ WAIT_STEPS = 4
 """A reply is awaited in several steps, so that a stall of this node does not count against the peer."""
 
 
+class LinkState(NamedTuple):
+    """A link that is up."""
+
+    created_ms: int
+    """When it was opened, in Unix time."""
+    unsent_bytes: int
+
+
 class Links(Protocol):
     """The links to the other nodes. Implemented by `server.peer_link.PeerLinks`, which documents the methods."""
 
     def send(self, node_id: str, frame: bytes) -> bool: ...
     def linked_with(self, version: int) -> list[str]: ...
     def is_responsive(self, node_id: str) -> bool: ...
+    def states(self) -> dict[str, LinkState]: ...
 
 
 class PeerRequests:
@@ -55,6 +64,11 @@ class PeerRequests:
     def has_link(self, peer: str) -> bool:
         """Return whether a peer has a link of any protocol version."""
         return self._links is not None and peer in self._links.linked_with(0)
+
+    @property
+    def link_states(self) -> dict[str, LinkState]:
+        """The state of the link to each peer that has one."""
+        return {} if self._links is None else self._links.states()
 
     def is_responsive(self, peer: str) -> bool:
         """Return whether a peer has a link and answers pings."""

@@ -44,6 +44,7 @@ from fastkv.api.redis.diagnostics.slow_commands import redact
 from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging import pubsub
+from fastkv.api.redis.planned_failover import redirect
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
@@ -104,7 +105,7 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
     if session.caller is ANONYMOUS or session.replies_off or session.skip_next_reply or session.subscriber_mode:
         return None
     command = COMMANDS.get(arguments[0].lower())
-    if command is None or command.group or not command.accepts_count(len(arguments)) or session.clients.pause.mode:
+    if command is None or command.group or not command.accepts_count(len(arguments)) or session.clients.needs_dispatch:
         return None
     session.connection.last_command = command.name.encode()
     if session.queue is None:
@@ -155,6 +156,8 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         writes = _is_write(session, command)
         if session.clients.pause.mode and command.name.partition("|")[0] not in NEVER_PAUSED:
             await _hold(session, PauseMode.WRITE if writes else PauseMode.ALL)
+        if session.clients.is_redirecting:
+            redirect(session, command, arguments)
         session.runs_write = writes
         if command.has(CommandTrait.NAMES_SCRIPT) and session.clients.fetch_scripts is not None:
             await session.clients.fetch_scripts(arguments[1:2])

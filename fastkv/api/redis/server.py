@@ -20,7 +20,7 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.connection_limit import ConnectionLimit
 from fastkv.api.memory_costs import TASK_BYTES, strings_bytes
 from fastkv.api.receive_budget import ReceiveBudget
-from fastkv.api.redis import discovery, master
+from fastkv.api.redis import discovery, master, planned_failover
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.commands import blocking, client_commands, multi
 from fastkv.api.redis.dispatch import COMMANDS, dispatch, dispatch_immediately, observe
@@ -103,8 +103,8 @@ class RedisServer:
         self.limit = ConnectionLimit(config.limits.connections, "binary and Redis")
         """Shared with the binary protocol, on whose port Redis clients arrive too."""
         self._encryption = encryption
-        self._listeners: list[Listener] = []
-        self._closing = False
+        self._listeners: dict[int, Listener] = {}
+        self._closing = self._cluster_port_closed = False
         self._ticking = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._next_changes: dict[RedisConnection, list[bytes] | None] = {}
@@ -122,7 +122,7 @@ class RedisServer:
             refusal=lambda _: TLS_REQUIRED_REPLY, keepalive_s=self._config.server.tcp_keepalive_s,
             max_pending=pending_limit(self._config.limits.connections),
         )  # fmt: skip
-        self._listeners.append(listener)
+        self._listeners[port] = listener
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:
         """Take over a connection from the binary protocol port. `received` is the data read from it so far."""
@@ -136,18 +136,35 @@ class RedisServer:
         return discovery.report(self._config) | {master.REPORT_FIELD: self._clients.masters.report.encode()}
 
     def stop_accepting(self) -> None:
-        """Stop listening, so that new clients go to another node."""
+        """Stop listening, so that new clients go to another node. The cluster port is left to `drain_cluster_port`."""
         self._closing = True
         self._clients.masters.is_stopping = True
         self.failover.check_soon()
-        for listener in self._listeners:
-            listener.close()
+        for port, listener in self._listeners.items():
+            if port != self._config.server.redis_cluster_port:
+                listener.close()
 
     def stop_reading(self) -> None:
-        """Stop accepting commands. Each connection closes after the replies to its accepted commands."""
+        """Stop accepting commands, except on the cluster port."""
+        self._finish_connections(on_cluster_port=False)
+
+    async def drain_cluster_port(self) -> None:
+        """Redirect cluster clients to the next primary, and then stop accepting their connections and commands."""
+        await planned_failover.redirect_clients(self._clients)
+        self._close_cluster_port()
+
+    def _close_cluster_port(self) -> None:
+        self._cluster_port_closed = True
+        if (listener := self._listeners.get(self._config.server.redis_cluster_port)) is not None:
+            listener.close()
+        self._finish_connections(on_cluster_port=True)
+
+    def _finish_connections(self, *, on_cluster_port: bool) -> None:
+        """Close each connection after the replies to its accepted commands."""
         for connection, session in list(self.connections.items()):
-            session.stop_blocking(gone=False)
-            connection.finish()
+            if session.on_cluster_port == on_cluster_port:
+                session.stop_blocking(gone=False)
+                connection.finish()
 
     async def settle_pops(self) -> None:
         """Wait until no popped elements are kept for this node, or the leader would return even delivered ones."""
@@ -158,6 +175,7 @@ class RedisServer:
         """Stop listening, send the remaining replies within the request timeout, and close every connection."""
         self.stop_accepting()
         self.stop_reading()
+        self._close_cluster_port()
         self.failover.stop()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._config.limits.request_timeout_ms / 1000):
@@ -168,7 +186,7 @@ class RedisServer:
             task.cancel()
         for connection in list(self.connections):
             connection.close()
-        for listener in self._listeners:
+        for listener in self._listeners.values():
             await listener.wait_closed()
 
     def _create_connection(self) -> RedisConnection:
@@ -192,7 +210,7 @@ class RedisServer:
         self.limit.add(connection, lambda: session.caller is not ANONYMOUS)
         if not self._ticking:
             self._tick()
-        if self._closing:
+        if self._cluster_port_closed if session.on_cluster_port else self._closing:
             connection.abort()
         elif session.on_sentinel_port and self._clients.masters.is_out_of_service:
             connection.abort()      # Lettuce tries the next sentinel only if it cannot connect

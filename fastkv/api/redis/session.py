@@ -181,6 +181,8 @@ class ClientRegistry:
         self.counts = SubscriberCounts(service.peers, self.channels, budget.share(32, MAX_PEER_CHANNELS_BYTES))
         service.peers.handlers[DeliverMessages] = self._on_deliver_messages
         self.pause = ClientPause(self.sessions.values())
+        self.is_redirecting = False
+        """Whether the node is stopping, and sends cluster clients to the primary; see `planned_failover`."""
         self.denials = DenialLog()
         self.masters = MasterTracker(service)
         self.listing = asyncio.Lock()
@@ -199,6 +201,11 @@ class ClientRegistry:
         self.stats_at_reset: dict[tuple[str, str], int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.script_messages = ScriptMessages(service, self.channels, self.counts)
+
+    @property
+    def needs_dispatch(self) -> bool:
+        """Whether all commands must pass `dispatch`, which may hold or redirect them."""
+        return bool(self.pause.mode) or self.is_redirecting
 
     async def _on_deliver_messages(self, peer: str, request: DeliverMessages) -> PeerReply:
         await self.service.held_messages.wait_until_delivered()
@@ -513,7 +520,7 @@ class Session:
         It must be checked again after every reply.
         """
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
-        return self.caller is not ANONYMOUS and not unusual and not self.db_unknown and not self.clients.pause.mode
+        return self.caller is not ANONYMOUS and not unusual and not self.db_unknown and not self.clients.needs_dispatch
 
     # -- CLIENT PAUSE ------------------------------------------------------------------------------------------------
 

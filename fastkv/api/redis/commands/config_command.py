@@ -52,7 +52,9 @@ def _values(session: Session) -> Mapping[str, object]:
         "maxmemory-policy": policy,
         NOTIFICATIONS: "AKE",
         "proto-max-bulk-len": limits.value_bytes,
+        "replica-read-only": "no",      # or StackExchange.Redis fails a write that MOVED sends to a former replica
         "save": "",
+        "slave-read-only": "no",
         "stream-node-max-entries": 100,
         "tcp-keepalive": session.service.config.server.tcp_keepalive_s,
     }

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.cluster import other_primary
 from fastkv.api.redis.commands.sentinel import listed_replicas
-from fastkv.api.redis.discovery import describe_shard
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
+from fastkv.api.redis.shard import describe_shard
 from fastkv.config import HostPort
 
 UNKNOWN_MASTER = HostPort("?", 0)
@@ -35,7 +35,7 @@ def _describe(session: Session) -> Replication:
     if session.on_cluster_port:
         if (primary := other_primary(session)) is not None:
             return Replication(offset, primary.address)
-        nodes = describe_shard(session.service).replicas
+        nodes = describe_shard(session.clients).replicas
         return Replication(offset, None, [(node.address, node.applied_index) for node in nodes if node.is_online])
     if not session.service.config.server.sentinel_replicas:
         return Replication(offset)

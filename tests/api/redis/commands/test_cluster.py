@@ -77,12 +77,18 @@ def test_a_node_that_is_down_is_listed_as_failed(client: Client, view) -> None:
     assert [(line[1], line[2], line[7:]) for line in lines] == [
         ("host-2:9002@7", "master", ["connected", "0-16383"]),
         ("host-1:9001@7", "myself,slave", ["connected"]),
-        ("host-3:9003@7", "slave,fail", ["disconnected"]),
+        ("host-3:9003@7", "slave,fail,noaddr", ["disconnected"]),
     ]
     assert [line[3] for line in lines] == ["-", lines[0][0], lines[0][0]]
     assert client("cluster myid").decode() == lines[1][0]
     assert [line.decode().split() for line in client("cluster", "replicas", lines[0][0])] == lines[1:]
     assert [node[b"health"] for node in client("cluster shards")[0][b"nodes"]] == [b"online", b"online", b"fail"]
+    assert [client("cluster", "count-failure-reports", line[0]) for line in lines] == [0, 0, 1]
+
+
+def test_a_change_of_the_cluster_is_refused_with_the_alternative(client: Client) -> None:
+    assert "`fastkv member add`" in str(client("cluster meet host 7000"))
+    assert "one shard has all slots" in str(client("cluster setslot 1 stable"))
 
 
 def test_only_the_cluster_port_reports_cluster_mode(conn: Client, client: Client) -> None:
@@ -115,7 +121,13 @@ def test_replies_match_a_redis_that_has_all_slots(client: Client, tmp_path: Path
         commands = [[b"cluster", b"keyslot", key] for key in keys]
         commands += map(bytes.split, b"cluster slots|cluster nodes|cluster myid|cluster replicas x|asking".split(b"|"))
         commands += map(bytes.split, b"cluster|cluster odd|cluster keyslot|cluster slots 1".split(b"|"))
-        for command in commands:
+        commands += map(bytes.split, b"cluster myshardid|cluster links|cluster count-failure-reports x".split(b"|"))
+        for number in b"0", b"-1", b"16384", b"x":
+            commands += [[b"cluster", b"countkeysinslot", number], [b"cluster", b"getkeysinslot", number, b"1"]]
+            commands += [[b"cluster", b"getkeysinslot", b"1", number]]
+        for command in [*commands, [b"cluster", b"saveconfig"]]:
             assert masked(encode(client(*command), 2)) == masked(redis(*command)), command
+        field_name = re.compile(rb"(\w+):\w+\r\n")
+        assert field_name.findall(encode(client("cluster info"), 2)) == field_name.findall(redis(b"cluster", b"info"))
     finally:
         redis.close()

@@ -1,0 +1,77 @@
+"""The primary and the replicas that Redis Cluster clients see (docs/adr/0081)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from fastkv._core.redis.growth import DiskState
+from fastkv.api.redis.discovery import cluster_address, cluster_id, peer_address
+from fastkv.api.redis.session import ClientRegistry
+from fastkv.config import HostPort
+from fastkv.node import NodeStatus
+from fastkv.service.interface import Service
+
+
+class ShardNode(NamedTuple):
+    """A member that has a Redis Cluster port."""
+
+    id: str
+    """Its ID in Redis' format; see `cluster_id`."""
+    address: HostPort
+    peer_port: int
+    applied_index: int
+    is_online: bool
+
+
+class Shard(NamedTuple):
+    """The single shard, as one node sees it."""
+
+    nodes: list[ShardNode]
+    primary: ShardNode | None
+    """None if clients should query another node."""
+    term: int
+
+    @property
+    def replicas(self) -> list[ShardNode]:
+        """All nodes but the primary, including those that are not online."""
+        return [node for node in self.nodes if node != self.primary]
+
+
+def _online_members(service: Service, status: NodeStatus) -> set[str]:
+    """Return the members that cluster clients should use, or none if this node is cut off.
+
+    They need no leader. Clients ask during the election that follows a failure, and would
+    forget the nodes that are missing then, or give up.
+    """
+    voters, members = status.membership.voters, (member.node_id for member in status.membership.members)
+    reachable = {name for name in members if name == status.node_id or service.peers.is_responsive(name)}
+    if not status.leader and 2 * len(reachable.intersection(voters)) <= len(voters):
+        return set()
+    if status.alarm:
+        reachable.discard(status.node_id)
+    exhausted = {name for name, peer in status.peers.items() if peer.disk_state >= DiskState.DISK_EXHAUSTED}
+    if status.disk_exhausted:
+        exhausted.add(status.node_id)
+    return reachable - exhausted or reachable
+
+
+def describe_shard(clients: ClientRegistry) -> Shard:
+    """Return the members that have a Redis Cluster port.
+
+    The primary is the first that is online of Sentinel's master, the leader and the other members. Nodes that reach the
+    same peers give the same answer, which some clients require.
+    """
+    config, topology = clients.service.config, clients.masters.update()
+    status = topology.status
+    online, nodes = _online_members(clients.service, status), {}
+    for name, member in topology.nodes.items():
+        if (address := cluster_address(config, status, name)) is not None:
+            port = peer_address(config, status, name).port
+            nodes[name] = ShardNode(cluster_id(config, name), address, port, member.offset, name in online)
+    if (own := nodes.get(status.node_id)) is not None:      # it stands for all nodes behind its load balancer
+        nodes = {name: own if node.address == own.address else node for name, node in nodes.items()}
+    # Older releases name the leader. If the nodes disagreed, they would redirect WATCH to each other.
+    is_mixed = any(member.names_itself for member in topology.nodes.values())
+    master = topology.master.node_id if topology.master and not is_mixed else ""
+    candidates = (nodes[name] for name in (master, status.leader, *nodes) if name in nodes and nodes[name].is_online)
+    return Shard(list(dict.fromkeys(nodes.values())), next(candidates, None), status.term)
