@@ -26,6 +26,7 @@ REDIS_NAMES = {
     "tls-ca-cert-file": "tls.ca",
     "tls-cert-file": "tls.cert",
     "tls-key-file": "tls.key",
+    "tracking-table-max-keys": "limits.tracked_keys",
 }
 """The setting for each name of Redis or Valkey. Both have the same unit."""
 QUOTA_NAMES = ("maxmemory", "maxmemory-policy", "quota-backend-bytes")

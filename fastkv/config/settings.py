@@ -536,6 +536,11 @@ class Limits:
         32 * MIB, "bytes", 4 * KIB, 1 * GIB,
         "The maximum size of messages buffered for a Redis subscriber. Beyond it, the subscriber is disconnected.",
     )
+    tracked_keys: int = integer(
+        0, "keys", 0, 2**31 - 1,
+        "The maximum number of keys that a node tracks for the caches of Redis clients. Beyond it, the least recently "
+        "read are invalidated. With 0, only the memory budget limits them.",
+    )
     pipeline_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,
         "The maximum size of a Redis client's queued commands. If a client sends more without reading its replies, the "

@@ -28,7 +28,7 @@ from fastkv.api.etcd.server import WAITING_METHODS
 from fastkv.api.etcd.watch import WatchStream
 from fastkv.api.http.protocol import HttpProtocol
 from fastkv.api.redis.dispatch import COMMANDS
-from fastkv.api.redis.messaging.invalidations import Tracker
+from fastkv.api.redis.messaging.tracker import Tracker
 from fastkv.api.redis.server import RedisServer
 from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.chaos.ports import free_ports
@@ -162,7 +162,7 @@ FIELDS = {
     Session: "_deadline _held _subscribed_bytes _unconfirmed address blocked caller channels clients connection db "
     "db_unknown failed_watches id library library_version name on_cluster_port on_sentinel_port patterns peer queue "
     "queued_db service shard_channels stale started_at subscriptions sync_options watched",
-    Tracker: "client mode pending prefixes redirect",
+    Tracker: "client id mode pending permissions prefixes redirect",
     ClientRegistry: "_first_id backups channels counts denials fetch_scripts invalidations listing monitor pause pops "
     "blocking_bytes_left masters run_id script_messages service sessions started_at stats stats_at_reset",
     RedisServer: "_clients _config _encryption _listeners _next_changes _node _service _tasks connections "

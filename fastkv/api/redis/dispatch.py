@@ -92,6 +92,7 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
             _after_failed_select(session, arguments)
     finally:
         session.runs_write = False
+        tracking.after_command(session, arguments[0])
     if skipped or session.replies_off:
         result = NO_REPLY
     return await session.share_subscriptions(result, ends_command=True) if session.subscriptions_changed else result
@@ -122,13 +123,11 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
 
 
 def observe(session: Session, arguments: list[bytes]) -> None:
-    """Pass a command that is starting, on either path, to CLIENT TRACKING and MONITOR."""
+    """Pass a command that is starting, on either path, to MONITOR."""
     try:
         command = find(COMMANDS, arguments)
     except CommandError:
         return          # `dispatch` reports it. Any of its words may be a password
-    if (tracker := session.tracker) is not None:
-        tracking.on_command(session, tracker, command, arguments)
     is_allowed = session.caller is not ANONYMOUS or not command.requires_auth
     if session.clients.monitor.is_recording and is_allowed and command.name != "monitor":
         words = abbreviate(Arguments(redact(arguments)), MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES)
@@ -209,7 +208,7 @@ def _check_allowed(session: Session, command: Command) -> None:
 async def _execute_in_engine(session: Session, command: Command, arguments: list[bytes]) -> Reply:
     if command.find_timeout(arguments):
         return await blocking.execute(session, command, arguments, session.require_db())
-    request = CommandRequest([arguments], session.require_db(), session.protocol)
+    request = CommandRequest([arguments], session.require_db(), session.protocol, tracking=session.tracking)
     if command.may_publish:
         await session.order_script()
     if command.writes:

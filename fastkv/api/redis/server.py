@@ -442,11 +442,11 @@ class RedisServer:
             session.caller, session.protocol, session.address, mode=mode, unauthenticated=anonymous, db=session.db
         )
         connection.label = session.label
+        connection.set_tracking(*session.tracking)
         self._observe(connection, session)
 
     def _observe(self, connection: RedisConnection, session: Session) -> None:
-        is_observed = self._clients.monitor.is_recording or session.tracker is not None
-        connection.on_command = partial(observe, session) if is_observed else None
+        connection.on_command = partial(observe, session) if self._clients.monitor.is_recording else None
 
     def _observe_all(self) -> None:
         for connection, session in self.connections.items():

@@ -33,10 +33,11 @@ from fastkv.api.redis.limits import (
     WATCHED_KEY_BYTES,
 )
 from fastkv.api.redis.master import MasterTracker
-from fastkv.api.redis.messaging.invalidations import Invalidations, Tracker
+from fastkv.api.redis.messaging.invalidations import Invalidations
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL, PubSubRegistry
 from fastkv.api.redis.messaging.script_messages import ScriptMessages
 from fastkv.api.redis.messaging.subscriber_counts import SubscriberCounts
+from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
 from fastkv.api.redis.pop_delivery import PopDeliveries
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Reply, ReplySequence, encode
 from fastkv.api.redis.service_call import call_service, to_reply
@@ -139,6 +140,7 @@ class QueuedCommand(NamedTuple):
     """Whether it is a script that may publish."""
     publish: list[bytes] | None = None
     """The name and the arguments of a PUBLISH or an SPUBLISH."""
+    changes_tracking: bool = False
 
 
 @dataclass(eq=False, slots=True)
@@ -317,7 +319,14 @@ class Session:
     @property
     def tracker(self) -> Tracker | None:
         """The state of CLIENT TRACKING, or None if it is off."""
-        return self.clients.invalidations.trackers.get(self.id)
+        tracker = self.clients.invalidations.trackers.get(self.id)
+        return None if tracker is None or tracker.mode is TrackingMode.OFF else tracker
+
+    @property
+    def tracking(self) -> tuple[int, int]:
+        """The client ID and the flags with which the next request leaves a footprint, or zeros."""
+        tracker = self.clients.invalidations.trackers.get(self.id)
+        return (0, 0) if tracker is None else (tracker.id, tracker.flags)
 
     @property
     def memory_bytes(self) -> int:
@@ -519,6 +528,8 @@ class Session:
 
         It must be checked again after every reply.
         """
+        if (tracker := self.tracker) is not None and tracker.makes_exception:
+            return False
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
         return self.caller is not ANONYMOUS and not unusual and not self.db_unknown and not self.clients.needs_dispatch
 

@@ -152,6 +152,8 @@ def _stats(session: Session) -> Fields:
         "pubsub_patterns": len(clients.channels.names(PATTERN)),
         "pubsubshard_channels": len(clients.channels.names(SHARD_CHANNEL)),
         "tracking_total_keys": len(clients.invalidations.readers),
+        "tracking_total_items": clients.invalidations.reader_count,
+        "tracking_total_prefixes": len(clients.invalidations.prefixes),
     }
 
 

@@ -13,7 +13,7 @@ fail.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 
 from fastkv._core.codes import EFFECTS_MIN_VERSION, MAX_KEY_BYTES, Status
@@ -21,6 +21,7 @@ from fastkv._core.limits import Limit, refusal
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import Command, with_session
+from fastkv.api.redis.commands import tracking
 from fastkv.api.redis.commands.cluster import redirect_to_primary
 from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
@@ -62,7 +63,10 @@ def queue(session: Session, command: Command, arguments: list[bytes]) -> Reply:
         on_session = None if command.in_engine else partial(command.run, session, arguments)
         for_engine = arguments if command.in_engine or selects else None
         publish = arguments if command.publishes else None
-        session.queue.append(QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish))
+        changes_tracking = command.name in ("client|caching", "client|tracking")
+        session.queue.append(
+            QueuedCommand(for_engine, on_session, command.writes, command.may_publish, publish, changes_tracking)
+        )
     if selects:
         with suppress(CommandError):        # EXEC reports the error
             session.queued_db = session.run_local(arguments)[1]
@@ -182,6 +186,11 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.reset_transaction()
     if transaction_failed:
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+    with tracking.changing(session) if any(each.changes_tracking for each in queue) else nullcontext():
+        return await _run(session, queue, watched, changes_db=changes_db)
+
+
+async def _run(session: Session, queue: list[QueuedCommand], watched: dict[DbKey, int], *, changes_db: bool) -> Reply:
     has_script = session.service.protocol_version >= EFFECTS_MIN_VERSION and any(each.is_script for each in queue)
     if has_script:
         queue = [_publish_in_engine(session, queued) for queued in queue]
@@ -229,7 +238,7 @@ async def _run_in_engine(session: Session, queue: Sequence[QueuedCommand], watch
         return []
     commands = [queued.arguments for queued in queue if queued.arguments is not None]
     watches = [(db, key, revision) for (db, key), revision in watched.items()]
-    request = CommandRequest(commands, session.db, session.protocol, watches)
+    request = CommandRequest(commands, session.db, session.protocol, watches, tracking=session.tracking)
     reply = await (session.write(request) if any(queued.writes for queued in queue) else session.read(request))
     if reply.status != Status.OK:
         raise aborted(engine_error(reply))

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
-from fastkv._core.codes import MAX_KEY_BYTES, Status
-from fastkv._core.redis.context import CommandTrait
+from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
-from fastkv.api.redis.errors import error_for_status
-from fastkv.api.redis.messaging.invalidations import Tracker, TrackingMode
+from fastkv.api.redis.messaging.tracker import Tracker, TrackingMode
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, ReplySet, printable
 from fastkv.api.redis.session import Session
 
@@ -20,38 +19,44 @@ SWITCH = (
 OVERLAP = "ERR Prefix '{}' overlaps with {} prefix '{}'. Prefixes for a single client must not overlap."
 
 
-def on_command(session: Session, tracker: Tracker, command: Command, arguments: list[bytes]) -> None:
-    """Track the keys of a command that is starting."""
-    keys = (command.keys.find(arguments) or ()) if command.in_engine else ()
-    if command.writes and not tracker.no_loop:
-        session.clients.invalidations.anticipate(tracker, keys)
-    opted = {TrackingMode.OPT_IN: tracker.makes_exception, TrackingMode.OPT_OUT: not tracker.makes_exception}
-    is_tracked = opted.get(tracker.mode, tracker.mode is TrackingMode.READS)
-    if is_tracked and (not command.writes or command.has(CommandTrait.RUNS_SCRIPT)):
-        db = session.db if session.queued_db is None else session.queued_db
-        session.clients.invalidations.track(tracker, db, keys)
-    if command.name in ("exec", "discard") or not (session.is_queueing or command.name.startswith(("multi", "client"))):
+def after_command(session: Session, name: bytes) -> None:
+    """End the effect of CLIENT CACHING after the next command or transaction."""
+    if (tracker := session.tracker) is not None and session.queue is None and name.lower() != b"client":
         tracker.makes_exception = False
+
+
+@contextmanager
+def changing(session: Session) -> Iterator[None]:
+    """Track all reads of a transaction with CLIENT TRACKING or CLIENT CACHING, which run only after those reads."""
+    invalidations = session.clients.invalidations
+    tracker = invalidations.tracker_of(session)
+    tracker.is_changing = True
+    invalidations.update(tracker)
+    try:
+        yield
+    finally:
+        tracker.is_changing = False
+        invalidations.update(tracker)
 
 
 async def tracking(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]."""
     flags, prefixes, redirect = _parse_options(session, arguments[1:])
+    tracker = session.clients.invalidations.tracker_of(session)
     if arguments[0].lower() == b"off":
-        session.clients.invalidations.remove(session)
+        tracker.mode, tracker.prefixes, tracker.makes_exception = TrackingMode.OFF, (), False
+        session.clients.invalidations.update(tracker)
         return OK
     if arguments[0].lower() != b"on":
         raise CommandError(SYNTAX_ERROR)
     if prefixes and b"bcast" not in flags:
         raise CommandError("ERR PREFIX option requires BCAST mode to be enabled")
     mode = _choose_mode(flags, session.tracker)
-    tracker = session.tracker or Tracker(session, mode)
     _check_prefixes(prefixes, tracker.prefixes)
     if mode is TrackingMode.BROADCAST:
         tracker.prefixes = tuple(sorted({*tracker.prefixes, *(prefixes or [b""])}))
     tracker.mode, tracker.redirect, tracker.no_loop = mode, redirect, b"noloop" in flags
-    if session.is_open and not session.clients.invalidations.add(tracker):
-        raise error_for_status(Status.TOO_MANY_WATCHES)
+    session.clients.invalidations.update(tracker)
     return OK
 
 
@@ -135,9 +140,9 @@ async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
     return {b"flags": ReplySet(filter(None, flags)), b"redirect": redirect_of(session), b"prefixes": prefixes}
 
 
-COMMANDS = (        # in a transaction, the first two would take effect only after its reads
-    Command("client|caching", 3, on_session=caching, no_multi=True),
-    Command("client|tracking", -3, on_session=tracking, no_multi=True),
+COMMANDS = (
+    Command("client|caching", 3, on_session=caching),
+    Command("client|tracking", -3, on_session=tracking),
     Command("client|getredir", 2, on_session=get_redirect),
     Command("client|trackinginfo", 2, on_session=describe),
 )

@@ -1,123 +1,31 @@
-"""Tells clients which of their cached keys have changed (docs/adr/0085).
+"""The table of the keys that this node's clients may have cached (docs/adr/0085).
 
-A key is tracked from the moment that its read is dispatched, so no later change can be missed. But a client may ignore
-an invalidation that precedes the reply. So it waits for the replies in flight, or is repeated after them.
-
-Changes come from a watch on this node. While that may be missing some, each client must drop its whole cache.
+`node/redis/change_feed.py` reports reads and changes in the order of their execution. So only a change after a read
+ends the tracking of a key. Some clients ignore the message that invalidates their whole cache. Therefore no key leaves
+the table unless its readers get its name.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import Sequence
-from dataclasses import dataclass, field
-from enum import Enum
-from typing import Any, Protocol
+from collections import OrderedDict, deque
+from collections.abc import Collection, Iterable
 
-from fastkv._core.codes import MAX_KEY_BYTES, PRIVATE_DB, Status
-from fastkv._core.internal_key import internal_key
-from fastkv._core.operations import KeyAccess
-from fastkv._core.state.changes.key_events import EVENT_NAMES
-from fastkv.api.memory_costs import strings_bytes
-from fastkv.api.redis.replies import Push, encode
+from fastkv._core.redis.footprint import DbKey, Footprint
+from fastkv.api.redis.messaging.tracker import Client, Tracker, TrackingMode
 from fastkv.config.memory_budget import MemoryBudget
-from fastkv.node.requests.watches import Watch, WatchFilter
+from fastkv.service.diagnostics.live_settings import TRACKED_KEYS
 from fastkv.service.interface import Service
-from fastkv.service.principal import Caller
-from fastkv.service.results import Events
 
-CHANNEL = b"__redis__:invalidate"
 CHECK_INTERVAL_S = 0.1
 MEMORY_SHARE = 32
 KEY_BYTES, READER_BYTES = 384, 64
 """The memory of the table for each key, besides its length, and for each of its readers."""
-MAX_PENDING_KEYS = 1000
-MAX_COMMAND_KEYS = 10_000
-MAX_EVENTS_BYTES = 1 << 20
-"""Beyond any of these, it is cheaper to drop the whole cache."""
-ALL_CHANGES = WatchFilter(b"", internal_key(PRIVATE_DB, b""), notifications=sum(1 << event for event in EVENT_NAMES))
+SLICE_BYTES = 256 << 10
+"""How much of the table is evicted in the background in one iteration."""
 
-
-class TrackingMode(Enum):
-    """Which keys are tracked."""
-
-    READS = b""
-    OPT_IN = b"optin"
-    OPT_OUT = b"optout"
-    BROADCAST = b"bcast"
-
-
-class Client(Protocol):
-    """A session."""
-
-    id: int
-    protocol: int
-    caller: Caller
-
-    @property
-    def connection(self) -> Any: ...
-    @property
-    def is_open(self) -> bool: ...
-    @property
-    def is_queueing(self) -> bool: ...
-    @property
-    def subscriber_mode(self) -> bool: ...
-    def push_message(self, message: bytes) -> None: ...
-
-
-@dataclass(eq=False, slots=True)
-class Tracker:
-    """The tracking of one session."""
-
-    client: Client
-    mode: TrackingMode
-    redirect: Client | None = None
-    prefixes: tuple[bytes, ...] = ()
-    no_loop: bool = False
-    makes_exception: bool = False
-    """Whether CLIENT CACHING applies to the next command or transaction."""
-    pending: dict[bytes | None, bool] = field(default_factory=dict)
-    """The keys to invalidate after the replies in flight, or None for all; and whether that was also done early."""
-
-    @property
-    def memory_bytes(self) -> int:
-        """The memory of its prefixes and pending keys. The table of tracked keys has a share of its own."""
-        return strings_bytes(self.prefixes) + strings_bytes([key for key in self.pending if key])
-
-    def may_read(self, db: int, key: bytes) -> bool:
-        """Return whether the client may learn of a key's changes."""
-        grants = self.client.caller.grants
-        return grants is None or grants.covers(KeyAccess.READS, key, key + b"\0", db)
-
-    def invalidate(self, key: bytes | None) -> None:
-        """Queue an invalidation."""
-        if key is None or None in self.pending or len(self.pending) >= MAX_PENDING_KEYS:
-            self.pending = {None: False}
-        else:
-            self.pending[key] = False
-        self.client.connection.on_idle = self.send
-
-    def send(self, *, early: bool = False) -> None:
-        """Send the pending invalidations if all reads have their replies. With `early`, send new ones regardless."""
-        if not self.client.connection.is_busy and not self.client.is_queueing:
-            keys, self.pending, self.client.connection.on_idle = list(self.pending), {}, None
-        elif early:
-            keys = [key for key, is_sent in self.pending.items() if not is_sent]
-            self.pending = dict.fromkeys(self.pending, True)
-        else:
-            return
-        if keys:
-            self._push(None if keys == [None] else keys)
-
-    def _push(self, keys: list[bytes | None] | None) -> None:
-        receiver = self.redirect or self.client
-        if not receiver.is_open and self.client.protocol == 3:
-            self.client.push_message(encode(Push((b"tracking-redir-broken", receiver.id)), 3))
-        elif receiver.protocol == 3:
-            receiver.push_message(encode(Push((b"invalidate", keys)), 3))
-        elif receiver.subscriber_mode and self.redirect is not None:
-            receiver.push_message(encode(Push((b"message", CHANNEL, keys)), 2))
+Table = OrderedDict[bytes, dict[int, int]]
+"""For each key, the IDs of its readers' trackers, with the database of the read. The least recently read is first."""
 
 
 class Invalidations:
@@ -126,110 +34,161 @@ class Invalidations:
     def __init__(self, service: Service) -> None:
         self._service = service
         self.trackers: dict[int, Tracker] = {}
-        """By client ID."""
-        self.readers: OrderedDict[bytes, set[int]] = OrderedDict()
-        """The IDs of the clients that may have cached each key, the oldest key first."""
-        self._broadcasts: dict[int, Tracker] = {}
+        """By the ID of the session."""
+        self._by_id: dict[int, Tracker] = {}
+        self._broadcasts: set[Tracker] = set()
         self._notified: set[Tracker] = set()
-        self._nbytes, self.limit_bytes = 0, MemoryBudget.of(service.config.limits.memory_bytes).share(MEMORY_SHARE)
-        self._watch: Watch | None = None
+        self.prefixes: tuple[bytes, ...] = ()
+        self.readers: Table = OrderedDict()
+        self._outdated: deque[Table] = deque()
+        """The tables from before a reset, until their keys are evicted."""
+        self.reader_count = self._nbytes = 0
+        self.limit_bytes = MemoryBudget.of(service.config.limits.memory_bytes).share(MEMORY_SHARE)
         self._timer: asyncio.TimerHandle | None = None
+        self._eviction: asyncio.TimerHandle | None = None
 
-    def add(self, tracker: Tracker) -> bool:
-        """Start tracking for a client. Return False if the node has too many watches."""
+    # -- clients -----------------------------------------------------------------------------------------------------
+
+    def tracker_of(self, client: Client) -> Tracker:
+        """Return a client's tracker, or a new one that is off. Call `update` after changing it."""
+        return self.trackers.get(client.id) or Tracker(client)
+
+    def update(self, tracker: Tracker) -> None:
+        """Put a tracker's options into effect."""
+        client = tracker.client
+        if not client.is_open or (tracker.mode is TrackingMode.OFF and not tracker.is_changing):
+            self.remove(client)
+            return
         if not self.trackers:
-            self._open_watch()
-            if self._watch is None:
-                return False
+            self._service.commands.follow_changes(self)
             self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._check)
-        self.trackers[tracker.client.id] = tracker
-        if tracker.mode is TrackingMode.BROADCAST:
-            self._broadcasts[tracker.client.id] = tracker
-        return True
+        self.trackers[client.id] = self._by_id[tracker.id] = tracker
+        tracker.permissions = tracker.permissions or tracker.current_permissions()
+        client.connection.on_idle = tracker.send
+        self._update_prefixes(tracker)
 
     def remove(self, client: Client) -> None:
         """Stop tracking for a client, if it is on."""
         if (tracker := self.trackers.pop(client.id, None)) is None:
             return
-        self._broadcasts.pop(client.id, None)
-        self._notified.discard(tracker)
-        client.connection.on_idle = None
+        del self._by_id[tracker.id]
+        tracker.mode, tracker.prefixes, client.connection.on_idle = TrackingMode.OFF, (), None
+        self._update_prefixes(tracker)
         if not self.trackers and self._timer is not None:
             self._timer.cancel()
-            if self._watch is not None:
-                self._service.watches.cancel(self._watch)
-            self._timer, self._watch, self.readers, self._nbytes = None, None, OrderedDict(), 0
+            self._service.commands.follow_changes(None)
+            self.readers, self._outdated, self.reader_count, self._nbytes = OrderedDict(), deque(), 0, 0
 
-    # -- the table ---------------------------------------------------------------------------------------------------
+    def _update_prefixes(self, tracker: Tracker) -> None:
+        if tracker.prefixes or tracker in self._broadcasts:
+            self._broadcasts = {each for each in (tracker, *self._broadcasts) if each.prefixes}
+            self.prefixes = tuple({prefix for each in self._broadcasts for prefix in each.prefixes})
 
-    def track(self, tracker: Tracker, db: int, keys: Sequence[bytes]) -> None:
-        """Remember that a client reads keys. If the table is full, invalidate its oldest keys."""
-        if len(keys) > MAX_COMMAND_KEYS:
-            self._notify(tracker, None)
+    # -- the feed ----------------------------------------------------------------------------------------------------
+
+    def begin_request(self, footprint: Footprint) -> None:
+        """Hold a client's further invalidations until it has the reply to a request."""
+        if (tracker := self._by_id.get(footprint.client_id)) is not None:
+            tracker.hold()
+            if footprint.is_incomplete:
+                tracker.invalidate_all()
+
+    def track(self, client_id: int, keys: Collection[DbKey], outdated: Iterable[DbKey] = ()) -> None:
+        """Record that a client has read keys. If the table is full, invalidate the least recently read ones."""
+        if (tracker := self._by_id.get(client_id)) is None:
             return
-        for key in keys:
-            if len(key) <= MAX_KEY_BYTES and tracker.may_read(db, key):
-                readers = self.readers.setdefault(key, set())
-                if tracker.client.id not in readers:
-                    self._nbytes += READER_BYTES + (0 if readers else KEY_BYTES + len(key))
-                    readers.add(tracker.client.id)
+        max_keys = self._max_keys
+        for db, key in keys:
+            readers = self.readers.setdefault(key, {})
+            self.readers.move_to_end(key)
+            if client_id not in readers:
+                self._nbytes += READER_BYTES + (0 if readers else KEY_BYTES + len(key))
+                self.reader_count += 1
+            readers[client_id] = db
+            if 0 < max_keys < len(self.readers):
+                self._evict()
             while self._nbytes > self.limit_bytes:
-                self._invalidate(next(iter(self.readers)))
+                self._evict()
+        for db, key in outdated:
+            self._notify(tracker, db, key)
 
-    def anticipate(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
-        """Invalidate what a client is about to write, with the reply. A follower may reply before it applies that."""
-        if len(keys) > MAX_COMMAND_KEYS:
-            self._notify(tracker, None)
-            return
-        for key in keys:
-            if tracker.client.id in self.readers.get(key, ()) or key.startswith(tracker.prefixes):
-                self._notify(tracker, key)
+    def invalidate(self, keys: Iterable[DbKey], writer_id: int) -> None:
+        """Notify the readers of changed keys. One that gets no message, as with NOLOOP, remains a reader."""
+        writer = self._by_id.get(writer_id)
+        skipped = writer if writer is not None and writer.no_loop else None
+        for db, key in keys:
+            if (readers := self.readers.get(key)) is not None:
+                for reader_id in list(readers):
+                    tracker = self._by_id.get(reader_id)
+                    if tracker is None or (tracker is not skipped and self._notify(tracker, db, key)):
+                        del readers[reader_id]
+                        self._nbytes -= READER_BYTES
+                        self.reader_count -= 1
+                if not readers:
+                    del self.readers[key]
+                    self._nbytes -= KEY_BYTES + len(key)
+            for tracker in self._broadcasts:
+                if tracker is not skipped and key.startswith(tracker.prefixes):
+                    self._notify(tracker, db, key)
 
-    def _invalidate(self, key: bytes) -> None:
-        readers = self.readers.pop(key)
-        self._nbytes -= KEY_BYTES + len(key) + READER_BYTES * len(readers)
-        for client_id in readers & self.trackers.keys():
-            self._notify(self.trackers[client_id], key)
-
-    def _invalidate_all(self) -> None:
+    def reset(self) -> None:
+        """Invalidate all caches now, and each tracked key by its name in the background."""
         for tracker in self.trackers.values():
-            self._notify(tracker, None)
+            tracker.invalidate_all()
+            self._notified.add(tracker)
+        if self.readers:
+            self._outdated.append(self.readers)
+            self.readers, self.reader_count = OrderedDict(), 0
+            self._evict_later(CHECK_INTERVAL_S)
 
-    def _notify(self, tracker: Tracker, key: bytes | None) -> None:
-        tracker.invalidate(key)
+    def send(self) -> None:
+        """Send the invalidations that are not held."""
+        while self._notified:
+            self._notified.pop().send()
+
+    def _notify(self, tracker: Tracker, db: int, key: bytes) -> bool:
         self._notified.add(tracker)
+        return tracker.invalidate(db, key)
 
-    def _send(self, *, early: bool) -> None:
-        for tracker in list(self._notified):
-            tracker.send(early=early)
-            if not tracker.pending:
-                self._notified.discard(tracker)
+    # -- eviction and checks -----------------------------------------------------------------------------------------
 
-    # -- changes -----------------------------------------------------------------------------------------------------
+    @property
+    def _max_keys(self) -> int:
+        return int(self._service.diagnostics.settings.values[TRACKED_KEYS])
 
-    def _open_watch(self) -> None:
-        self._watch = self._service.watches.open(ALL_CHANGES, None, self._on_events, lambda: 0)
+    @property
+    def _has_excess(self) -> bool:
+        return bool(self._outdated) or 0 < self._max_keys < len(self.readers)
 
-    def _on_events(self, status: int, revision: int, events: bytes) -> None:
-        if status != Status.OK:
-            self._watch = None
-        if status != Status.OK or len(events) > MAX_EVENTS_BYTES:
-            self._invalidate_all()
-        elif self.readers or self._broadcasts:
-            for _, db, key in Events(revision, events).notifications():
-                if key in self.readers:
-                    self._invalidate(key)
-                for tracker in self._broadcasts.values():
-                    if key.startswith(tracker.prefixes) and tracker.may_read(db, key):
-                        self._notify(tracker, key)
-        self._send(early=False)
+    def _evict(self) -> None:
+        table = self._outdated[0] if self._outdated else self.readers
+        key, readers = table.popitem(last=False)
+        self._nbytes -= KEY_BYTES + len(key) + READER_BYTES * len(readers)
+        if table is self.readers:
+            self.reader_count -= len(readers)
+        elif not table:
+            self._outdated.popleft()
+        for reader_id in readers.keys() & self._by_id.keys():
+            self._notify(self._by_id[reader_id], readers[reader_id], key)
+
+    def _evict_later(self, delay_s: float) -> None:
+        if self._eviction is None and self._has_excess:
+            self._eviction = asyncio.get_running_loop().call_later(delay_s, self._evict_slice)
+
+    def _evict_slice(self) -> None:
+        self._eviction, target_bytes = None, self._nbytes - SLICE_BYTES
+        while self._nbytes > target_bytes and self._has_excess:
+            self._evict()
+        self.send()
+        self._evict_later(0)
 
     def _check(self) -> None:
-        """Empty the caches if changes may have been missed, and do not let a slow command delay invalidations."""
+        """Empty the caches while changes may be missing, and do not let a slow command delay invalidations."""
         self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._check)
         status = self._service.status()
-        if self._watch is None or not status.leader or status.alarm or status.fetch_progress:
-            self._invalidate_all()
-        if self._watch is None:
-            self._open_watch()
-        self._send(early=True)
+        for tracker in list(self.trackers.values()):
+            if not status.leader or status.alarm or status.fetch_progress:
+                tracker.invalidate_all()
+            tracker.check_permissions()
+            tracker.send(early=True)
+        self._evict_later(0)

@@ -24,7 +24,7 @@ from fastkv.api.redis.command_table import Command, with_session
 from fastkv.api.redis.errors import REDIS_CHANNEL_DENIED, error_for_status
 from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import MAX_SUBSCRIPTIONS, ReplyBudget
-from fastkv.api.redis.messaging import invalidations
+from fastkv.api.redis.messaging import tracker
 from fastkv.api.redis.messaging.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watches_for
 from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_CHANNEL
 from fastkv.api.redis.replies import NO_REPLY, CommandError, EncodedReply, Push, Reply, ReplySequence, encode
@@ -140,7 +140,7 @@ async def _prepare(
                 await prepared[name].watch()
             elif by_pattern:
                 _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
-            elif kind == SHARD_CHANNEL or name != invalidations.CHANNEL:
+            elif kind == SHARD_CHANNEL or name != tracker.CHANNEL:
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if not session.is_open:
             raise CommandError("ERR the connection was closed while subscribing")
