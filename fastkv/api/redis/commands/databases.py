@@ -2,6 +2,8 @@
 
 SELECT does not depend on the cluster's protocol version. While the cluster cannot store another database yet, each
 write to one fails instead. A failed SELECT would be worse: ioredis only logs it, and then uses database 0.
+
+The engine executes a flush, as it does in a transaction or script. If it cannot log each key, ranges are deleted.
 """
 
 from __future__ import annotations
@@ -12,10 +14,10 @@ from dataclasses import replace
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
 from fastkv.api.redis.command_table import Command, with_session
-from fastkv.api.redis.commands.arguments import is_flush_mode
-from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
-from fastkv.api.redis.service_call import call_service, try_service
+from fastkv.api.redis.replies import OK, CommandError, Reply
+from fastkv.api.redis.service_call import call_service, to_reply, try_service
 from fastkv.api.redis.session import Session
+from fastkv.service.command_request import CommandRequest
 from fastkv.service.results import Page, TxnResult, WriteResult
 from fastkv.wire.requests import DeleteRange, Range, Txn
 
@@ -27,6 +29,7 @@ _TRANSIENT = frozenset(
     status.name for status in (Status.CURSOR_EXPIRED, Status.TIMEOUT, Status.NO_LEADER, Status.OVERLOADED)
 )
 """OUTCOME_UNKNOWN is excluded: that batch could still be applied after the reply, and delete newer keys."""
+_NEEDS_RANGES = frozenset({Status.TRANSACTION_TOO_LARGE.name, Status.UNSUPPORTED.name})
 
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -42,26 +45,29 @@ async def swap(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def flush_db(session: Session, arguments: Sequence[bytes]) -> Reply:
     """FLUSHDB [ASYNC|SYNC]: delete all keys of the selected database, atomically if they fit into one log entry."""
-    if not is_flush_mode(arguments):
-        raise CommandError(SYNTAX_ERROR)
-    db = session.require_db()
-    if not await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db)]):
-        await _flush_in_batches(session, [db])
-    return OK
+    return await _flush(session, [b"flushdb", *arguments], [session.require_db()])
 
 
 async def flush_all(session: Session, arguments: Sequence[bytes]) -> Reply:
     """FLUSHALL [ASYNC|SYNC]: delete the keys of all databases, atomically if they fit into one log entry."""
-    if not is_flush_mode(arguments):
-        raise CommandError(SYNTAX_ERROR)
-    service = session.service
+    return await _flush(session, [b"flushall", *arguments], range(session.service.config.limits.databases))
+
+
+async def _flush(session: Session, command: list[bytes], databases: Sequence[int]) -> Reply:
     with session.shared_deadline():
-        if service.protocol_version < DATABASE_MIN_VERSION:
-            await session.confirm_state()       # this node may only be lagging
-        count = service.config.limits.databases if service.protocol_version >= DATABASE_MIN_VERSION else 1
-        if await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in range(count)]):
-            return OK
-    await _flush_in_batches(session, range(count))
+        request = CommandRequest([command], databases[0], tracking=session.tracking)
+        try:
+            return to_reply(await session.write(request))
+        except CommandError as error:
+            if error.code not in _NEEDS_RANGES:
+                raise
+        if session.service.protocol_version < DATABASE_MIN_VERSION:     # the engine has waited for a read round
+            databases = databases[:1]
+        is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
+    if not is_done:
+        await _flush_in_batches(session, databases)
+    if (tracker := session.tracker) is not None:
+        tracker.invalidate_all()        # this node may not have applied the deletions yet
     return OK
 
 
