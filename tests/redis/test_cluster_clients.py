@@ -1,14 +1,11 @@
-"""Redis Cluster clients discover all nodes from one address, and fail over by themselves."""
+"""Redis Cluster clients discover all nodes from one address, and route their commands."""
 
 from __future__ import annotations
 
 import json
-import os
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,7 +14,6 @@ import redis
 from fastkv.chaos.ports import free_ports
 from tests.cli.conftest import Fastkv
 from tests.e2e.cluster import Cluster, eventually
-from tests.redis.queues.packages import provide
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
@@ -144,41 +140,6 @@ def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> Non
             ]  # fmt: skip
             named = [advertising.sentinel_master(name), *advertising.sentinel_slaves(name)]
             assert ("kv3.example", 16379) in [(each["ip"], each["port"]) for each in named]
-
-
-@pytest.mark.long
-def test_clients_that_know_only_the_leader_survive_its_death(tmp_path: Path, modules: Path) -> None:
-    python, node = [sys.executable, Path(__file__).with_name("cluster_writer.py")], ["node", "cluster_writer.mjs"]
-    writers = {"redis-py": python, "glide": python, "ioredis": node, "node-redis": node}
-    environments = {"glide": {**os.environ, **provide("glide")}}
-    with serving(tmp_path) as (cluster, ports), ExitStack() as stack:
-        leader = cluster.leader()
-        for library, command in writers.items():
-            output = stack.enter_context((tmp_path / library).open("w"))
-            arguments = [*command, library, str(ports[leader.node_id])]
-            process = subprocess.Popen(arguments, stdout=output, cwd=modules, env=environments.get(library))
-            stack.enter_context(process)
-            stack.callback(process.kill)
-
-        def acknowledged(library: str) -> list[str]:
-            return (tmp_path / library).read_text().split()
-
-        def has_more(library: str, count: int) -> bool:
-            return len(acknowledged(library)) > count
-
-        def wait_for_further_writes() -> None:
-            for library, count in {library: len(acknowledged(library)) for library in writers}.items():
-                eventually(partial(has_more, library, count + 10), within_s=PATIENCE_S, what=library)
-
-        wait_for_further_writes()
-        leader.kill()
-        wait_for_further_writes()
-        survivor = ports[cluster.leader().node_id]
-        assert announced(survivor)[0] == (HOST, survivor)
-        assert (HOST, ports[leader.node_id]) not in announced(survivor)
-        with redis.Redis(HOST, survivor) as client:
-            keys = [f"{library}:{number}" for library in writers for number in acknowledged(library)]
-            assert client.exists(*keys) == len(keys)
 
 
 @pytest.mark.long

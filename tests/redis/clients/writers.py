@@ -78,7 +78,7 @@ class Writer:
     """A process that writes until the `with` block ends."""
 
     def __init__(self, name: str, code: str, directory: Path, *, recreate: bool = False) -> None:
-        """Start the client that `code` creates. With `recreate`, PHP evaluates `code` again after each error."""
+        """Start the client that `code` creates. With `recreate`, PHP and Python replace it after each error."""
         library, directory = LIBRARIES[name], Path(tempfile.mkdtemp(prefix=f"{name}-", dir=directory))
         self._description, self._prefix, self._log = f"{name}: {code}", f"{directory.name}:", directory / "errors.log"
         self.acknowledged: list[str] = []

@@ -8,6 +8,7 @@ if ($library === "predis") {
 for ($number = 0; ; $number++) {
     try {
         $client ??= eval(str_ends_with($code, ";") ? $code : "return $code;");
+        $client->get("$prefix$number");     // Predis reads from a replica until its first write
         $reply = $client->set("$prefix$number", "written");
         echo $number, " ", $reply === true ? "OK" : $reply, "\n";
     } catch (Exception $error) {

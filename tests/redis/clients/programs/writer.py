@@ -15,6 +15,9 @@ def write(connect, prefix):
             print(number, client.set(f"{prefix}{number}", "written"), flush=True)
         except Exception as error:
             print(repr(error), file=sys.stderr)
+            if client and "--recreate" in sys.argv:
+                client.close()
+                client = None
         time.sleep(0.05)
 
 
@@ -39,4 +42,4 @@ def main(module_name, code, prefix):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(*sys.argv[1:4])
