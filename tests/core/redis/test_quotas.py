@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 
 import pytest
 
@@ -127,6 +128,22 @@ def test_a_full_database_executes_what_adds_nothing(full, command):
     before = full.table.state_hash
     assert not full(*([command] if isinstance(command, str) else command)).startswith(b"-")
     assert full.table.state_hash != before
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["xackdel events workers acked ids 1 {}"], ["xdelex events delref ids 1 {}"],
+        ["xack events workers {}", "xtrim events maxlen 0 acked"],
+    ],
+)  # fmt: skip
+def test_a_new_consumer_drains_a_full_stream(full, commands):
+    while reply := full("xreadgroup group workers me count 1 block 0 streams events >"):
+        entry_id = re.search(r"\d+-\d+", reply.decode())[0]
+        for command in commands:
+            assert full(command.format(entry_id)).endswith(b":1\r\n")
+    assert full("xlen events") == b":0\r\n"
+    assert full("xreadgroup group workers late streams events >") == b"*-1\r\n"
 
 
 def test_workers_drain_a_full_queue_while_producers_are_refused(full):
