@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 
-from fastkv.cli.import_export.collection_reader import PAGE_SIZES, CollectionReader, ReplyError
+from fastkv.cli.import_export.collection_reader import PAGE_SIZES, CollectionReader, ReplyError, is_same_stream
 from fastkv.cli.import_export.elements import Elements
 from fastkv.cli.import_export.resp_client import THREADS, RespClient
 from fastkv.client import Item
@@ -66,7 +66,7 @@ class CollectionExport:
 
     def _read(self, db: int, scanned: Item) -> Found:
         """Read one state of a collection. Every change of its elements gives the key a new revision."""
-        before = scanned
+        before, earlier = scanned, None
         for page_size in PAGE_SIZES:
             elements, atomic = self._read_once(db, before, page_size)
             after = self._client.lookup(db, scanned.key)
@@ -75,7 +75,9 @@ class CollectionExport:
                 return Found(db, after, changed=changed)
             if elements and (after.revision == before.revision or (atomic and after.type == before.type)):
                 return Found(db, after, elements, changed)
-            before = after
+            if is_same_stream(after.type, earlier, elements) and after.type == before.type:
+                return Found(db, after, elements, changed)
+            before, earlier = after, elements
         return Found(db, scanned, failure=KEEPS_CHANGING)
 
     def _read_once(self, db: int, item: Item, page_size: int) -> tuple[Elements | None, bool]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from itertools import zip_longest
 from typing import Any
 
 from fastkv.cli.import_export.elements import Elements, Row, parse_id
@@ -150,6 +151,20 @@ class CollectionReader:
             if len(items) < self._page_size:
                 return
             last_id = items[-1][0]
+
+
+def is_same_stream(kind: str, earlier: Elements | None, later: Elements | None) -> bool:
+    """Return whether two reads of a stream agree, apart from the delivery times, which are estimates.
+
+    They then show one state, although the key may have changed: in fastkv, consumers change it by polling.
+    """
+
+    def rows(elements: Elements) -> Iterator[Row]:
+        return (row[:4] + row[5:] if row[0] == b"pending" else row for row in elements)
+
+    if kind != "stream" or earlier is None or later is None:
+        return False
+    return all(one == other for one, other in zip_longest(rows(earlier), rows(later)))
 
 
 def _is_gone(error: ReplyError) -> bool:

@@ -11,7 +11,13 @@ from functools import cached_property
 from itertools import count
 from typing import Any
 
-from fastkv.cli.import_export.collection_reader import PAGE_SIZES, Argument, CollectionReader, ReplyError
+from fastkv.cli.import_export.collection_reader import (
+    PAGE_SIZES,
+    Argument,
+    CollectionReader,
+    ReplyError,
+    is_same_stream,
+)
 from fastkv.cli.import_export.elements import TYPES, Elements
 from fastkv.cli.import_export.records import (
     BadImportError,
@@ -259,6 +265,7 @@ class _Reader:
 
     def read(self, number: int, key: bytes) -> Entry | Refused | None:
         """Return one state of a collection, or None if the key no longer exists."""
+        elements = None
         try:
             for page_size in PAGE_SIZES:
                 watched = self._watch(key)
@@ -269,8 +276,9 @@ class _Reader:
                 if kind not in TYPES:
                     return refused_key(number, key, f"fastkv cannot import the type {kind}", self._db)
                 reader = CollectionReader(self._call, key, page_size)
-                elements = reader.read(kind)
-                if elements is None or (watched and not reader.was_atomic and self._has_changed()):
+                earlier, elements = elements, reader.read(kind)
+                is_one_state = reader.was_atomic or is_same_stream(kind, earlier, elements)
+                if elements is None or (watched and not is_one_state and self._has_changed()):
                     continue
                 unchecked = "Redis denies WATCH, so a change to the collection while it was read would go unnoticed"
                 warnings = () if watched or reader.was_atomic else (unchecked,)

@@ -126,6 +126,24 @@ def test_a_changing_collection_is_never_a_mix_of_states(
         assert (result.exit_code, exported, "changed during every attempt" in result.stderr) == (1, [], True)
 
 
+@pytest.mark.parametrize(("change", "status"), [("XGROUP SETID s g 0", 0), ("XADD s * f v", 1)])
+def test_a_stream_is_exported_if_only_its_revision_changes(
+    node: Node, call: Any, monkeypatch: pytest.MonkeyPatch, change: str, status: int
+) -> None:
+    for command in ["XADD s * f v"] * 5 + ["XGROUP CREATE s g 0"]:
+        call(*command.split())
+    original = Connection.call
+
+    def change_first(self: Connection, *command: Any) -> Any:
+        call(*change.split())
+        return original(self, *command)
+
+    monkeypatch.setattr(Connection, "call", change_first)
+    monkeypatch.setattr(collection_export, "PAGE_SIZES", (3, 4))
+    result = run(node, "export")
+    assert (result.exit_code, result.stdout.count('"entry"')) == (status, 0 if status else 5)
+
+
 @pytest.mark.parametrize("lost", [2, 4], ids=["a chunk", "the rename"])
 def test_a_lost_reply_duplicates_nothing(node: Node, call: Any, monkeypatch: pytest.MonkeyPatch, lost: int) -> None:
     call("RPUSH", "jobs", "old")
