@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from fastkv._core.frontend.replies import Sink
-from fastkv._core.redis.requests import CommandBatch
+from fastkv._core.redis.requests import ClientFlag, CommandBatch
 
 ENCODED_REPLY = 0x40
 """The flag of a payload that comes from the engine; see `_core/redis/requests.pxd`."""
@@ -26,11 +26,14 @@ class CommandRequest(NamedTuple):
     """Names the client in the slow log. Needs protocol version 9."""
     tracking: tuple[int, int] = (0, 0)
     """The client ID and the `ClientFlag`s for its footprint."""
+    no_touch: bool = False
+    """Whether its reads do not count for LRU eviction."""
 
     def add_to(self, batch: CommandBatch, sink: Sink, request_id: int, flags: int = 0) -> None:
         """Append the request to a batch."""
         commands = [[*self.prefix, *self.commands[0]]] if self.prefix else self.commands
         client_id, tracking_flags = self.tracking
+        flags |= ClientFlag.NO_TOUCH * self.no_touch
         batch.add(
             sink, request_id, commands, db=self.db, protocol=self.protocol, flags=flags | tracking_flags,
             client_id=client_id, label=self.label, watches=self.watches,

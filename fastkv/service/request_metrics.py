@@ -86,6 +86,15 @@ class Distribution:
         self.counts = [mine + theirs for mine, theirs in zip(self.counts, other.counts, strict=True)]
         self.total += other.total
 
+    def percentile(self, percent: float) -> float:
+        """Estimate a percentile as Prometheus does, by interpolating within its bucket."""
+        rank, lower = sum(self.counts) * percent / 100, 0.0
+        for upper, count in zip(self.bounds, self.counts, strict=False):
+            if 0 < rank <= count:
+                return lower + (upper - lower) * rank / count
+            rank, lower = rank - count, upper
+        return lower
+
     def buckets(self) -> list[tuple[str, float]]:
         """Return the cumulative buckets of a Prometheus histogram."""
         names = (*map(str, self.bounds), "+Inf")

@@ -53,12 +53,15 @@ REDIS_REPORTS = {
 REDIS_OPEN = {
     "affects only the connection": "acl|whoami auth client|getname client|id client|info client|no-evict client|reply "
     "client|setinfo client|setname discard echo exec hello multi ping punsubscribe quit readonly readwrite reset "
-    "replconf select sunsubscribe unsubscribe unwatch wait client|caching client|getredir client|trackinginfo",
+    "replconf select sunsubscribe unsubscribe unwatch wait client|caching client|getredir client|trackinginfo "
+    "client|no-touch",
     "needs permissions on keys": "flushall flushdb psubscribe publish pubsub|channels pubsub|numpat pubsub|numsub "
-    "pubsub|shardchannels pubsub|shardnumsub spublish ssubscribe subscribe watch client|tracking",
+    "pubsub|shardchannels pubsub|shardnumsub spublish ssubscribe subscribe watch client|tracking "
+    "cluster|countkeysinslot cluster|getkeysinslot",
     "covers only the user's connections": "client|kill client|list client|unblock",
-    "changes nothing": "acl|cat acl|deluser acl|genpass acl|help acl|load acl|save acl|setuser asking debug "
-    "latency|help slowlog|help psync script|kill swapdb",
+    "changes nothing": "acl|cat acl|genpass acl|help asking debug client|help command|help config|help module|help "
+    "module|list pubsub|help script|help sentinel|help command|getkeysandflags waitaof "
+    "latency|help slowlog|help psync script|kill swapdb cluster|saveconfig",
     "needs the right only for another user": "acl|getuser",
     "needs the permission only to change a quota": "config|set",
     "does no more than EVAL": "script|exists script|load",
@@ -66,7 +69,7 @@ REDIS_OPEN = {
     "command|list config|get info role sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
     "sentinel|replicas sentinel|sentinels sentinel|slaves cluster|help cluster|info cluster|keyslot cluster|myid "
     "cluster|nodes cluster|replicas cluster|shards cluster|slaves cluster|slots "
-    "sentinel|ckquorum sentinel|myid",
+    "sentinel|ckquorum sentinel|myid cluster|count-failure-reports cluster|links cluster|myshardid",
 }
 HTTP_KEYS = {b"/kv", b"/lease", b"/watch", b"/txn"}
 HTTP_OPEN = {"root", "cluster_status", "cluster_leader", "cluster_nodes", "members", "health", "livez", "readyz"}

@@ -164,7 +164,7 @@ def test_redis_exporter_has_every_series_of_its_dashboard(cluster):
         call("SET", "expiring", 1, "EX", 1000)
         call("MGET", "expiring", "missing")
     command = ["prometheus-redis-exporter", "-redis.addr", node.endpoint, "-web.listen-address", f"{HOST}:{port}"]
-    with subprocess.Popen(command) as exporter:
+    with subprocess.Popen([*command, "-export-client-list"]) as exporter:
         try:
             wait_for_port(port)
             with urlopen(f"http://{HOST}:{port}/metrics", timeout=60) as response:
@@ -175,7 +175,8 @@ def test_redis_exporter_has_every_series_of_its_dashboard(cluster):
     assert {name for name, value in samples if float(value)} >= {
         "up", "connected_clients", "memory_used_bytes", "memory_max_bytes", "db_keys", "db_keys_expiring",
         "commands_total", "commands_duration_seconds_total", "keyspace_hits_total", "keyspace_misses_total",
-        "net_input_bytes_total", "net_output_bytes_total",
+        "net_input_bytes_total", "net_output_bytes_total", "latency_percentiles_usec", "aof_current_size_bytes",
+        "cpu_user_main_thread_seconds_total", "connected_clients_details",
     }  # fmt: skip
 
 

@@ -40,6 +40,21 @@ def set_quota(node: Node, request: dict[str, object]) -> tuple[int, dict]:
     return node.request("POST", "/cluster/quotas", json.dumps(request).encode())
 
 
+def test_the_idle_time_includes_the_reads_of_other_nodes_unless_they_do_not_touch(cluster: Cluster) -> None:
+    first, second = cluster.followers()
+    with client(first) as observer, client(second) as reader, client(second) as scanner:
+        observer.config_set("maxmemory-policy", "allkeys-lru")
+        observer.mset({"read": 1, "scanned": 1})
+        scanner.client_no_touch("on")
+
+        def differ() -> bool:
+            reader.get("read"), scanner.get("scanned"), observer.incr("other")
+            return observer.object("idletime", "scanned") > observer.object("idletime", "read")
+
+        eventually(differ, within_s=60, what="only the scanned key to be idle")
+        assert observer.waitaof(1, 1, 0) == [1, 1]
+
+
 def test_each_api_reports_a_reached_quota_until_data_is_deleted(cluster: Cluster) -> None:
     first, second = cluster.followers()
     assert "1.0 MiB" in run("quota", "set", "1MiB", "--endpoints", first.endpoint).output

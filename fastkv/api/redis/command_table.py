@@ -19,6 +19,9 @@ from fastkv.api.redis.limits import MAX_SESSION_ARGUMENTS
 from fastkv.api.redis.replies import CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session, SessionHandler
 
+CATEGORY_NAMES = {"generic": "keyspace", "sorted-set": "sortedset", "transactions": "transaction"}
+"""The groups of COMMAND DOCS whose category has another name."""
+
 
 class Command(NamedTuple):
     """A command descriptor. `arity` includes the name; a negative arity is the minimum number of arguments.
@@ -47,6 +50,8 @@ class Command(NamedTuple):
     """The group of a session command in COMMAND DOCS."""
     max_arguments: int | None = MAX_SESSION_ARGUMENTS
     """How many arguments may follow the first word of a session command. None if it handles them in slices."""
+    remedy: str = ""
+    """What to use instead, if the command is not supported; see `unsupported`."""
 
     @property
     def in_engine(self) -> bool:
@@ -61,10 +66,25 @@ class Command(NamedTuple):
     @property
     def documentation(self) -> tuple[str, str]:
         """Its usage, and its summary if it has one."""
+        if self.remedy:
+            return self.name.upper().replace("|", " "), f"not supported; {self.remedy}"
         declared = self.engine.usage if self.engine else ""
         text = " ".join(((self.on_session and self.on_session.__doc__) or declared).split())
         usage, _, summary = text.rstrip(".").partition(": ")
         return usage, summary
+
+    @property
+    def categories(self) -> set[str]:
+        """Its categories in ACL CAT."""
+        group = self.engine.group if self.engine and self.topic == "server" else self.topic
+        traits = {
+            CATEGORY_NAMES.get(group, group): group not in ("server", "cluster", "sentinel"),
+            "read": self.in_engine and not self.writes and group not in ("connection", "scripting", "transactions"),
+            "write": self.writes and group != "scripting",
+            "blocking": (self.engine and self.engine.timeout_at) or self.name in ("wait", "waitaof"),
+            "admin": self.permission,
+        }
+        return {name for name, applies in traits.items() if applies and not self.group}
 
     @property
     def keys(self) -> KeyRange:
@@ -123,8 +143,18 @@ def with_session(name: str, on_session: SessionHandler) -> Command:
     return ENGINE_COMMANDS[name.encode()]._replace(on_session=on_session)
 
 
-def help_command(group: str, subcommands: Sequence[Command], note: str) -> Command:
-    """Return the HELP subcommand of a group. Its reply has the documentation of `subcommands`, and then `note`."""
+def unsupported(name: str, arity: int, remedy: str) -> Command:
+    """Return a command that fails with advice. Like an unknown command, it makes its transaction fail."""
+    return Command(name, arity, remedy=remedy)
+
+
+def subcommands_of(table: Mapping[bytes, Command], group: str) -> list[Command]:
+    """Return the subcommands of a command."""
+    return [each for each in table.values() if each.name.startswith(f"{group}|")]
+
+
+def help_command(group: str, subcommands: Sequence[Command], *notes: str) -> Command:
+    """Return the HELP subcommand of a group. Its reply has the documentation of `subcommands`, and then `notes`."""
 
     async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
         """HELP: list the subcommands."""
@@ -133,7 +163,7 @@ def help_command(group: str, subcommands: Sequence[Command], note: str) -> Comma
             lines.append(usage.removeprefix(f"{group.upper()} ").replace("…", "..."))
             if summary:
                 lines.append(f"    {summary[0].upper()}{summary[1:]}.")
-        return [SimpleString(line) for line in (*lines, note)]
+        return [SimpleString(line) for line in (*lines, *notes)]
 
     return Command(f"{group}|help", 2, on_session=describe)
 
@@ -162,7 +192,7 @@ def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
 def _unknown_command_message(arguments: Sequence[bytes]) -> str:
     """Return the exact error text of Redis, because clients match on it."""
     shown = ""
-    for argument in () if arguments[0].lower() == b"migrate" else arguments[1:]:     # MIGRATE takes a password
+    for argument in arguments[1:]:
         if len(shown) >= 128:
             break
         shown += f"'{printable(argument, 128 - len(shown))}' "

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import time
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from typing import NamedTuple
 
 MAX_ENTRIES = 128
@@ -17,12 +18,16 @@ class Denial(NamedTuple):
     """`auth`, `channel`, `command` or `key`, as in Redis."""
     text: bytes
     user: bytes
+    context: str = "toplevel"
+    """Or `multi` or `lua`."""
 
 
 class Occurrences(NamedTuple):
-    """How often a denial occurred, and its last time, on the monotonic clock, and client."""
+    """How often a denial occurred, its first and last Unix time, and its last client."""
 
+    entry_id: int
     total: int
+    first_at: float
     last_at: float
     client: str
 
@@ -32,11 +37,16 @@ class DenialLog:
 
     def __init__(self) -> None:
         self.entries: OrderedDict[Denial, Occurrences] = OrderedDict()
+        self.totals: Counter[str] = Counter()
+        """The denials since the node started, by reason."""
+        self._ids = itertools.count()
 
     def add(self, denial: Denial, client: str) -> None:
         """Record a denial, and drop the oldest entry if there are too many."""
         denial = denial._replace(text=denial.text[:MAX_TEXT_BYTES])
-        before = self.entries.pop(denial, None)
-        self.entries[denial] = Occurrences(before.total + 1 if before else 1, time.monotonic(), client)
+        now = time.time()
+        before = self.entries.pop(denial, None) or Occurrences(next(self._ids), 0, now, now, client)
+        self.entries[denial] = before._replace(total=before.total + 1, last_at=now, client=client)
+        self.totals[denial.reason] += 1
         if len(self.entries) > MAX_ENTRIES:
             self.entries.popitem(last=False)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from fastkv._core.codes import Status
 from fastkv._core.redis.activity import (
     MONITORED_ARGUMENT_BYTES,
     MONITORED_ARGUMENTS,
@@ -19,8 +18,7 @@ from fastkv._core.redis.activity import (
 )
 from fastkv._core.redis.argument_list import Arguments
 from fastkv._core.redis.context import CommandTrait
-from fastkv.api.redis.client_pause import PauseMode
-from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find
+from fastkv.api.redis.command_table import ENGINE_COMMANDS, Command, find, help_command, subcommands_of
 from fastkv.api.redis.commands import (
     acl,
     blocking,
@@ -41,11 +39,11 @@ from fastkv.api.redis.commands import (
     tracking,
 )
 from fastkv.api.redis.diagnostics.slow_commands import redact
-from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.messaging import pubsub
+from fastkv.api.redis.paused_commands import hold, is_write
 from fastkv.api.redis.planned_failover import redirect
-from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
+from fastkv.api.redis.replies import OK, CommandError, Reply, ReplySequence
 from fastkv.api.redis.service_call import to_reply
 from fastkv.api.redis.session import Session
 from fastkv.service.command_request import CommandRequest
@@ -68,13 +66,15 @@ COMMANDS = ENGINE_COMMANDS | {
 }
 """All commands by name."""
 COMMANDS |= {each.name.encode(): each for module in (acl, command_info) for each in module.build_commands(COMMANDS)}
+COMMANDS |= {
+    name + b"|help": help_command(each.name, subcommands_of(COMMANDS, each.name))
+    for name, each in COMMANDS.items()
+    if each.group and name + b"|help" not in COMMANDS
+}
 
 SUBSCRIBER_MODE_ERROR = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"select", b"reset", b"quit"})
 """Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
-NEVER_PAUSED = frozenset({"auth", "client", "cluster", "hello", "quit", "sentinel"})
-"""Commands that even CLIENT PAUSE ALL does not hold, so that a client can connect and end the pause."""
-CLOSED_WHILE_PAUSED = b"the connection is closing while CLIENT PAUSE holds the command; nothing was done"
 
 
 async def dispatch(session: Session, arguments: list[bytes], over_limit: CommandError | None = None) -> Reply:
@@ -87,15 +87,23 @@ async def dispatch(session: Session, arguments: list[bytes], over_limit: Command
         result = await _execute(session, arguments, over_limit)
     except CommandError as error:
         result = error.with_traceback(None)     # a cycle through this frame would keep the arguments
-        session.log_if_denied(error)
+        session.log_if_denied(error, arguments[0])
         if arguments[0].lower() == b"select":
             _after_failed_select(session, arguments)
     finally:
         session.runs_write = False
         tracking.after_command(session, arguments[0])
     if skipped or session.replies_off:
-        result = NO_REPLY
+        result = _silence(session, result)
     return await session.share_subscriptions(result, ends_command=True) if session.subscriptions_changed else result
+
+
+def _silence(session: Session, reply: Reply) -> Reply:
+    """Return what is sent despite CLIENT REPLY OFF or SKIP: the reply to ON, and the confirmations of subscriptions."""
+    if reply is OK and session.connection.last_command == b"client|reply":
+        return reply
+    parts = reply if isinstance(reply, list) else [reply]       # those of EXEC
+    return ReplySequence(each for each in parts if isinstance(each, ReplySequence))
 
 
 def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | None:
@@ -111,14 +119,14 @@ def dispatch_immediately(session: Session, arguments: list[bytes]) -> Reply | No
     session.connection.last_command = command.name.encode()
     if session.queue is None:
         return multi.open_transaction(session) if command.name == "multi" else None
-    if not command.queueable or command.no_multi:
+    if not command.queueable or command.no_multi or command.remedy:
         return None
     if command.has(CommandTrait.NAMES_SCRIPT) and session.service.commands.scripts.source(arguments[1]) is None:
         return None
     try:
         return multi.queue(session, command, arguments)
     except CommandError as error:
-        session.log_if_denied(error)
+        session.log_if_denied(error, arguments[0])
         return multi.flag_transaction_error(session, arguments, error)
 
 
@@ -128,7 +136,7 @@ def observe(session: Session, arguments: list[bytes]) -> None:
         command = find(COMMANDS, arguments)
     except CommandError:
         return          # `dispatch` reports it. Any of its words may be a password
-    is_allowed = session.caller is not ANONYMOUS or not command.requires_auth
+    is_allowed = (session.caller is not ANONYMOUS or not command.requires_auth) and not command.remedy
     if session.clients.monitor.is_recording and is_allowed and command.name != "monitor":
         words = abbreviate(Arguments(redact(arguments)), MONITORED_ARGUMENTS, MONITORED_ARGUMENT_BYTES)
         session.clients.monitor.record(session.db, words, session.peer)
@@ -152,12 +160,11 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
         if session.caller is ANONYMOUS and command.requires_auth:
             await connection_commands.authenticate_by_certificate(session)
         _check_allowed(session, command)
-        writes = _is_write(session, command)
-        if session.clients.pause.mode and command.name.partition("|")[0] not in NEVER_PAUSED:
-            await _hold(session, PauseMode.WRITE if writes else PauseMode.ALL)
+        if session.clients.pause.mode and (executed := await hold(session, command, arguments)):
+            return to_reply(executed)
         if session.clients.is_redirecting:
             redirect(session, command, arguments)
-        session.runs_write = writes
+        session.runs_write = is_write(session, command, arguments)
         if command.has(CommandTrait.NAMES_SCRIPT) and session.clients.fetch_scripts is not None:
             await session.clients.fetch_scripts(arguments[1:2])
         if session.queue is not None and command.queueable:
@@ -177,28 +184,18 @@ async def _execute(session: Session, arguments: list[bytes], over_limit: Command
 
 def _log_if_slow(session: Session, command: Command, arguments: list[bytes], seconds: float) -> None:
     """Log a session command that does work of its own. Most others only wait, for the engine or for other nodes."""
-    if command.topic == "server" and command.name != "sync" and session.clients.stats.sessions.is_slow(seconds):
+    works = (command.topic == "server" and command.name != "sync") or command.has(CommandTrait.LOCAL)
+    if works and session.clients.stats.sessions.is_slow(seconds):
         words = abbreviate(Arguments(redact(arguments)), SLOW_ARGUMENTS, SLOW_ARGUMENT_BYTES)
         session.clients.stats.sessions.slow.on_slow(session.label, session.db, words, int(1e6 * seconds))
-
-
-def _is_write(session: Session, command: Command) -> bool:
-    """Return whether a command may write or publish now. After MULTI, that is left to EXEC."""
-    if session.queue is None:
-        return command.has(CommandTrait.WRITES)
-    return command.name == "exec" and any(queued.writes or queued.publish for queued in session.queue)
-
-
-async def _hold(session: Session, mode: PauseMode) -> None:
-    """Wait for the end of a pause. A client that has given up may resend the command, so it is then not executed."""
-    if not await session.wait_while_paused(mode):
-        raise error_for_status(Status.TIMEOUT, CLOSED_WHILE_PAUSED)
 
 
 def _check_allowed(session: Session, command: Command) -> None:
     """Raise CommandError if the command is not allowed in the session's current state."""
     if session.caller is ANONYMOUS and command.requires_auth:
         raise CommandError("NOAUTH Authentication required.", "UNAUTHENTICATED")
+    if command.remedy:
+        raise CommandError(f"ERR {' is '.join(command.documentation)}")
     if session.subscriber_mode and not command.while_subscribed:
         raise CommandError(f"ERR Can't execute '{command.name}': {SUBSCRIBER_MODE_ERROR}")
     if session.queue is not None and command.no_multi:

@@ -37,7 +37,7 @@ from fastkv.node import Node
 from fastkv.rdb.target import parse_target
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
-from fastkv.service.request_metrics import OTHER
+from fastkv.service.request_metrics import OTHER, REDIS_ROWS
 from fastkv.service.slices import SMALL_STEPS, pause
 from fastkv.wire.peer_requests import ClientCommand
 
@@ -300,12 +300,12 @@ class RedisServer:
         try:
             return b":%d\r\n" % pubsub.send(session, channel, message)
         except CommandError as error:
-            session.log_if_denied(error)
+            session.log_if_denied(error, b"publish")
             return encode(error, 2)
 
     def denied(self, session: Session, text: bytes, metric: int) -> None:
         """Record that the engine has denied a command."""
-        session.log_if_denied(error_for_status(Status.PERMISSION_DENIED, text))
+        session.log_if_denied(error_for_status(Status.PERMISSION_DENIED, text), REDIS_ROWS[metric].encode())
 
     def abort_transaction(self, error: bytes) -> bytes:
         """Return the reply of an EXEC that has done nothing because of an error reply."""

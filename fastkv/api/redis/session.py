@@ -84,6 +84,16 @@ class Connection(Protocol):
     on_input: Callable[[], None] | None
     """Called when `next_command` may have changed."""
     last_command: bytes
+    no_touch: bool
+    """Set by CLIENT NO-TOUCH."""
+
+    @property
+    def io_state(self) -> dict[str, int | str]:
+        """The fields of CLIENT LIST that describe its socket and its buffers."""
+
+    @property
+    def queue_size(self) -> tuple[int, int]:
+        """The number of commands that the connection itself has queued since MULTI, and their bytes."""
 
     @property
     def active_s(self) -> int:
@@ -199,7 +209,7 @@ class ClientRegistry:
         for slow in (service.commands.activity.slow, self.stats.sessions.slow):
             service.diagnostics.slow_log.connect(slow, partial(log_slow_command, service))
         self.run_id = secrets.token_hex(20)
-        self.total_connections = self.rejected_connections = 0
+        self.total_connections = self.rejected_connections = self.slow_subscribers = 0
         self.stats_at_reset: dict[tuple[str, str], int] = {}
         """The counters of INFO at the last CONFIG RESETSTAT."""
         self.script_messages = ScriptMessages(service, self.channels, self.counts)
@@ -248,8 +258,7 @@ class Session:
         self.started_at = time.monotonic()
         self.served_s = 0
         """When the node last sent a message or kept the client waiting, for the idle timeout."""
-        local = connection.get_extra_info("sockname")
-        port, server = local[1] if isinstance(local, tuple) else None, self.service.config.server
+        port, server = self.local_port or None, self.service.config.server
         self.on_sentinel_port, self.on_cluster_port = port == server.sentinel_port, port == server.redis_cluster_port
         self.used_sentinel = False
         """Whether the client has queried the master's address on this connection."""
@@ -300,7 +309,7 @@ class Session:
         self.db = 0
         self.db_unknown = False
         """Whether the client may assume that another database is selected. Commands on keys then fail."""
-        self.connection.used_db = False
+        self.connection.used_db = self.connection.no_touch = False
         self.name = b""
         self.stale = self.service.config.server.redis_reads == "stale"
         """Whether reads may be served from this node's local state."""
@@ -368,7 +377,13 @@ class Session:
 
     def _labelled(self, request: CommandRequest) -> CommandRequest:
         is_supported = self.service.protocol_version >= PIPELINING_MIN_VERSION
-        return request._replace(label=self.label) if is_supported else request
+        return request._replace(label=self.label if is_supported else None, no_touch=self.connection.no_touch)
+
+    @property
+    def local_port(self) -> int:
+        """The port to which the client has connected, or 0."""
+        local = self.connection.get_extra_info("sockname")
+        return int(local[1]) if isinstance(local, tuple) else 0
 
     @property
     def server_mode(self) -> str:
@@ -428,6 +443,11 @@ class Session:
     def is_blocked(self) -> bool:
         """Whether its command waits on the leader."""
         return self.blocked is not None and self.blocked.is_blocked
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it is blocked, or held by CLIENT PAUSE. Redis reports both as blocked."""
+        return self._held is not None or self.is_blocked
 
     def stop_blocking(self, *, gone: bool) -> None:
         """Cancel the blocked command, if any, and let no later command block."""
@@ -668,6 +688,7 @@ class Session:
         limit_bytes = self.service.config.limits.subscriber_bytes
         self.served_s = int(time.monotonic())
         if self.connection.unread + len(self._unconfirmed or b"") > limit_bytes:
+            self.clients.slow_subscribers += not self._dropped
             self.drop_subscriber(f"its unread messages exceed limits.subscriber_bytes ({limit_bytes})")
         elif self._unconfirmed is not None:
             self._unconfirmed += message
@@ -688,12 +709,14 @@ class Session:
         """Add an entry to ACL LOG."""
         self.clients.denials.add(denial, f"id={self.id} addr={self.peer} name={self.name.decode()} db={self.db}")
 
-    def log_if_denied(self, error: CommandError) -> None:
-        """Add an entry to ACL LOG if a command has failed for lack of a permission."""
+    def log_if_denied(self, error: CommandError, name: bytes) -> None:
+        """Add an entry to ACL LOG if the command `name` has failed for lack of a permission."""
         if error.code == Status.PERMISSION_DENIED.name:
             text = str(error).encode(errors="surrogateescape")
             reason = "channel" if REDIS_CHANNEL_DENIED in text else "key" if b" permission on " in text else "command"
-            self.log_denial(Denial(reason, text, self.caller.name.encode()))
+            context = "multi" if name.lower() == b"exec" or self.queue is not None else "toplevel"
+            is_script = name.lower().startswith((b"eval", b"fcall"))
+            self.log_denial(Denial(reason, text, self.caller.name.encode(), "lua" if is_script else context))
 
     @property
     def certificate(self) -> Any:

@@ -35,6 +35,8 @@ class FakeConnection:
         self.route = MessageRoute.NO_MESSAGES
         self.unread = self.memory_bytes = self.active_s = 0
         self.is_busy, self.last_command = False, b""
+        self.queue_size = 0, 0
+        self.io_state = dict.fromkeys(("fd", "qbuf", "qbuf-free", "rbs", "obl", "oll", "events"), 0)
         self.on_input = self.next_command = None
 
     def get_extra_info(self, name: str) -> Any:

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from fastkv.api.redis.client_pause import PauseMode
+from fastkv.api.redis.replies import encode
 from tests.api.redis.served import Conversation, Served, replies_to, run, run_loop, serving, until, until_blocked
 
 LONG = "client pause 600000"
@@ -32,6 +33,8 @@ async def connect(served: Served, count: int) -> list[Conversation]:
         (["eval return(1) 0"], [1]),
         (["publish a b"], [0]),
         (["spublish a b"], [0]),
+        (["pfcount h"], [0]),
+        (["function flush"], [b"OK"]),
         (["flushall"], [b"OK"]),
     ],
 )
@@ -42,11 +45,35 @@ def test_write_mode_holds_writes_and_serves_reads(commands: list[str], replies: 
             assert await replies_to(admin, f"{LONG} write") == [b"OK"]
             writer.send(*commands)
             await held(served, 1)
+            info, clients = await replies_to(admin, "info clients", "client list")
+            assert b"blocked_clients:1" in info.split()
+            assert {b"flags=b", b"flags=xb"} & set(clients.split())
             reads = await replies_to(admin, "get k", "multi", "exists k", "exec", "eval_ro return(2) 0")
             assert reads == [None, b"OK", b"QUEUED", [0], 2]
             assert await replies_to(admin, "client unpause") == [b"OK"]
             assert await writer.answers(len(replies)) == replies
             assert all(session.fast_path_allowed for session in served.server.connections.values())
+
+    run(scenario)
+
+
+def test_write_mode_serves_scripts_that_declare_no_writes() -> None:
+    script = b"#!lua flags=no-writes\nreturn 1"
+    library = b"""#!lua name=library
+        redis.register_function{function_name='reads', callback=function() return 2 end, flags={'no-writes'}}
+        redis.register_function('writes', function() return redis.call('incr', 'k') end)"""
+
+    async def scenario() -> None:
+        async with serving() as served:
+            client, writer = await connect(served, 2)
+            loads = encode([b"script", b"load", script], 2), encode([b"function", b"load", library], 2)
+            sha, *_ = await replies_to(client, *loads, f"{LONG} write")
+            writer.send("fcall writes 0")
+            await held(served, 1)
+            reads = encode([b"eval", script, b"0"], 2), "fcall reads 0", "function list libraryname none", "get k"
+            assert await replies_to(client, *reads) == [1, 2, [], None]
+            assert (await replies_to(client, "multi", f"evalsha {sha.decode()} 0", "exec", "client unpause"))[2] == [1]
+            assert await writer.answer() == 1
 
     run(scenario)
 

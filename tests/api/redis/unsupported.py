@@ -19,7 +19,7 @@ from tests.core.redis.local import LocalEngine
 
 PAGE = Path(__file__).parents[3] / "docs" / "redis.md"
 TABLE = re.compile(r"(?<=<!-- generated: unsupported -->\n).*?(?=<!-- end -->)", re.DOTALL)
-ALWAYS_FAIL = {b"acl|deluser", b"acl|load", b"acl|save", b"acl|setuser", b"debug", b"psync", b"swapdb"}
+ALWAYS_FAIL = {b"debug", b"psync", b"swapdb", *(name for name, command in COMMANDS.items() if command.remedy)}
 """The table has these only for their error messages."""
 
 

@@ -56,6 +56,16 @@ def test_lru_keeps_the_keys_that_are_read(policy, read_at):
     assert left(redis, "new", range(KEYS // 3)) == KEYS // 3
 
 
+def test_lru_evicts_keys_that_are_only_inspected():
+    redis = cache("allkeys-lru")
+    fill(redis, "old", KEYS)
+    for number in range(KEYS):
+        redis("set later 1", db=1)
+        assert redis("touch" if number < KEYS // 2 else "exists", f"old:{number:04}") == b":1\r\n"
+    fill(redis, "new", KEYS // 3)
+    assert left(redis, "old", range(KEYS // 2)) >= 0.98 * KEYS // 2
+
+
 def test_volatile_ttl_evicts_what_expires_first():
     redis = cache("volatile-ttl")
     fill(redis, "far", KEYS // 2, "ex", 1000)

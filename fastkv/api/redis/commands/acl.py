@@ -11,7 +11,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
 from fastkv._core.redis.context import CommandTrait
 from fastkv.api.redis.acl_rules import Selector, escape_name, selectors_of
-from fastkv.api.redis.command_table import Command, find, help_command
+from fastkv.api.redis.command_table import Command, find, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name
 from fastkv.api.redis.messaging.pubsub import may_subscribe
@@ -25,8 +25,6 @@ Table = Mapping[bytes, Command]
 
 OPEN_ACCESS = AuthDocument({DEFAULT_USER.decode(): User(roles=(ADMIN,))})
 """What applies without authentication, whichever users are stored."""
-CATEGORY_NAMES = {"generic": "keyspace", "sorted-set": "sortedset", "transactions": "transaction"}
-"""The groups of COMMAND DOCS whose category has another name."""
 SUBSCRIPTIONS = {"subscribe": CHANNEL, "psubscribe": PATTERN, "ssubscribe": SHARD_CHANNEL}
 UNDECLARED_KEYS = frozenset({"copy", "flushall", "flushdb", "move", "sort", "sort_ro"})
 """Besides scans and scripts, the commands that may access other keys or databases than those of their key arguments."""
@@ -81,33 +79,17 @@ async def denials(session: Session, arguments: Sequence[bytes]) -> Reply:
         {
             b"count": seen.total,
             b"reason": denial.reason.encode(),
+            b"context": denial.context.encode(),
             b"object": denial.text,
             b"username": denial.user,
-            b"age-seconds": round(time.monotonic() - seen.last_at, 3),
+            b"age-seconds": round(time.time() - seen.last_at, 3),
             b"client-info": seen.client.encode(),
+            b"entry-id": seen.entry_id,
+            b"timestamp-created": int(1000 * seen.first_at),
+            b"timestamp-last-updated": int(1000 * seen.last_at),
         }
         for denial, seen in islice(reversed(entries.items()), max(0, count))
     ]
-
-
-def _refused(name: str, arity: int, remedy: str) -> Command:
-    async def refuse(session: Session, arguments: Sequence[bytes]) -> Reply:
-        raise CommandError(f"ERR ACL {name.upper()} is not supported; {remedy}")
-
-    refuse.__doc__ = f"ACL {name.upper()}: return an error; {remedy}."
-    return Command(f"acl|{name}", arity, on_session=refuse)
-
-
-def _categories_of(command: Command) -> set[str]:
-    group = command.engine.group if command.engine and command.topic == "server" else command.topic
-    traits = {
-        CATEGORY_NAMES.get(group, group): group not in ("server", "cluster", "sentinel"),
-        "read": command.in_engine and not command.writes and group not in ("connection", "scripting", "transactions"),
-        "write": command.writes and group != "scripting",
-        "blocking": command.engine and command.engine.timeout_at,
-        "admin": command.permission,
-    }
-    return {name for name, applies in traits.items() if applies}
 
 
 def _denied_key(grants: Grants, access: int, keys: Iterable[bytes], db: int) -> bytes | None:
@@ -189,7 +171,7 @@ class _Descriptions:
         _check_count(arguments, "cat")
         members: dict[bytes, list[bytes]] = {}
         for name, command in self._table.items():
-            for category in () if command.group else _categories_of(command):
+            for category in command.categories:
                 members.setdefault(category.encode(), []).append(name)
         if not arguments:
             return sorted(members)
@@ -207,7 +189,7 @@ class _Descriptions:
         command, role, grants = find(self._table, words), access.effective_role(name), Grants(name)
         grants.replace(role.reads, role.writes)
         if command.permission not in ("", *role.rights):
-            return f"This user has no permissions to run the '{command.name}' command".encode()
+            return f"User {name} has no permissions to run the '{command.name}' command".encode()
         noun, denied = b"channel", None
         if command.publishes:
             denied = None if grants.covers_channels(KeyAccess.WRITES, words[1], words[1] + b"\0") else words[1]
@@ -216,7 +198,9 @@ class _Descriptions:
             denied = next((each for each in words[1:] if not may_subscribe(grants, each, kind, databases)), None)
         elif command.in_engine:
             noun, denied = b"key", _find_denied_key(grants, command, words, session.require_db())
-        return OK if denied is None else b"This user has no permissions to access the '%b' %b" % (denied, noun)
+        if denied is None:
+            return OK
+        return b"User %b has no permissions to access the '%b' %b" % (arguments[0], denied, noun)
 
 
 def build_commands(table: Table) -> Sequence[Command]:
@@ -236,8 +220,8 @@ def build_commands(table: Table) -> Sequence[Command]:
         Command("acl", -2, group=True),
         *subcommands,
         help_command("acl", subcommands, "`fastkv user`, `fastkv role` and `fastkv token` change users."),
-        _refused("deluser", -3, "use `fastkv user remove NAME`"),
-        _refused("load", 2, "there is no ACL file, so use `fastkv user set` and `fastkv role set`"),
-        _refused("save", 2, "`fastkv user set` and `fastkv role set` store each change on all nodes"),
-        _refused("setuser", -3, "use `fastkv user set NAME` and `fastkv role set NAME`"),
+        unsupported("acl|deluser", -3, "use `fastkv user remove NAME`"),
+        unsupported("acl|load", 2, "there is no ACL file, so use `fastkv user set` and `fastkv role set`"),
+        unsupported("acl|save", 2, "`fastkv user set` and `fastkv role set` store each change on all nodes"),
+        unsupported("acl|setuser", -3, "use `fastkv user set NAME` and `fastkv role set NAME`"),
     )

@@ -53,7 +53,9 @@ async def execute(session: Session, command: Command, arguments: list[bytes], db
     extra_bytes = max(0, session.command_bytes - SHORT_COMMAND_BYTES)
     if extra_bytes > session.clients.blocking_bytes_left:
         raise CommandError("ERR too many keys to wait for on this node; pass fewer, or raise limits.memory_bytes")
-    request = CommandRequest([arguments], db, session.protocol, tracking=session.tracking)
+    request = CommandRequest(
+        [arguments], db, session.protocol, tracking=session.tracking, no_touch=session.connection.no_touch
+    )
     session.connection.wrote |= command.writes
     session.connection.push(b"")        # send the replies to the earlier commands of a pipeline
     blocked = session.blocked = BlockedCommand()

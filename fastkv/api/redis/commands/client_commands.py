@@ -16,7 +16,7 @@ from fastkv.api.redis.acl_rules import escape_name
 from fastkv.api.redis.client_pause import PauseMode
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.commands.arguments import parse_int64
-from fastkv.api.redis.commands.connection_commands import user_name, validate_name
+from fastkv.api.redis.commands.connection_commands import DEFAULT_USER, user_name, validate_name
 from fastkv.api.redis.commands.tracking import redirect_of
 from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import ClientRegistry, Session
@@ -27,12 +27,14 @@ TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 
 
 def _format_client(session: Session) -> str:
-    """Return a line of CLIENT LIST, with the Redis fields that apply to fastkv."""
-    connection = session.connection
+    """Return a line of CLIENT LIST."""
+    connection, io = session.connection, session.connection.io_state
+    queued, queued_bytes = (len(session.queue), session.queued_bytes) if session.queue else connection.queue_size
     fields = {
         "id": session.id,
         "addr": format_address(connection.get_extra_info("peername")),
         "laddr": format_address(connection.get_extra_info("sockname")),
+        "fd": io["fd"],
         "name": session.name.decode(),
         "age": int(time.monotonic() - session.started_at),
         "idle": int(time.monotonic() - max(session.started_at, min(connection.active_s + 1, time.monotonic()))),
@@ -41,8 +43,19 @@ def _format_client(session: Session) -> str:
         "sub": len(session.channels),
         "psub": len(session.patterns),
         "ssub": len(session.shard_channels),
+        "multi": queued if session.is_queueing else -1,
+        "watch": len(session.watched),
+        "qbuf": io["qbuf"],
+        "qbuf-free": io["qbuf-free"],
+        "argv-mem": session.command_bytes,
+        "multi-mem": queued_bytes,
+        "rbs": io["rbs"],
+        "rbp": io["rbs"],       # the buffer keeps the size of its peak
+        "obl": io["obl"],
+        "oll": io["oll"],
         "omem": connection.unread,
         "tot-mem": session.memory_bytes,
+        "events": io["events"],
         "cmd": (connection.last_command or b"NULL").decode(),
         "user": escape_name(user_name(session).decode()),
         "redir": redirect_of(session),
@@ -56,7 +69,8 @@ def _format_client(session: Session) -> str:
 def _flags(session: Session) -> str:
     flags = {
         "O": session in session.clients.monitor.viewers, "P": session.subscription_count, "x": session.is_queueing,
-        "b": session.is_blocked, "t": session.tracker,
+        "b": session.is_waiting, "t": session.tracker,
+        "r": session.stale, "T": session.connection.no_touch,
     }  # fmt: skip
     return "".join(flag for flag, is_set in flags.items() if is_set) or "N"
 
@@ -123,7 +137,14 @@ def _body_of(reply: PeerReply) -> bytes:
 
 def _count_affected(replies: dict[str, PeerReply | None], *, at_most_one: bool) -> int:
     """Return the number of clients that the peers report. Raise CommandError if a missing reply leaves it unknown."""
-    count = sum(int(_body_of(reply)) for reply in replies.values() if reply is not None)
+    for peer, reply in replies.items():
+        if reply is not None and reply.status != Status.OK:     # this node has accepted the same arguments
+            raise CommandError(
+                f"UNCERTAIN only some nodes have executed the command; {peer} may need an upgrade, because it replied: "
+                f"{printable(reply.body)}",
+                Status.OUTCOME_UNKNOWN.name,
+            )
+    count = sum(int(reply.body) for reply in replies.values() if reply is not None)
     silent = [peer for peer, reply in replies.items() if reply is None]
     if silent and not (count and at_most_one):
         raise CommandError(
@@ -150,12 +171,12 @@ async def set_name(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def set_info(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT SETINFO LIB-NAME|LIB-VER value: record the client library. Not in Redis 7.0, but many clients send it."""
+    """CLIENT SETINFO LIB-NAME|LIB-VER value: record the client library."""
     what, value = arguments
     if what.lower() == b"lib-name":
-        session.library = validate_name(value, "lib-name")
+        session.library = validate_name(value, what.decode())
     elif what.lower() == b"lib-ver":
-        session.library_version = validate_name(value, "lib-ver")
+        session.library_version = validate_name(value, what.decode())
     else:
         raise CommandError(f"ERR Unrecognized option '{printable(what)}'")
     return OK
@@ -205,10 +226,20 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
     if not (killed and at_most_one):
         killed += _count_affected(await _ask_peers(session, "members", [b"kill", *arguments]), at_most_one=at_most_one)
     if len(arguments) > 1:
+        if not killed:      # a removed user may still have had connections
+            _check_users_exist(session, arguments)
         return killed
     if not killed:
         raise CommandError("ERR No such client")
     return OK
+
+
+def _check_users_exist(session: Session, filters: Sequence[bytes]) -> None:
+    """Raise CommandError if a filter names an unknown user, and the caller may know that."""
+    for name, value in zip(filters[::2], filters[1::2], strict=True):
+        is_known = value == DEFAULT_USER or value.decode(errors="replace") in session.service.access.users
+        if name.lower() == b"user" and not is_known and session.caller.has_permission("users"):
+            raise CommandError(f"ERR No such user '{printable(value)}'")
 
 
 def _kill_local(sessions: list[Session], arguments: Sequence[bytes], session: Session | None) -> int:
@@ -246,6 +277,8 @@ def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Sessio
                 filters["addr", value] = _with_address("peername", value)
             case b"laddr", _:
                 filters["laddr", value] = _with_address("sockname", value)
+            case b"maxage", _:
+                filters["maxage", b""] = _with_age(parse_int64(value, "ERR maxage is not an integer or out of range"))
             case b"skipme", b"yes" | b"no":
                 skip_me = value.lower() == b"yes"
             case _:
@@ -257,6 +290,12 @@ def _with_id(client: int) -> Callable[[Session], bool]:
     if client <= 0:
         raise CommandError("ERR client-id should be greater than 0")
     return lambda session: session.id == client
+
+
+def _with_age(age_s: int) -> Callable[[Session], bool]:
+    if age_s <= 0:
+        raise CommandError("ERR maxage should be greater than 0")
+    return lambda session: time.monotonic() - session.started_at >= age_s
 
 
 def _of_user(name: bytes) -> Callable[[Session], bool]:
@@ -343,9 +382,20 @@ async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 async def no_evict(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT NO-EVICT ON|OFF: do nothing, because the memory budget applies to every client."""
-    if arguments[0].lower() not in (b"on", b"off"):
-        raise CommandError(SYNTAX_ERROR)
+    _parse_switch(arguments[0])
     return OK
+
+
+async def no_touch(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """CLIENT NO-TOUCH ON|OFF: keep this client's reads, except TOUCH, from counting as uses for LRU eviction."""
+    session.connection.no_touch = _parse_switch(arguments[0])
+    return OK
+
+
+def _parse_switch(text: bytes) -> bool:
+    if text.lower() not in (b"on", b"off"):
+        raise CommandError(SYNTAX_ERROR)
+    return text.lower() == b"on"
 
 
 COMMANDS = (
@@ -356,6 +406,7 @@ COMMANDS = (
     Command("client|kill", -3, on_session=kill),
     Command("client|list", -2, on_session=list_clients),
     Command("client|no-evict", 3, on_session=no_evict),
+    Command("client|no-touch", 3, on_session=no_touch),
     Command("client|pause", -3, on_session=pause, permission="members"),
     Command("client|reply", 3, on_session=reply, no_multi=True),
     Command("client|setinfo", 4, on_session=set_info),

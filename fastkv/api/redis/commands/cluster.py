@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.command_table import Command, help_command
+from fastkv.api.redis.command_table import Command, help_command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.discovery import cluster_id
 from fastkv.api.redis.limits import ReplyBudget
@@ -252,14 +252,6 @@ def _on_cluster_port(name: str, arity: int, handler: SessionHandler) -> Command:
     return Command(name, arity, on_session=run)
 
 
-def _refused(name: str, advice: str) -> Command:
-    async def refuse(session: Session, arguments: Sequence[bytes]) -> Reply:
-        raise CommandError(f"ERR CLUSTER {name.upper()} is not supported by fastkv; {advice}")
-
-    refuse.__doc__ = f"CLUSTER {name.upper()}: return an error; {advice}."
-    return _on_cluster_port(f"cluster|{name}", -2, refuse)
-
-
 _SUBCOMMANDS = (
     _on_cluster_port("cluster|count-failure-reports", 3, count_failure_reports),
     _on_cluster_port("cluster|countkeysinslot", 3, count_keys_in_slot)._replace(no_multi=True),
@@ -280,6 +272,6 @@ COMMANDS = (
     _on_cluster_port("asking", 1, asking),
     Command("cluster", -2, group=True),
     *_SUBCOMMANDS,
-    *(_refused(name, advice) for names, advice in REFUSED.items() for name in names.split()),
+    *(unsupported(f"cluster|{name}", -2, advice) for names, advice in REFUSED.items() for name in names.split()),
     help_command("cluster", _SUBCOMMANDS, "They need server.redis_cluster_port. `fastkv member` changes nodes."),
 )

@@ -9,7 +9,7 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.state.capacity.quotas import MAX_QUOTA_BYTES, POLICY_NAMES
-from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.commands.info import counters, memory_settings
 from fastkv.api.redis.errors import error_for_status
@@ -17,6 +17,7 @@ from fastkv.api.redis.globs import matching
 from fastkv.api.redis.limits import check_lookups
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
+from fastkv.config.memory_budget import MemoryBudget
 from fastkv.config.names import REDIS_NAMES
 from fastkv.config.parsers import SIZES
 from fastkv.config.settings import MAX_REDIS_TIMEOUT_S
@@ -44,13 +45,20 @@ def _values(session: Session) -> Mapping[str, object]:
         "loglevel": "notice" if live["loglevel"] == "info" else live["loglevel"],
         "appendfsync": "always",
         "appendonly": "yes",
+        "bind": session.service.config.server.host,
         "busy-reply-threshold": limits.request_duration_ms,
+        "client-query-buffer-limit": limits.pipeline_bytes,
+        "cluster-enabled": "yes" if session.on_cluster_port else "no",
+        "daemonize": "no",
         "databases": limits.databases,
+        "hll-sparse-max-bytes": 3000,
         "lua-time-limit": limits.request_duration_ms,
         "maxclients": limits.connections,
         "maxmemory": quota_bytes,
+        "maxmemory-clients": MemoryBudget.of(limits.memory_bytes).client_bytes,
         "maxmemory-policy": policy,
         NOTIFICATIONS: "AKE",
+        "port": session.local_port,
         "proto-max-bulk-len": limits.value_bytes,
         "replica-read-only": "no",      # or StackExchange.Redis fails a write that MOVED sends to a former replica
         "save": "",
@@ -76,11 +84,15 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
     values = _values(session)
     quota: dict[str, object] = {}
     live: dict[str, object] = {}
+    seen = set()
     for name, value in zip(arguments[::2], arguments[1::2], strict=True):
         shown = printable(name.lower())
         if shown not in values:
             original = printable(name)
             raise CommandError(f"ERR Unknown option or number of arguments for CONFIG SET - '{original}'")
+        if shown in seen:
+            raise _invalid(shown, "duplicate parameter")
+        seen.add(shown)
         if shown == NOTIFICATIONS:      # always on, so any selection of events is already in effect
             if value.translate(None, EVENT_CLASSES):
                 raise _invalid(shown, f"Invalid event class character. Use '{EVENT_CLASSES.decode()}'.")
@@ -95,7 +107,7 @@ async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
             quota["policy"] = printable(value.lower())
             if quota["policy"] not in POLICY_NAMES:
                 raise _invalid(shown, f"argument(s) must be one of the following: {', '.join(POLICY_NAMES)}")
-        elif value.lower() != str(values[shown]).encode():
+        elif value.lower() != str(values[shown]).encode().lower():
             raise _invalid(shown, "can't set immutable config")
     if quota:
         await _set_quota(session, quota)
@@ -153,6 +165,7 @@ async def _administer(session: Session, request: dict[str, Any]) -> dict[str, An
 async def reset_statistics(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG RESETSTAT: reset this node's counters in INFO. The Prometheus metrics are not affected."""
     session.clients.stats_at_reset = counters(session)
+    session.clients.stats.reset_latencies()
     return OK
 
 
@@ -160,5 +173,6 @@ COMMANDS = (
     Command("config", -2, group=True),
     Command("config|get", -3, on_session=get),
     Command("config|resetstat", 2, on_session=reset_statistics, permission="members"),
+    unsupported("config|rewrite", 2, "edit the configuration file, and check it with `fastkv config check`"),
     Command("config|set", -4, on_session=set_config),
 )

@@ -97,8 +97,8 @@ async def doctor(session: Session, arguments: Sequence[bytes]) -> Reply:
 async def histogram(session: Session, arguments: Sequence[bytes]) -> Reply:
     """LATENCY HISTOGRAM [command …]: count the calls that have taken up to each number of microseconds."""
     wanted, found = {printable(each.lower()) for each in arguments}, {}
-    for name, times in session.clients.stats.latencies().items():
-        if any(times.counts) and (name in wanted or not arguments):
+    for name, times in session.clients.stats.recent_latencies().items():
+        if name in wanted or not arguments:
             bounds = [round(1e6 * seconds) for seconds in (*times.bounds, times.total)]     # no call exceeds the sum
             rows = zip(bounds, times.counts, accumulate(times.counts), strict=True)
             buckets = {bound: total for bound, count, total in rows if count}

@@ -15,18 +15,20 @@ from fastkv.api.redis.messaging.pubsub_registry import CHANNEL, PATTERN, SHARD_C
 from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
 from fastkv.service.maintenance import describe_quotas
+from fastkv.service.request_metrics import REDIS_ROWS
 from fastkv.version import __version__
 
 Fields = Mapping[str, object]
 
 EVERYTHING = frozenset({b"all", b"everything"})
-NOT_BY_DEFAULT = frozenset({"Commandstats"})
+NOT_BY_DEFAULT = frozenset({"Commandstats", "Latencystats"})
+PERCENTILES = (50, 99, 99.9)
+DENIAL_FIELDS = {"auth": "auth", "command": "cmd", "key": "key", "channel": "channel"}
 REJECTIONS = frozenset({"OVERLOADED", "PERMISSION_DENIED", "UNAUTHENTICATED", "NO_LEADER", "NO_SPACE"})
 """The codes of commands that were refused, and have not failed by themselves."""
 
 
 def _server(session: Session) -> Fields:
-    own_address = session.connection.get_extra_info("sockname")
     uptime_s = int(time.monotonic() - session.clients.started_at)
     system = os.uname()
     return {
@@ -38,7 +40,7 @@ def _server(session: Session) -> Fields:
         "arch_bits": 64,
         "process_id": os.getpid(),
         "run_id": session.clients.run_id,
-        "tcp_port": own_address[1] if isinstance(own_address, tuple) else 0,
+        "tcp_port": session.local_port,
         "server_time_usec": time.time_ns() // 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // 86400,
@@ -46,10 +48,15 @@ def _server(session: Session) -> Fields:
 
 
 def _clients(session: Session) -> Fields:
+    sessions = session.clients.sessions.values()
+    watched = [len(each.watched) for each in sessions if each.watched]
     return {
-        "connected_clients": len(session.clients.sessions),
+        "connected_clients": len(sessions),
         "maxclients": session.service.config.limits.connections,
-        "blocked_clients": sum(each.is_blocked for each in session.clients.sessions.values()),
+        "blocked_clients": sum(each.is_waiting for each in sessions),
+        "pubsub_clients": sum(1 for each in sessions if each.channels or each.patterns or each.shard_channels),
+        "watching_clients": len(watched),
+        "total_watched_keys": sum(watched),
         "tracking_clients": len(session.clients.invalidations.trackers),
         "paused_actions": session.clients.pause.mode.name.lower(),
         "paused_timeout_milliseconds": session.clients.pause.left_ms,
@@ -84,6 +91,7 @@ def _memory(session: Session) -> Fields:
         "maxmemory_human": _human(limit) if limit else "0B",
         "maxmemory_policy": policy,
         "mem_fragmentation_ratio": f"{used / max(counted, 1):.2f}",     # by Redis' definition
+        "used_memory_scripts_eval": session.service.commands.scripts.nbytes,
         "number_of_cached_scripts": len(session.service.commands.scripts),
     }
 
@@ -100,9 +108,12 @@ def _persistence(session: Session) -> Fields:
     node = session.service.status()
     return {
         "loading": int(not node.leader or bool(node.alarm or node.refusal)),       # a full disk still serves reads
+        "async_loading": 0,
         "rdb_changes_since_last_save": 0,
         "rdb_bgsave_in_progress": 0,
+        "rdb_saves": 0,
         "aof_enabled": 1,
+        "aof_current_size": node.log_bytes,
         "aof_rewrite_in_progress": 0,
         "aof_rewrite_scheduled": 0,
         "aof_last_write_status": "err" if node.disk_problem else "ok",
@@ -121,9 +132,12 @@ def counters(session: Session) -> dict[tuple[str, str], int]:
         "rejected_connections": clients.rejected_connections,
         "expired_keys": node.keys_expired,
         "evicted_keys": sum(node.keys_evicted.values()),
+        "evicted_scripts": session.service.commands.scripts.evicted,
         "keyspace_hits": activity.hits,
         "keyspace_misses": activity.misses,
         "total_error_replies": sum(activity.errors.values()),
+        "client_output_buffer_limit_disconnections": clients.slow_subscribers,
+        **{f"acl_access_denied_{name}": clients.denials.totals[reason] for reason, name in DENIAL_FIELDS.items()},
     }
     found = Counter({(name, ""): count for name, count in plain.items()})
     found.update({(f"errorstat_{code.decode()}", "count"): count for code, count in activity.errors.items()})
@@ -134,6 +148,11 @@ def counters(session: Session) -> dict[tuple[str, str], int]:
             found[f"cmdstat_{name}", "calls"] += count
         if code != "OK":
             found[f"cmdstat_{name}", "rejected" if code in REJECTIONS else "failed"] += count
+    for row, (calls, failures) in enumerate(zip(activity.script_calls, activity.script_failures, strict=True)):
+        if calls:
+            field = f"cmdstat_{REDIS_ROWS[row]}"
+            found.update({(field, "calls"): calls, (field, "failed"): failures})
+            found["total_commands_processed", ""] += calls
     return found
 
 
@@ -167,13 +186,24 @@ def _command_stats(session: Session) -> Fields:
     }
 
 
+def _latency_stats(session: Session) -> Fields:
+    return {
+        f"latency_percentiles_usec_{name}": ",".join(f"p{p}={1e6 * times.percentile(p):.3f}" for p in PERCENTILES)
+        for name, times in session.clients.stats.recent_latencies().items()
+    }
+
+
 def _error_stats(session: Session) -> Fields:
     return {name: f"count={n}" for (name, part), n in _since_reset(session).items() if part == "count" and n}
 
 
 def _cpu(session: Session) -> Fields:
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    return {"used_cpu_sys": f"{used.ru_stime:.6f}", "used_cpu_user": f"{used.ru_utime:.6f}"}
+    scopes = {"": resource.RUSAGE_SELF, "_children": resource.RUSAGE_CHILDREN, "_main_thread": resource.RUSAGE_THREAD}
+    fields: dict[str, str] = {}
+    for suffix, scope in scopes.items():
+        used = resource.getrusage(scope)
+        fields |= {f"used_cpu_sys{suffix}": f"{used.ru_stime:.6f}", f"used_cpu_user{suffix}": f"{used.ru_utime:.6f}"}
+    return fields
 
 
 def _cluster(session: Session) -> Fields:
@@ -209,8 +239,10 @@ SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
     "Stats": _stats,
     "Replication": replication_info,
     "CPU": _cpu,
+    "Modules": lambda session: {},
     "Commandstats": _command_stats,
     "Errorstats": _error_stats,
+    "Latencystats": _latency_stats,
     "Cluster": _cluster,
     "Space": _space,
     "Keyspace": _keyspace,

@@ -4,10 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.command_table import Command, unsupported
 from fastkv.api.redis.commands.arguments import parse_int64
 from fastkv.api.redis.replies import CommandError, Reply
 from fastkv.api.redis.session import Session
+
+NO_RDB_FILE = (
+    "every write is already on disk, and a node writes no dump.rdb. Use `fastkv snapshot save FILE` for a backup, or "
+    "`fastkv export --format rdb FILE`"
+)
+NO_REPLICAS = "use `fastkv member add` to add a node, or `fastkv import --follow` to copy from Redis"
+NO_MODULES = "fastkv has no modules. Use FUNCTION LOAD for Lua code"
 
 
 async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -16,6 +23,21 @@ async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
     if parse_int64(arguments[1], "ERR timeout is not an integer or out of range") < 0:
         raise CommandError("ERR timeout is negative")
     return session.service.cluster_status()["cluster_size"] // 2
+
+
+async def wait_aof(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """WAITAOF local replicas timeout: return 1 and the result of WAIT, which add up to a majority of the disks."""
+    if parse_int64(arguments[0]) not in (0, 1):
+        raise CommandError("ERR value is out of range, value must between 0 and 1")
+    not_positive = "ERR value is out of range, must be positive"
+    if parse_int64(arguments[1], not_positive) < 0:
+        raise CommandError(not_positive)
+    return [1, await wait(session, arguments[1:])]
+
+
+async def list_modules(session: Session, arguments: Sequence[bytes]) -> Reply:
+    """MODULE LIST: return an empty list."""
+    return []
 
 
 async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -30,4 +52,20 @@ async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
 COMMANDS = (
     Command("debug", -2, on_session=debug),
     Command("wait", 3, on_session=wait),
+    Command("waitaof", 4, on_session=wait_aof),
+    Command("module", -2, group=True),
+    Command("module|list", 2, on_session=list_modules),
+    unsupported("module|load", -3, NO_MODULES),
+    unsupported("module|loadex", -3, NO_MODULES),
+    unsupported("module|unload", 3, NO_MODULES),
+    # A backup script would take their success to mean that it has a new file to copy (docs/adr/0096).
+    unsupported("bgsave", -1, NO_RDB_FILE),
+    unsupported("lastsave", 1, NO_RDB_FILE),
+    unsupported("save", 1, NO_RDB_FILE),
+    unsupported("bgrewriteaof", 1, "a node compacts its log by itself. Use `fastkv defrag` to shrink its store"),
+    unsupported("failover", -1, "use `fastkv leader transfer`"),
+    unsupported("migrate", -6, "use DUMP and RESTORE, or `fastkv export`"),
+    unsupported("replicaof", 3, NO_REPLICAS),
+    unsupported("slaveof", 3, NO_REPLICAS),
+    unsupported("shutdown", -1, "send the node SIGTERM, or use `fastkv cluster stop` for a local cluster"),
 )

@@ -19,6 +19,7 @@ class CommandStats:
         self._compiled = compiled
         self.sessions = RequestMetrics()
         self._samples = deque([(time.monotonic(), 0)], 2)
+        self._at_reset: dict[str, Distribution] = {}
 
     def latencies(self) -> dict[str, Distribution]:
         """Return the time from request to reply for each command that has been used."""
@@ -29,6 +30,17 @@ class CommandStats:
             if op.startswith(PREFIX):
                 found[op.removeprefix(PREFIX)].add(durations)
         return dict(sorted(found.items()))
+
+    def reset_latencies(self) -> None:
+        """Let `recent_latencies` start again."""
+        self._at_reset = self.latencies()
+
+    def recent_latencies(self) -> dict[str, Distribution]:
+        """Return the latencies of the commands that have been timed since CONFIG RESETSTAT."""
+        found = self.latencies()
+        for name, before in self._at_reset.items():
+            found[name].add(Distribution(before.bounds, [-count for count in before.counts], -before.total))
+        return {name: each for name, each in found.items() if any(each.counts)}
 
     def outcomes(self) -> Counter[tuple[str, str]]:
         """Return the number of replies by command and code."""

@@ -186,7 +186,7 @@ async def _confirm(session: Session, changes: Iterator[Reply], count: int) -> Re
     while session.is_open and (chunk := ReplySequence(islice(changes, SMALL_STEPS))):
         if session.in_exec:
             held.append(EncodedReply(encode(chunk, session.protocol)))
-        elif not session.replies_off:
+        else:
             shared = await session.share_subscriptions(chunk, ends_command=False)
             session.connection.push(encode(shared, session.protocol))
         await pause()

@@ -128,7 +128,7 @@ def test_dryrun_agrees_with_running_the_command(alice: Client, bob: Client, db: 
         for command in (template.format(key) for template in (*TEMPLATES, *subscriptions)):
             alice("set", key, 1)
             predicted = alice(f"acl dryrun bob {command}")
-            assert predicted == "OK" or predicted.startswith(b"This user has no permissions"), command
+            assert predicted == "OK" or predicted.startswith(b"User bob has no permissions"), command
             assert (predicted == "OK") != str(bob(command)).startswith("NOPERM"), command
 
 
@@ -136,7 +136,7 @@ def test_dryrun_does_not_guess(alice: Client) -> None:
     for command in "sunionstore w:a r:b", "keys *", "eval return 0", "move rw:k 1":
         assert str(alice(f"acl dryrun bob {command}")).startswith("ERR ACL DRYRUN cannot tell"), command
     assert alice("acl dryrun bob sunionstore rw:a rw:b") == "OK"
-    assert alice("acl dryrun bob get w:k") == b"This user has no permissions to access the 'w:k' key"
+    assert alice("acl dryrun bob get w:k") == b"User bob has no permissions to access the 'w:k' key"
 
 
 def test_the_log_has_the_newest_denials_first_and_no_secret(alice: Client, bob: Client) -> None:
@@ -148,6 +148,9 @@ def test_the_log_has_the_newest_denials_first_and_no_secret(alice: Client, bob: 
         (b"auth", b"***", 1), (b"auth", b"bob", 1),
     ]  # fmt: skip
     assert b"key 'other'" in entries[0][b"object"]
+    assert [each[b"entry-id"] for each in entries] == [2, 4, 3, 1, 0]
+    assert entries[0][b"timestamp-created"] <= entries[1][b"timestamp-created"] <= entries[0][b"timestamp-last-updated"]
+    assert {b"acl_access_denied_key:2", b"acl_access_denied_cmd:1"} < set(alice("info stats").split())
     assert b"guess" not in encode(entries, 2)
     for number in range(denial_log.MAX_ENTRIES):
         bob("subscribe", number)
@@ -164,5 +167,7 @@ def test_the_log_covers_the_compiled_path() -> None:
             assert await client.answer() == b"OK"
             assert await replies_to(client, "get other", "set other 1", "publish other a") == ["NOPERM"] * 3
             assert [each.reason for each in served.server._clients.denials.entries] == ["key", "key", "channel"]
+            await replies_to(client, "multi", "get other", "exec", "eval redis.call('get','other') 0")
+            assert [each.context for each in served.server._clients.denials.entries][2:] == ["toplevel", "multi", "lua"]
 
     run(scenario)

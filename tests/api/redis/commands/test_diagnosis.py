@@ -6,6 +6,7 @@ import pytest
 
 from fastkv._core.frontend.acl import Grants
 from fastkv.service.principal import Caller
+from fastkv.service.request_metrics import Distribution
 from tests.api.redis.served import replies_to, run, serving
 from tests.reference.resp import encode
 
@@ -22,6 +23,7 @@ def test_the_slow_log_names_the_client_and_abbreviates():
             assert many[3] == [b"MGET", *[b"k"] * 30, b"... (10 more arguments)"]
             *_, (entry,) = await replies_to(client, "MULTI", "INCR n", "HSET h f v", "EXEC", "SLOWLOG GET 1")
             assert entry[3:] == [[b"EXEC", b"INCR n", b"HSET h"], address, b"worker"]
+            assert (await replies_to(client, "PING", "SLOWLOG GET 1"))[1][0][3] == [b"PING"]
             off = "CONFIG SET slowlog-log-slower-than -1"
             assert await replies_to(client, off, "SLOWLOG RESET", "GET n", "SLOWLOG LEN") == [b"OK", b"OK", b"1", 0]
 
@@ -97,6 +99,28 @@ def test_info_counts_what_clients_have_done():
             assert fields["cmdstat_incr"].endswith("rejected_calls=0,failed_calls=1")
             clients, histogram = await replies_to(other, "CLIENT LIST", "LATENCY HISTOGRAM get")
             assert [word for word in clients.split() if word.startswith(b"cmd=")] == [b"cmd=get", b"cmd=client|list"]
-            assert (histogram[0], histogram[1][1], histogram[1][3][-1]) == (b"get", 2, 2)
+            assert (histogram[0], histogram[1][1], histogram[1][3][-1]) == (b"get", 1, 1)
 
     run(scenario)
+
+
+def test_info_counts_the_commands_of_scripts_and_the_kinds_of_clients(conn):
+    conn("eval", "redis.call('set', 'k', 'v') redis.pcall('incr', 'k') redis.call('incr', 'n')", 0)
+    conn.service.commands.scripts.budget_bytes = 10
+    conn("script load return"), conn("watch a b"), conn.another()("subscribe c")
+    assert set(conn("info all").decode().splitlines()) > {
+        "cmdstat_incr:calls=2,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=1", "evicted_scripts:1",
+        "used_memory_scripts_eval:6", "pubsub_clients:1", "watching_clients:1", "total_watched_keys:2", "# Modules",
+    }  # fmt: skip
+
+
+def test_latencystats_has_the_percentiles_since_the_reset(conn):
+    observe = conn.session.clients.stats.sessions.observe
+    observe("redis_hget", "OK", 5.0), observe("redis_hset", "OK", 5.0)
+    conn("config resetstat")
+    for seconds in [0.0008] * 50 + [0.008] * 50:
+        observe("redis_hget", "OK", seconds)
+    assert conn("info latencystats").splitlines() == [
+        b"# Latencystats", b"latency_percentiles_usec_hget:p50=1000.000,p99=9900.000,p99.9=9990.000",
+    ]  # fmt: skip
+    assert Distribution((1.0, 2.0), [0, 0, 1]).percentile(50) == 2.0
