@@ -17,6 +17,7 @@ ports:
 
 # The host to which Sentinel, the cluster protocol and etcd's member list send clients. It must contain $(POD_NAME).
 advertisedHost: ""            # default: $(POD_NAME).NAME-peers.NAMESPACE.svc
+redisClusterHost: ""          # one host for all nodes in the cluster protocol instead, such as NAME.NAMESPACE.svc
 
 service:                      # leads to any ready node
   type: ClusterIP

@@ -81,6 +81,10 @@ def test_the_schema_names_an_invalid_value(value):
     assert value.partition("=")[0].rpartition(".")[2] in done.stderr
 
 
+def test_the_cluster_protocol_can_announce_one_host():
+    assert 'KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "kv.svc:7000"' in template("redisClusterHost=kv.svc").stdout
+
+
 def test_sizes_and_durations_are_accepted_in_each_spelling():
     sizes = {"2Gi": 2 << 30, "2G": 2 * 10**9, "100mb": 10**8, "512k": 512_000, "1.5 GiB": 3 << 29, "129e6": 129 * 10**6}
     found = render(

@@ -107,7 +107,8 @@ spec:
             - {name: FASTKV_ENDPOINTS, value: "localhost:9001"}
             - {name: KV_REDIS_ADVERTISE_ADDRESS, value: "{{ $host }}:{{ .Values.ports.redis | default 9001 }}"}
             {{- with .Values.ports.redisCluster }}
-            - {name: KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "{{ $host }}:{{ . }}"}
+            {{- $clusterHost := $.Values.redisClusterHost | default $host }}
+            - {name: KV_REDIS_CLUSTER_ADVERTISE_ADDRESS, value: "{{ $clusterHost }}:{{ . }}"}
             {{- end }}
             {{- with .Values.ports.etcd }}
             - {name: KV_ETCD_ADVERTISE_URL, value: "https://{{ $host }}:{{ . }}"}
