@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import subprocess
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -13,33 +13,10 @@ import redis
 
 from fastkv.chaos.ports import free_ports
 from tests.cli.conftest import Fastkv
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.redis.cluster_port import HOST, PATIENCE_S, Ports, announced, leading_primary, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
-
-HOST = "127.0.0.1"
-PATIENCE_S = 60
-Ports = dict[str, int]
-
-
-@contextmanager
-def serving(directory: Path, variables: Mapping[str, Mapping[str, str]] = {}) -> Iterator[tuple[Cluster, Ports]]:
-    """Start three nodes with Redis Cluster ports, and wait until each knows all. `variables` are by node ID."""
-    with closing(Cluster(directory)) as cluster:
-        ports = dict(zip(cluster.nodes, free_ports(3), strict=True))
-        for name, node in cluster.nodes.items():
-            node.start(environment={"KV_REDIS_CLUSTER_PORT": str(ports[name]), **variables.get(name, {})})
-        cluster.leader()
-        for port in ports.values():
-            eventually(lambda port=port: len(announced(port)) == 3, within_s=PATIENCE_S, what="three nodes")
-        yield cluster, ports
-
-
-def announced(port: int) -> list[tuple[str, int]]:
-    """Return the addresses in CLUSTER SLOTS. The first is the primary's."""
-    with redis.Redis(HOST, port, decode_responses=True) as client:
-        ((_, _, *nodes),) = client.execute_command("CLUSTER", "SLOTS")
-    return [(host, port) for host, port, *_ in nodes]
 
 
 @pytest.fixture(scope="module")
@@ -48,9 +25,9 @@ def shard(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, P
         yield started
 
 
-def test_all_nodes_name_the_leader_as_the_primary(shard: tuple[Cluster, Ports]) -> None:
+def test_all_nodes_name_the_same_primary(shard: tuple[Cluster, Ports]) -> None:
     cluster, ports = shard
-    leader = ports[cluster.leader().node_id]
+    leader = ports[leading_primary(cluster, ports).node_id]
     first, *others = (announced(port) for port in ports.values())
     assert others == [first, first]
     assert first[0] == (HOST, leader)
@@ -103,7 +80,7 @@ def test_shard_channels_reach_other_nodes(shard: tuple[Cluster, Ports]) -> None:
 @pytest.mark.needs("redis-cli")
 def test_a_replica_redirects_watch_and_fails_its_transaction(shard: tuple[Cluster, Ports]) -> None:
     cluster, ports = shard
-    primary, replica = ports[cluster.leader().node_id], ports[cluster.followers()[0].node_id]
+    primary, replica = ports[leading_primary(cluster, ports).node_id], ports[cluster.followers()[0].node_id]
     replies = redis_cli("-p", replica, stdin="watch w\nmulti\nset w 1\nexec\nexists w\n").split("\n")
     assert replies[0] == f"MOVED 3696 {HOST}:{primary}"
     assert [line.split()[0] for line in replies[1:] if line] == ["OK", "QUEUED", "EXECABORT", "0"]

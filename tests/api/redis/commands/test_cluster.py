@@ -12,8 +12,10 @@ import pytest
 
 from fastkv._core.redis.growth import DiskState
 from fastkv.api.redis.commands import cluster
+from fastkv.api.redis.master import REPORT_FIELD, Health, Master, Report
 from fastkv.api.redis.replies import encode
 from fastkv.chaos.ports import free_ports
+from fastkv.config import HostPort
 from fastkv.raft import Member, Membership
 from tests.api.redis.conftest import Client
 from tests.api.redis.real_redis import RealRedis, installed
@@ -31,14 +33,20 @@ def client(conn: Client) -> Client:
 
 @pytest.fixture
 def view(client: Client, monkeypatch: pytest.MonkeyPatch):
-    """Return a function that sets what node-1 knows of three nodes. Node i has the cluster port 9000 + i."""
+    """Return a function that sets what node-1 knows of three nodes. Node i has the cluster port 9000 + i.
+
+    The `upgraded` nodes name node-3 as the master, and the others run a release that names none.
+    """
     status = client.service.status()
     membership = Membership.of(Member(name, f"host-{name[-1]}:7", "") for name in NAMES)
 
-    def set_view(leader: str, *, down=(), exhausted=(), without_port=()) -> None:
+    def set_view(leader: str, *, down=(), exhausted=(), without_port=(), upgraded=()) -> None:
         states = {name: DiskState.DISK_EXHAUSTED * (name in exhausted) for name in NAMES[1:]}
         peers = {name: SimpleNamespace(disk_state=state, applied_index=5) for name, state in states.items()}
         reports = {name: {"redis_cluster_port": 9000 + int(name[-1])} for name in NAMES if name not in without_port}
+        for name in upgraded:
+            master = Master(status.term + 1, 1, "node-3", HostPort("host-3", 7))
+            reports[name][REPORT_FIELD] = Report(Health.SERVING, master, 0).encode()
         changed = replace(status, node_id="node-1", leader=leader, membership=membership, peers=peers, reports=reports)
         monkeypatch.setattr(client.service, "status", lambda: changed)
         monkeypatch.setattr(client.service.peers, "is_responsive", lambda name: name not in down)
@@ -49,14 +57,16 @@ def view(client: Client, monkeypatch: pytest.MonkeyPatch):
 @pytest.mark.parametrize(
     ("leader", "state", "expected"),
     [
-        ("node-2", {}, [2, 1, 3]),
+        ("node-2", {"upgraded": NAMES}, [3, 1, 2]),
+        ("node-2", {"upgraded": NAMES, "down": ["node-3"]}, [2, 1]),
+        ("node-2", {"upgraded": ["node-2"]}, [2, 1, 3]),
         ("node-2", {"down": ["node-2"]}, [1, 3]),
         ("", {"down": ["node-3"]}, [1, 2]),
         ("node-2", {"exhausted": ["node-2"]}, [1, 3]),
         ("node-3", {"without_port": ["node-3"]}, [1, 2]),
     ],
 )
-def test_the_primary_is_the_leader_if_clients_can_use_it(client: Client, view, leader, state, expected) -> None:
+def test_the_primary_is_the_master_or_else_the_leader(client: Client, view, leader, state, expected) -> None:
     view(leader, **state)
     ((first, last, *nodes),) = client("cluster slots")
     assert (first, last) == (0, 16383)
