@@ -10,7 +10,7 @@
 
 Commands run in RESP2 and RESP3, singly and in transactions. A blocking command may find nothing: Redis then gets it in
 a transaction, where it does not wait. The final contents are compared too, and deleting them must free all pages.
-With `events=True`, so are the keyspace events.
+With `events=True`, so are the keyspace events. Each write must invalidate the cached keys that it does in Redis.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from typing import Any, NamedTuple
 
 from fastkv._core.redis.command_table import COMMANDS
 from fastkv._core.redis.context import CommandTrait
+from fastkv._core.redis.footprint import Footprint
+from fastkv._core.state.changes.changed_keys import ChangedKeys
 from fastkv._core.state.changes.key_events import KeyEvent
 from tests.api.redis.real_redis import RealRedis, installed
 from tests.core.redis.local import LocalEngine, words
@@ -33,7 +35,7 @@ from tests.core.redis.local import LocalEngine, words
 __all__ = ["Comparison", "Parsed", "installed", "kind_only", "parse", "unordered", "unordered_pairs", "within"]
 
 DATABASES = 16
-SUBSCRIBER = 1
+SUBSCRIBER, CACHE = 1, 9
 HAS_LEASE = 0x02
 NOT_AN_INT64 = re.compile(rb"-?(\d+\.\d+|\d(\.\d+)?e[+-]\d+|\d{19,})")
 
@@ -169,15 +171,23 @@ class Comparison:
 
     def run(self, generate: Callable[[random.Random], Sequence[Any]], count: int) -> None:
         """Compare about `count` commands from `generate`, which returns one as a list of bytes, strings and numbers."""
-        rng = random.Random(self.seed)
+        rng, follower = random.Random(self.seed), self.local.follower
+        start = [b"reset"], [b"hello", b"3"], b"client tracking on bcast".split(), [b"ping"]
+        self.redis.until(b"+PONG\r\n", *start, connection=CACHE)
         for step in range(count):
             if step % 20 == 0:
                 self.protocol = 5 - self.protocol
                 self.redis(b"hello", b"%d" % self.protocol)
+            revision, state_hash, follower.effects.footprints = follower.revision, follower.state_hash, []
             if rng.random() < 0.05:
-                self.transaction([words(generate(rng)) for _ in range(rng.randint(1, 5))])
+                commands = [words(generate(rng)) for _ in range(rng.randint(1, 5))]
+                self.transaction(commands)
             else:
-                self.command(words(generate(rng)))
+                commands = [words(generate(rng))]
+                self.command(commands[0])
+            # Redis also invalidates after some commands that change nothing.
+            is_change = len(commands) == 1 and follower.state_hash != state_hash
+            self._check_invalidations(revision, commands[0] if is_change else [])
             if self._events is not None:
                 self._check_events(self._events)
         self.redis(b"config", b"set", b"notify-keyspace-events", b"")
@@ -259,6 +269,19 @@ class Comparison:
         if not is_same and normaliser and b"-" not in (ours.kind, real.kind):
             is_same = normaliser(ours) == normaliser(real)
         assert is_same, self._report(ours, real) + f"\ncommand: {shorten(command)}"
+
+    def _check_invalidations(self, revision: int, arguments: list[bytes]) -> None:
+        """Check that a follower sees each flush, and the change of each argument that Redis has invalidated."""
+        messages, at, real = self.redis.until(b"+PONG\r\n", [b"ping"], connection=CACHE), 0, set()
+        while messages.startswith(b">", at):
+            message, at = _parse_at(messages, at)
+            real |= {key.value for key in message.value[1].value or [message.value[1]]}
+        follower = self.local.follower
+        ours = {key for _, key in ChangedKeys(follower.history, revision).take(follower.revision, (), (b"",), 1 << 30)}
+        has_flushed = any(Footprint.decode(data).has_flushed for _, data in follower.effects.footprints)
+        assert has_flushed == (None in real), self._report(f"flushed: {has_flushed}", real)
+        for key in real.intersection(arguments) - ours:     # Redis deletes a key with a past deadline only later
+            assert self.redis(b"exists", key) == b":0\r\n", self._report(ours, real)
 
     def _check_events(self, ours: list[tuple[bytes, bytes]]) -> None:
         messages, at, real = self.redis.messages(SUBSCRIBER), 0, []
