@@ -213,11 +213,14 @@ def test_a_cache_works_beside_a_release_without_footprints(tmp_path):
         features.wait_for_version(new, 9)
 
         async def scenario():
-            async with connected(old) as writer, connected(new, "CLIENT TRACKING ON") as client:
+            async with connected(old, "CLIENT TRACKING ON") as writer, connected(new, "CLIENT TRACKING ON") as client:
                 await load(client, "after a write", "k")
                 await replies_to(writer, "INCR k")
                 assert await client.catch_up() == ["k"]
+                await writer.catch_up()
+                await load(writer, "lettuce", "k")
                 assert await replies_to(client, "FLUSHALL") == [b"OK"]
+                assert await writer.catch_up() == ["k"]
                 assert await replies_to(writer, "DBSIZE") == [0]
 
         for leader in (old, new):

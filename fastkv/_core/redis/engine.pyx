@@ -35,6 +35,7 @@ from fastkv._core.state.pages cimport is_private
 import logging
 
 from fastkv._core.redis import commands
+from fastkv._core.redis.commands.databases import DIRECT_FLUSH, flush_directly
 from fastkv._core.redis.commands.scripting import Scripts
 from fastkv._core.redis.errors import Abort, KeyExpired, NeedsDrain
 from fastkv._core.redis.footprint import Footprint
@@ -285,6 +286,8 @@ cdef class Engine:
         if name in INTERNAL_COMMANDS:
             self.is_internal = name != KEEP     # a popped element must be returned even to a full database
             return self.kept_pops.run(self.context, arguments)
+        if name == DIRECT_FLUSH:
+            return flush_directly(self.context, arguments)
         if name == SET_QUOTA:
             return set_quota(self.context, arguments)
         if name == RENEW_LOGINS:

@@ -7,10 +7,11 @@ and has many, it leaves them to range deletions (`api/redis/commands/databases.p
 cimport cython
 from libc.stdint cimport int64_t, uint64_t, uint8_t
 
-from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, PRIVATE_DB, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u16
 from fastkv._core.internal_key cimport KeyBuffer, db_of, key_bytes, to_internal, to_internal_end, to_user
 from fastkv._core.limits cimport Limit, change_memory
+from fastkv._core.operations cimport KeyAccess
 from fastkv._core.record cimport record_lease, record_type
 from fastkv._core.redis.argument_list cimport Arguments
 from fastkv._core.redis.arguments cimport to_cursor, to_integer
@@ -42,8 +43,13 @@ cdef enum:
     MAX_SCAN_COUNT = 100_000        # COUNT is a hint
     FOUND_KEY_BYTES = 48            # counted for each key besides its length
     DEFAULT_COUNT = 10
+    MAX_DIRECT_FLUSH_BYTES = 4 << 20    # in the log, for which a full disk has little room
+
+DIRECT_FLUSH = b"flush:direct"
+"""The internal command that wraps a flush outside a transaction or script."""
 
 cdef bytes FIRST_KEY = b"\0"
+cdef bytes NEEDS_RANGES = b"ERR the keys must be deleted by range"
 
 
 cdef int require_range_reads(Workspace workspace) except -1:
@@ -260,7 +266,7 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
         search.with_expired = True
         count += count_keys(c)
         if count > MAX_KEYS_PER_ENTRY and not c.is_nested:
-            raise Abort(b"ERR too many keys to log each of them; delete them by range")
+            raise Abort(NEEDS_RANGES)
         c.workspace.check(Limit.REQUEST_MEMORY, change_memory(count, 0))
         search.read(FIRST_KEY, UNLIMITED)
         searches.append(search)
@@ -269,6 +275,8 @@ cdef int flush(Context c, Arguments arguments, int first_db, int stop_db) except
         for key in search.found:
             if c.delete(borrow(key)) and not c.is_nested:      # the same events as from a range deletion
                 c.notify(borrow(key), EVENT_DEL)
+                if c.workspace.held_bytes - c.workspace.request_bytes > MAX_DIRECT_FLUSH_BYTES:
+                    raise Abort(NEEDS_RANGES)
     c.db, c.footprint = selected, c.footprint or Footprint()
     c.footprint.has_flushed = True
     return c.reply.ok()
@@ -280,6 +288,19 @@ cdef int flushdb(Context c, Arguments arguments) except -1:
 
 cdef int flushall(Context c, Arguments arguments) except -1:
     return flush(c, arguments, 0, c.databases)
+
+
+def flush_directly(Context c not None, list arguments not None):
+    """Execute `DIRECT_FLUSH first stop FLUSHDB|FLUSHALL …` on a range of databases.
+
+    An older leader refuses it. That one would flush without events, so its clients' caches would remain stale.
+    """
+    c.access, c.counts_reads = KeyAccess.WRITES, False
+    try:
+        flush(c, Arguments(arguments[3:]), int(arguments[1]), min(int(arguments[2]), <int>PRIVATE_DB))
+    except ReplyError as error:
+        raise Abort(error.text, Status.INVALID_REQUEST) from None
+    return True
 
 
 cdef CommandGroup commands = CommandGroup("generic")

@@ -13,8 +13,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from fastkv._core.codes import DATABASE_MIN_VERSION, MAX_KEYS_PER_ENTRY, Status
+from fastkv._core.redis.commands.databases import DIRECT_FLUSH
 from fastkv.api.redis.command_table import Command, with_session
-from fastkv.api.redis.replies import OK, CommandError, Reply
+from fastkv.api.redis.commands.arguments import is_flush_mode
+from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.service_call import call_service, to_reply, try_service
 from fastkv.api.redis.session import Session
 from fastkv.service.command_request import CommandRequest
@@ -54,13 +56,16 @@ async def flush_all(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _flush(session: Session, command: list[bytes], databases: Sequence[int]) -> Reply:
+    prefix = [DIRECT_FLUSH, b"%d" % databases[0], b"%d" % (databases[-1] + 1)]
+    request = CommandRequest([command], prefix=prefix, tracking=session.tracking)
     with session.shared_deadline():
-        request = CommandRequest([command], databases[0], tracking=session.tracking)
         try:
             return to_reply(await session.write(request))
         except CommandError as error:
             if error.code not in _NEEDS_RANGES:
                 raise
+        if not is_flush_mode(command[1:]):      # an older leader has not checked it
+            raise CommandError(SYNTAX_ERROR)
         if session.service.protocol_version < DATABASE_MIN_VERSION:     # the engine has waited for a read round
             databases = databases[:1]
         is_done = await _delete_atomically(session, [DeleteRange(FIRST_KEY, b"", db) for db in databases])
