@@ -21,7 +21,9 @@ from fastkv.chaos.ports import free_ports
 from fastkv.chaos.proxy import Rule
 from tests.cli.import_export.following import running_redis, running_replica, running_sentinel
 from tests.e2e.cluster import Cluster, Node, eventually, paused
-from tests.redis.sentinel_models import MODELS, Address, Model, StackExchangeRedis, addresses_of, fields_of
+from tests.fixtures import checkouts
+from tests.redis.clients.writers import Writer
+from tests.redis.sentinel_models import MODELS, Address, Jedis, Model, StackExchangeRedis, addresses_of, fields_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
@@ -174,6 +176,25 @@ def test_clients_that_look_for_a_master_accept_a_replica(deployment: Deployment)
         assert "\nrole:master" in without_config.call(replica, "INFO", "replication")
 
 
+ROLE_CHECKS = {
+    "Valkey GLIDE": 'GlideClient.create(GlideClientConfiguration([NodeAddress("127.0.0.1", PORT)]))',
+    "ioredis": 'new Redis({sentinels: [{host: "127.0.0.1", port: PORT}], name: "NAME", role: "slave"})',
+    "redis-client": 'RedisClient.sentinel(name: "NAME", sentinels: [{port: PORT}], role: :replica).new_client',
+    "Predis": '$new = new Predis\\Client(["tcp://127.0.0.1:PORT"], ["replication" => "sentinel", "service" => "NAME"]); '
+    '$new->get("from a replica"); return $new;',
+}
+"""GLIDE requires a master at the replica's PORT. The others ask there for a replica, and require that role."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("library", ROLE_CHECKS)
+def test_a_replica_passes_the_role_checks_of_real_clients(deployment: Deployment, library: str, tmp_path: Path) -> None:
+    replica = deployment.others(deployment.master())[0]
+    code = ROLE_CHECKS[library].replace("PORT", str(replica.raft_port)).replace("NAME", deployment.name)
+    with Writer(library, code, tmp_path) as writer:
+        writer.wait_for_writes()
+
+
 def test_an_election_moves_no_client_but_an_operator_can(deployment: Deployment) -> None:
     master = deployment.master()
     follower, leader = deployment.others(master)
@@ -266,6 +287,23 @@ def test_clients_leave_a_master_that_is_cut_off(tmp_path: Path, blocked: str) ->
             await network.close()
 
     asyncio.run(main())
+
+
+@pytest.mark.long
+def test_events_guide_a_client_through_an_upgrade_from_0_4(tmp_path: Path) -> None:
+    previous = checkouts.build("b2c1df73")
+    with closing(Cluster(tmp_path)) as cluster:
+        for node in cluster:
+            checkouts.start(node, previous)
+        cluster.leader()
+        with closing(Jedis(f"test-{tmp_path.name}", [*map(data_port, cluster)])) as client:
+            client.start()
+            for node in cluster:
+                assert node.stop() == 0
+                wait_for(lambda before=client.acknowledged: client.step() or client.acknowledged > before, "a write")
+                node.start()
+                wait_for(lambda: client.step() or len(client.subscriptions) == 3, "the new sentinel")
+            assert {client.ask_master(each) for each in client.sentinels} == {client.master}
 
 
 @pytest.mark.long
