@@ -180,7 +180,7 @@ ROLE_CHECKS = {
     "Valkey GLIDE": 'GlideClient.create(GlideClientConfiguration([NodeAddress("127.0.0.1", PORT)]))',
     "ioredis": 'new Redis({sentinels: [{host: "127.0.0.1", port: PORT}], name: "NAME", role: "slave"})',
     "redis-client": 'RedisClient.sentinel(name: "NAME", sentinels: [{port: PORT}], role: :replica).new_client',
-    "Predis": '$new = new Predis\\Client(["tcp://127.0.0.1:PORT"], ["replication" => "sentinel", "service" => "NAME"]); '
+    "Predis": '$new = new Predis\\Client(["tcp://127.0.0.1:PORT"], ["replication" => "sentinel", "service" => "NAME"]);'
     '$new->get("from a replica"); return $new;',
 }
 """GLIDE requires a master at the replica's PORT. The others ask there for a replica, and require that role."""

@@ -43,7 +43,9 @@ def _describe(session: Session) -> Replication:
         return Replication(offset, UNKNOWN_MASTER)
     if master is not None and master.node_id == topology.status.node_id:
         return Replication(offset, None, [(node.address, node.offset) for node in topology.replicas if node.is_up])
-    return Replication(offset, None if master is None or session.needs_master else master.address)
+    if master is None or (session.needs_master and not topology.status.disk_exhausted):
+        return Replication(offset)
+    return Replication(offset, master.address)
 
 
 async def role(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -42,6 +42,17 @@ def test_a_failover_needs_a_replica(conn: Client) -> None:
     assert str(conn("sentinel", "failover", conn.service.config.cluster.name)).startswith("NOGOODSLAVE")
 
 
+@pytest.mark.parametrize(("is_full", "role"), [(False, b"master"), (True, b"slave")])
+def test_stackexchange_redis_is_kept_off_a_full_replica(
+    conn: Client, monkeypatch: pytest.MonkeyPatch, is_full: bool, role: bytes
+) -> None:
+    own = conn.session.clients.masters.update()
+    seen = own._replace(master=own.master._replace(node_id="other"), status=replace(own.status, disk_exhausted=is_full))
+    monkeypatch.setattr(conn.session.clients.masters, "update", lambda: seen)
+    conn("config get replica-read-only")
+    assert conn("role")[0] == role
+
+
 def test_only_a_long_outage_closes_connections(conn: Client) -> None:
     stale, listener = conn.another(), conn.another()
     stale("readonly")
