@@ -1,7 +1,8 @@
-"""Starts three nodes with Redis Cluster ports."""
+"""Starts three nodes with Redis Cluster ports, and queries them."""
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -52,3 +53,8 @@ def leading_primary(cluster: Cluster, ports: Ports) -> Node:
     (primary,) = (node for node in cluster if ports[node.node_id] == port)
     transfer_leadership(cluster, primary)
     return primary
+
+
+def redis_cli(*arguments: object, stdin: str = "") -> str:
+    command = ["redis-cli", *map(str, arguments)]
+    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True, timeout=PATIENCE_S).stdout

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,7 +13,7 @@ import redis
 from fastkv.chaos.ports import free_ports
 from tests.cli.conftest import Fastkv
 from tests.e2e.cluster import Cluster
-from tests.redis.cluster_port import HOST, PATIENCE_S, Ports, announced, leading_primary, serving
+from tests.redis.cluster_port import HOST, PATIENCE_S, Ports, announced, leading_primary, redis_cli, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
@@ -93,11 +92,6 @@ def test_redis_cli_finds_the_cluster_consistent(shard: tuple[Cluster, Ports]) ->
     output = redis_cli("--cluster", "check", f"{HOST}:{shard[1]['node-3']}")
     for line in "16384 slots | 2 slaves", "All nodes agree", "All 16384 slots covered":
         assert line in output
-
-
-def redis_cli(*arguments: object, stdin: str = "") -> str:
-    command = ["redis-cli", *map(str, arguments)]
-    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True, timeout=PATIENCE_S).stdout
 
 
 def test_nodes_announce_each_other_s_advertised_addresses(tmp_path: Path) -> None:

@@ -13,7 +13,6 @@ from redis.exceptions import ExecAbortError, MovedError
 
 from fastkv.chaos.ports import free_ports
 from tests.api.etcd.secure import wait_for_port
-from tests.api.etcd.test_http2 import HAPROXY
 from tests.e2e.cluster import eventually
 from tests.e2e.leadership import transfer_leadership
 from tests.redis.clients.scenario import FAULTS
@@ -21,6 +20,8 @@ from tests.redis.clients.writers import Writer
 from tests.redis.cluster_port import HOST, PATIENCE_S, announced, leading_primary, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
+
+HAPROXY = "/usr/sbin/haproxy"
 
 
 def connect(stack: ExitStack, port: int) -> redis.Connection:

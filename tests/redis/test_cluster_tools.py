@@ -11,8 +11,7 @@ import pytest
 import redis
 
 from tests.api.redis.real_redis import RealRedis, installed
-from tests.redis.cluster_port import HOST, announced, serving
-from tests.redis.test_cluster_clients import redis_cli
+from tests.redis.cluster_port import HOST, announced, redis_cli, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
