@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+import redis
 
 import fastkv
 from fastkv._core.codes import Status
@@ -119,6 +120,39 @@ def use_what_version_9_changes(cluster: Cluster) -> None:
             assert call("PUBSUB", "NUMSUB", "channel") == [b"channel", 0]
             assert call("PUBLISH", "channel", "message") == 0
             assert b"id=" in call("CLIENT", "LIST")
+
+
+@pytest.mark.parametrize("release", ["0.3.0"], indirect=True)
+def test_an_earlier_leader_edits_ordered_hashes_and_refuses_conditional_writes(cluster: Cluster) -> None:
+    new, old, _ = cluster
+    new.stop()
+    new.start()
+    fields = [b"%d" % number for number in range(400)]
+    transfer_leadership(cluster, new)
+    with raw_redis(new) as call, raw_redis(old) as call_old:
+        for size in (5, 400):
+            call("HSET", size, *(word for field in fields[:size] for word in (field, "v")))
+        call("SET", "lock", "mine")
+        transfer_leadership(cluster, old)
+        for command in (
+            "SET lock x IFEQ get", "SET lock x IFNE xx", "DELEX lock IFEQ x", "DELIFEQ lock x", "MSETEX 1 lock x",
+            "HSETEX 5 NX FIELDS 1 a b",
+        ):  # fmt: skip
+            with pytest.raises(redis.ResponseError, match=r"syntax error|upgrade all nodes|unknown argument"):
+                call(*command.split())
+        assert call("GET", "lock") == b"mine"
+        for size in (5, 400):
+            call("HSET", size, 1, "changed")
+            assert call("HKEYS", size) == fields[:size]
+            for edit in (["HDEL", size, 0], ["HSET", size, "a", "v"], ["HSET", size, "b", "v"]):
+                call(*edit)
+                assert sorted(call("HKEYS", size)) == sorted(call_old("HKEYS", size))
+        transfer_leadership(cluster, new)
+        for size in (5, 400):
+            before = call("HKEYS", size)
+            call("HSET", size, "last", "v")
+            assert call("HKEYS", size) == [*before, b"last"]
+    until_agreed(cluster)
 
 
 def test_a_cluster_upgrades_rolls_back_and_upgrades_under_load(

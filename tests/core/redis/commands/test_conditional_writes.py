@@ -86,8 +86,17 @@ def valkey_command(rng):
 @pytest.mark.parametrize("program", NEWER_SERVERS)
 @pytest.mark.parametrize("seed", range(3))
 def test_replies_and_events_are_those_of_the_newer_servers(tmp_path_factory, program, seed):
+    generate = redis_command if program == REDIS_8 else valkey_command
+
+    def with_same_events(rng):
+        """For MSETEX, Redis sends `expire` before `set`. A node has the order of SET, as Valkey does."""
+        command = generate(rng)
+        differs = program == REDIS_8 and command[0] == "msetex" and {"EX", "pxat"} & set(command)
+        return ["get", "a"] if differs else command
+
     with closing(RealRedis(tmp_path_factory.mktemp("redis"), DATABASES, program=program)) as real:
         comparison = Comparison(real, seed, TIMES | {"hgetall": unordered_pairs})
+        comparison.run(generate, 2000)
         comparison.compare_events()
-        comparison.run(redis_command if program == REDIS_8 else valkey_command, 2000)
+        comparison.run(with_same_events, 1000)
         comparison.finish()

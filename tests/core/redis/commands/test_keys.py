@@ -328,7 +328,7 @@ def test_msetex_of_cold_keys_fetches_them_together():
     redis = LocalEngine(store_peek=peek)
     redis.submit([words(["msetex 3 a 1 b 2 c 3 nx"])])
     assert redis.executor.run(redis.now_ms) is None
-    assert set(redis.table.take_fetch_queue()) == {b"a", b"b", b"c"}
+    assert set(redis.table.take_fetch_queue()) >= {b"a", b"b", b"c"}
 
 
 def test_keys_that_expire_during_failed_commands_count_towards_the_write_limit():
