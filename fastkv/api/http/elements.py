@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from fastkv._core.codes import Consistency, Status
+from fastkv._core.redis.collection import hashed
 from fastkv._core.redis.requests import decode_list
 from fastkv.api.http.kv import key_not_found
 from fastkv.api.http.params import Params, invalid, key_from_path
@@ -28,6 +29,8 @@ DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
 PAGE_BYTES = 1 << 20
 """A larger page is read again with fewer elements, so that encoding it does not block the event loop."""
+WHOLE_HASH_FIELDS = 128
+"""A hash of up to this size may exceed `limit`, as a set does."""
 
 _LENGTH_COMMANDS = {"list": b"LLEN", "hash": b"HLEN", "set": b"SCARD", "zset": b"ZCARD", "stream": b"XLEN"}
 _CURSOR = re.compile(rb"(list|hash|set|zset):[0-9]{1,18}|stream:[0-9]{1,20}-[0-9]{1,20}")
@@ -116,7 +119,10 @@ class _PageRead:
             entries = [{"id": name.decode(), "fields": _field_values(flat)} for name, flat in found[: self.limit]]
             return entries, found[-1][0].decode() if len(found) > self.limit else 0
         if key_type == "hash":
-            return _field_values(found[1]), int(found[0])
+            flat, cursor = found[1], int(found[0])
+            if length > WHOLE_HASH_FIELDS and len(flat) > 2 * self.limit:
+                flat, cursor = _shorten_scan(flat, cursor, self.limit)
+            return _field_values(flat), cursor
         if key_type == "set":
             return [json_fields(member=member) for member in found[1]], int(found[0])
         if key_type == "list":
@@ -126,6 +132,14 @@ class _PageRead:
         start = int(self.start)
         end = start + len(items)
         return [{"position": at, **item} for at, item in enumerate(items, start)], end if end < length else 0
+
+
+def _shorten_scan(flat: list[bytes], cursor: int, limit: int) -> tuple[list[bytes], int]:
+    """Return the page of HSCAN, and the next cursor, as if it had obeyed COUNT. It ignores that up to 512 fields."""
+    cursors = [int.from_bytes(hashed(field).removesuffix(field), "big") for field in flat[::2]]
+    last = sorted(cursors)[limit - 1]
+    kept = [cell for at, cell in enumerate(flat) if cursors[at // 2] <= last]
+    return kept, last + 1 if len(kept) < len(flat) else cursor
 
 
 def parse_reply(stream: io.BytesIO) -> Any:

@@ -166,7 +166,7 @@ def shape(reply):
 
 WITH_SCORES = """
     zadd zincrby zscore zmscore zrange zrevrange zrangebyscore zrevrangebyscore zpopmin zpopmax bzpopmin bzpopmax zmpop
-    bzmpop zunion zinter zdiff
+    bzmpop zunion zinter zdiff zrank zrevrank
 """
 NORMALISE = dict.fromkeys(WITH_SCORES.split(), unsigned_zero) | {"zscan": scanned, "zrandmember": shape}
 
