@@ -114,6 +114,20 @@ def test_a_transaction_that_was_begun_before_the_pause_waits() -> None:
     run(scenario)
 
 
+def test_a_pause_in_a_transaction_starts_after_it() -> None:
+    async def scenario() -> None:
+        async with serving() as served:
+            admin, writer = await connect(served, 2)
+            replies = await replies_to(admin, "multi", "incr k", f"{LONG} write", "incr k", "exec")
+            assert replies[-1] == [1, b"OK", 2]
+            writer.send("incr k")
+            await until_blocked(admin, 1)
+            assert await replies_to(admin, "get k", "client unpause") == [b"2", b"OK"]
+            assert await writer.answer() == 3
+
+    run(scenario)
+
+
 def test_a_write_after_a_blocked_pop_in_its_pipeline_waits() -> None:
     async def scenario() -> None:
         async with serving() as served:
