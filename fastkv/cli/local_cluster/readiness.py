@@ -72,7 +72,8 @@ def _leader_of_started_node(context: ssl.SSLContext | None, address: HostPort) -
         leader: str | None = health["leader"] if has_started(health) else None
         connection.request("GET", "/cluster/status")
         response = connection.getresponse()
-        accepts_clients = response.status == 200 or b"authentication required" in response.read()
+        # A secure node shows its status to local clients only until its first user exists.
+        accepts_clients = (response.status == 200 and not context) or b"authentication required" in response.read()
     except (OSError, http.client.HTTPException, LookupError, TypeError, ValueError):
         return None
     finally:
