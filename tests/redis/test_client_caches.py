@@ -15,7 +15,7 @@ import fastkv
 from tests.api.redis.served import Conversation, replies_to, run
 from tests.e2e.cluster import Cluster, eventually, paused, running_cluster
 from tests.e2e.leadership import transfer_leadership
-from tests.e2e.test_catch_up import SMALL, installed
+from tests.e2e.scrape import metric
 from tests.fixtures import checkouts, features
 from tests.redis.queues.cluster import queue_cluster
 
@@ -177,7 +177,8 @@ def test_redis_py_caches_on_a_follower(cluster):
 
 @pytest.mark.long
 def test_a_snapshot_invalidates_each_key(tmp_path):
-    with running_cluster(tmp_path, extra=SMALL) as cluster:
+    short_log = "raft: {snapshot_log_bytes: 65536}\nstorage: {segment_bytes: 1048576, checkpoint_age_s: 1}"
+    with running_cluster(tmp_path, extra=short_log) as cluster:
         leader, (own, other) = cluster.leader(), cluster.followers()
 
         def miss_changes():
@@ -187,7 +188,7 @@ def test_a_snapshot_invalidates_each_key(tmp_path):
                     if number == 200:
                         needed = [max(node.data_path.glob("wal/*.wal")) for node in (leader, other)]
                 eventually(lambda: not any(path.exists() for path in needed), within_s=60, what="compacted logs")
-            eventually(lambda: installed(own), within_s=60, what="a snapshot")
+            eventually(lambda: metric(own, "snapshots_installed_total"), within_s=60, what="a snapshot")
 
         async def scenario():
             async with connected(own, "CLIENT TRACKING ON") as client:

@@ -190,5 +190,6 @@ class Invalidations:
             if not status.leader or status.alarm or status.fetch_progress:
                 tracker.invalidate_all()
             tracker.check_permissions()
-            tracker.send(early=True)
+            tracker.send(early=tracker.is_overdue)
+            tracker.is_overdue = tracker.is_held
         self._evict_later(0)

@@ -66,6 +66,8 @@ class Tracker:
     is_changing: bool = False
     """Whether the running transaction contains CLIENT TRACKING or CLIENT CACHING. All its reads are then tracked."""
     is_held: bool = False
+    is_overdue: bool = False
+    """Whether invalidations have been held since the last periodic check."""
     pending: dict[bytes | None, bool] = field(default_factory=dict)
     """The keys to invalidate, and None for the whole cache; each with whether it has been sent early."""
     permissions: tuple[object, ...] = ()
@@ -116,6 +118,7 @@ class Tracker:
     def send(self, *, early: bool = False) -> None:
         """Send the pending invalidations unless they are held. With `early`, send the new ones regardless."""
         self.is_held = self.is_held and self.client.connection.is_busy
+        self.is_overdue &= self.is_held
         if not self.pending or self.mode is TrackingMode.OFF:
             return
         if not self.is_held:
