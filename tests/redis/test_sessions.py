@@ -20,7 +20,8 @@ from tests.e2e.cluster import Cluster, running_cluster
 pytestmark = pytest.mark.e2e
 
 PAGE = (Path(__file__).parents[2] / "docs" / "redis.md").read_text()
-IN_DJANGO, IN_FLASK = re.findall(r"```python\n(.*?)```", PAGE, flags=re.DOTALL)
+SECTION = PAGE.split("## Django and Flask sessions")[1].split("\n## ")[0]
+IN_DJANGO, IN_FLASK = re.findall(r"```python\n(.*?)```", SECTION, flags=re.DOTALL)
 
 
 @pytest.fixture

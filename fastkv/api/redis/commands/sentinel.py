@@ -55,7 +55,7 @@ async def _find_master(session: Session, name: bytes) -> tuple[Topology, Master]
 
 
 def listed_replicas(session: Session, topology: Topology) -> list[Instance]:
-    """Return the replicas that clients are told about."""
+    """Return the replicas to announce to clients."""
     return topology.replicas if session.service.config.server.sentinel_replicas else []
 
 

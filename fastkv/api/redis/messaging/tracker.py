@@ -89,7 +89,7 @@ class Tracker:
         return self.client.caller.read_ranges, (self.redirect or self.client).caller.read_ranges
 
     def check_permissions(self) -> None:
-        """Invalidate the whole cache if it may have keys of whose changes the client can no longer be told."""
+        """Invalidate the whole cache if it may have keys for which the client has lost its read permission."""
         before, self.permissions = self.permissions, self.current_permissions()
         if before != self.permissions:
             self.invalidate_all()
