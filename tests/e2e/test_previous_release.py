@@ -288,6 +288,26 @@ def test_release_0_4_reads_and_writes_consumers_with_an_active_time(tmp_path: Pa
         until_agreed(cluster)
 
 
+def test_a_rollback_to_0_4_keeps_what_that_release_ignores(tmp_path: Path) -> None:
+    previous = checkouts.build("b2c1df73")
+    unpack("redis", tmp_path / "single" / "data", "0.4.0-redis-7.4")
+    with closing(Cluster(tmp_path / "single", 1, extra=SMALL)) as cluster:
+        (node,) = cluster
+        checkouts.start(node, previous)
+        with raw_redis(cluster.leader()) as call, fastkv.connect(node.endpoint) as kv:
+            redis_state.check(call)
+            for key, count in redis_state.ORDERED_HASHES.items():
+                assert call("HSET", key, 0, "changed") == 0
+                assert sorted(map(int, call("HKEYS", key))) == list(range(count))
+            kv.admin({"do": "rules", "set": "user", "name": "reader", "roles": ["news"]})
+        assert node.stop() == 0
+        node.start()
+        with raw_redis(cluster.leader()) as call:
+            redis_state.check_hash_order(call)
+            redis_state.check_stream(call)
+        assert node.request("GET", "/cluster/access")[1]["roles"]["news"]["read"] == redis_state.CHANNELS
+
+
 def test_release_0_2_reports_format_4_as_newer(tmp_path: Path) -> None:
     previous = checkouts.build(RELEASES["0.2.0"].commit)
     (directory := tmp_path / "single").mkdir()
