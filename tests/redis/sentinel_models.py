@@ -145,7 +145,7 @@ class Redisson(Model):
 
 
 class Jedis(Model):
-    """Jedis 8, JedisSentinelPool: follows the events of all sentinels, and queries one only before it subscribes."""
+    """Jedis 8, RedisSentinelClient: follows the events of all sentinels, and queries one only before it subscribes."""
 
     def start(self) -> None:
         for sentinel in self.sentinels:
@@ -204,7 +204,10 @@ class LettuceMasterReplica(Lettuce):
 
 
 class GoRedis(Model):
-    """go-redis 9.22, sentinelFailover: keeps one sentinel, follows its events, and queries it for each connection."""
+    """go-redis 9.22, sentinelFailover: keeps one sentinel, follows its events, and queries it for each connection.
+
+    The library leaves a frozen sentinel only if the query fails before `DialTimeout`, as in docs/redis-failover.md.
+    """
 
     def start(self) -> None:
         first_result([*self.subscriptions, *self.sentinels], self._use)
@@ -224,7 +227,10 @@ class GoRedis(Model):
 
 
 class Rueidis(Model):
-    """rueidis 1.0.76, sentinelClient: follows the events of one sentinel, and queries only when it has lost that."""
+    """rueidis 1.0.76, sentinelClient: follows the events of one sentinel, and queries only when it has lost that.
+
+    The library pings that sentinel only if `Sentinel.Dialer.KeepAlive` is set, as in docs/redis-failover.md.
+    """
 
     def start(self) -> None:
         first_result(self.sentinels, self._use)
