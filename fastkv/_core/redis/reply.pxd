@@ -35,5 +35,5 @@ cdef class Reply(WriteBuffer):
     cdef int set(self, Py_ssize_t count) except -1
 
 
-# Format a double as Redis 7.0 does.
+# Format a double as Redis 7.4 does.
 cdef bytes format_double(double number)
